@@ -71,10 +71,11 @@ def read_input_bytes(path: str, what: str) -> bytes:
     return data
 
 
-def read_input_text(path: str, what: str) -> str:
-    """Return a file's text without trailing newlines. Raises CliError."""
+def read_input_text(path: str, what: str, *, strip: bool = True) -> str:
+    """Return a file's text, by default without surrounding whitespace. Raises CliError."""
     try:
-        return decode_text(read_input_bytes(path, what)).rstrip("\n")
+        text = decode_text(read_input_bytes(path, what))
+        return text.strip() if strip else text
     except ValueError as error:
         raise CliError(f"cannot read {what}: {error}") from None
 

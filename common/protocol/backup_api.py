@@ -10,6 +10,8 @@ from common.net.tunnel_api import NodeLocation
 TARGETS_PATH = "/shoal/v1/targets"  # on the manager's UNIX socket
 BACKUP_SITE_PATH = f"{TARGETS_PATH}/work"
 RESTORED_VOLUME_PATH = f"{TARGETS_PATH}/home"
+# Selects a snapshot by ID in the time field of a restore request. An older node rejects this, whereas it would ignore a new field.
+SNAPSHOT_ID_PREFIX = "snapshot:"
 
 
 class BackupSiteRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -34,7 +36,11 @@ class RestoredVolume(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BackupSite(msgspec.Struct, frozen=True, kw_only=True):
-    """Holds an operation's node and target. `node` is None if any node can run it. `target` is None if unknown to managers."""
+    """Holds an operation's node and target. `node` is None if any node can run it. `target` is None if unknown to managers.
+
+    `target_name` is the requested or scheduled target, which may be one that only a node stores.
+    """
 
     node: NodeLocation | None = msgspec.field(name="place", default=None)
     target: Target | None = None
+    target_name: str = ""

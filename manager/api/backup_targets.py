@@ -90,7 +90,8 @@ class BackupTargetsApi(Endpoints):
         body, view = await http.read_json(request, BackupSiteRequest), self._context.view
         placement = find_volume_placement(view, body.volume) if body.volume else None
         plan = placement.spec.backup if placement else None
-        target = find_backup_target(view, body.target or (plan.to if plan else ""))
+        target_name = body.target or (plan.to if plan else "")
+        target = find_backup_target(view, target_name)
         node = (
             require_object(view, Node, body.node) if body.node else find_volume_node(view, body, self._context.node_id)
         )
@@ -100,6 +101,7 @@ class BackupTargetsApi(Endpoints):
             BackupSite(
                 node=NodeLocation(**node_location_fields(self._context, node)) if node else None,
                 target=unseal_backup_target(view, self._context.vault.unseal, target) if target else None,
+                target_name=target_name,
             )
         )
 

@@ -26,10 +26,11 @@ from worker.host.events import EventBus
 from worker.membership.membership import NodeMembership
 from worker.peers.client import PeerClient
 from worker.peers.server import PeerServer
-from worker.storage.backups import repo_store, retention
+from worker.storage.backups import repo_store
 from worker.storage.backups.repo_client import BackupRepoClient
 from worker.storage.backups.repo_store import BackupRepoStore
 from worker.storage.backups.repo_sync import BackupRepoSync, sync_backup_repositories
+from worker.storage.backups.repository import BackupRepository
 from worker.storage.backups.restic import ResticRunner
 from worker.storage.replication import steps
 from worker.volumes.local import LocalVolumeStore
@@ -118,14 +119,14 @@ async def test_only_the_maintaining_node_may_remove_backups(cluster: BackupClust
     for _ in range(2):
         await cluster.back_up(cluster.restic("c"))
     with pytest.raises(Forbidden):
-        await retention.forget_expired_snapshots(cluster.restic("c"), PATH, TAG, {"last": 1})
+        await BackupRepository(cluster.restic("c")).forget_expired("data", TAG, {"last": 1})
     assert len(a.files("snapshots")) == 2
     with pytest.raises(Unavailable, match="cannot delete old backups while a node is unavailable: b"):
-        await retention.forget_expired_snapshots(cluster.restic("a", away="b"), PATH, TAG, {"last": 1})
+        await BackupRepository(cluster.restic("a", away="b")).forget_expired("data", TAG, {"last": 1})
 
     await cluster.sync_nodes()
-    await retention.forget_expired_snapshots(cluster.restic("a"), PATH, TAG, {"last": 1})
-    await retention.prune_restic_repository(cluster.restic("a"))
+    await BackupRepository(cluster.restic("a")).forget_expired("data", TAG, {"last": 1})
+    await BackupRepository(cluster.restic("a")).prune()
     for kind in ("snapshots", "data", "index"):
         assert a.files(kind) == b.files(kind) != set()
     assert (len(a.files("snapshots")), a.files("locks")) == (1, set())
@@ -198,7 +199,7 @@ async def test_full_disk_is_reported_and_keeps_existing_backups(
         await cluster.back_up(cluster.restic("c"))
     monkeypatch.undo()
     assert not any(cluster.nodes[id].files("locks") for id in "ab")
-    await retention.prune_restic_repository(cluster.restic("a"))
+    await BackupRepository(cluster.restic("a")).prune()
     assert len(msgspec.json.decode(await cluster.restic("c").run("snapshots", "--json"))) == 1
 
 

@@ -38,9 +38,7 @@ class Node:
     async def back_up_without_series(self) -> str:
         """Back up as a plan of the previous release did, with only the cluster tag."""
         await self.backups.ensure_repository(self.target)
-        progress = self.backups.back_up_directory(
-            "data", self.directory, self.target, "--tag", self.backups.cluster_tag
-        )
+        progress = self.backups.repository(self.target).save("data", self.directory, tags=[self.backups.cluster_tag])
         return str([message async for message in progress][-1]["aux"]["ID"][:8])
 
     async def recreate_volume(self) -> None:

@@ -13,7 +13,7 @@ from common.model import Target
 from common.settings import DaemonSettings
 from tests.harness.machine import run
 from tests.harness.wait import until
-from worker.storage.backups import retention
+from worker.storage.backups.repository import BackupRepository
 from worker.storage.backups.restic import ResticRunner
 
 PATH, TAG = "/volumes/data", "cluster-1"
@@ -40,12 +40,12 @@ async def snapshot_tags(restic: ResticRunner) -> list[list[str] | None]:
 async def test_manual_backups_and_the_newest_backup_are_kept(restic: ResticRunner, tmp_path: Path) -> None:
     for tag in (("--tag", TAG), (), ("--tag", TAG), ("--tag", "cluster-2"), ("--tag", TAG)):
         await back_up(restic, tmp_path / "data", *tag)
-    await retention.forget_expired_snapshots(restic, PATH, TAG, {})
+    await BackupRepository(restic).forget_expired("data", TAG, {})
     assert len(await snapshot_tags(restic)) == 5
-    await retention.forget_expired_snapshots(restic, PATH, TAG, {"last": 1, "daily": 1})
+    await BackupRepository(restic).forget_expired("data", TAG, {"last": 1, "daily": 1})
     assert await snapshot_tags(restic) == [None, ["cluster-2"], [TAG]]
-    await retention.forget_expired_snapshots(restic, "/volumes/other", TAG, {"last": 1})
-    await retention.prune_restic_repository(restic)
+    await BackupRepository(restic).forget_expired("other", TAG, {"last": 1})
+    await BackupRepository(restic).prune()
     assert b"no errors were found" in await restic.run("check", "--read-data")
 
 
@@ -63,6 +63,6 @@ async def test_stale_lock_of_killed_backup_does_not_block_retention(restic: Rest
         await back_up(restic, tmp_path / "data", "--limit-upload", "1")
     await killer
     assert any((tmp_path / "repository" / "locks").iterdir())
-    await retention.forget_expired_snapshots(restic, PATH, TAG, {"last": 1})
-    await retention.prune_restic_repository(restic)
+    await BackupRepository(restic).forget_expired("data", TAG, {"last": 1})
+    await BackupRepository(restic).prune()
     assert await snapshot_tags(restic) == [[TAG]]

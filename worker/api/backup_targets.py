@@ -26,7 +26,7 @@ from worker.storage.backups.targets import generate_backup_repo_key, validate_ba
 
 
 class CreateBackupTargetRequest(EngineSpec, frozen=True, kw_only=True):
-    """Requests a new target. `key` is the key of an existing repository."""
+    """Requests a new target. `key`, or else RESTIC_PASSWORD in `env`, is the repository's key."""
 
     name: str
     repository: str
@@ -38,7 +38,10 @@ class CreateBackupTargetRequest(EngineSpec, frozen=True, kw_only=True):
         if any(not name or not equals for name, equals, _ in pairs):
             raise InvalidArgument("invalid Env entry: expected NAME=VALUE")
         environment = {name: value for name, _, value in pairs}
-        target = Target(name=self.name, repository=self.repository, environment=environment, key=self.key)
+        password = environment.pop("RESTIC_PASSWORD", "")
+        if password and self.key and password.strip() != self.key.strip():
+            raise InvalidArgument("RESTIC_PASSWORD and --key-file specify different keys: remove one of them")
+        target = Target(name=self.name, repository=self.repository, environment=environment, key=self.key or password)
         validate_backup_target(target)
         return target
 
@@ -104,7 +107,8 @@ class BackupTargetEndpoints:
         targets = self._backups.targets
         if any(other.name == requested.name for other in targets.list()):
             raise Conflict(f"backup target {requested.name} already exists: remove it first, or choose another name")
-        known_key = requested.key or targets.find_repository_key(requested.repository)
+        known_key = await self._backups.normalize_key(requested, requested.key)
+        known_key = known_key or targets.find_repository_key(requested.repository)
         target = replace(requested, key=known_key or generate_backup_repo_key())
         if self._uses_cluster_targets:
             await self._manager.call("POST", TARGETS_PATH, target)

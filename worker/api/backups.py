@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
+import shlex
 from typing import Any, Protocol
 
 import msgspec
 from aiohttp import web
 
 from common.api import http
+from common.masking import mask_credentials
 from common.model import Target
 from common.model.base import EngineSpec
 from worker.api.registries import stream_json_messages
 from worker.storage.backups.operations import BackupOperations, TargetRef
+from worker.storage.backups.repository import ProgressMessages
 
 VOLUMES_PATH = "/shoal/v1/volumes"
-ProgressMessages = AsyncGenerator[dict[str, Any], None]
 
 
 class BackupRequestBase(EngineSpec, frozen=True, kw_only=True, omit_defaults=True):
@@ -49,8 +50,8 @@ class ListBackupSnapshotsRequest(BackupRequestBase, frozen=True, kw_only=True):
 class RestoreVolumeRequest(BackupRequestBase, frozen=True, kw_only=True):
     """Requests a restore.
 
-    `to` is the new volume's name, if different. `at` is a time, formatted like `since` for logs. `node` is a node id prefix that
-    limits the choice to that node's snapshots. `set_aside` renames any existing volume that has the new volume's name.
+    `to` is the new volume's name, if different. `at` is a time, formatted like `since` for logs, or `snapshot:ID`. `node` is a
+    node ID prefix that limits the choice to that node's snapshots. `set_aside` renames any existing volume with the new volume's name.
     """
 
     volume: str
@@ -59,11 +60,21 @@ class RestoreVolumeRequest(BackupRequestBase, frozen=True, kw_only=True):
     node: str = ""
     set_aside: bool = False
 
+    def format_command(self) -> str:
+        """Return the equivalent command line, without the flags that select a snapshot."""
+        flags = {"--from": mask_credentials(self.target), "--to": self.to, "--on": self.on}
+        words = [word for flag, value in flags.items() if value for word in (flag, value)]
+        return (
+            f"shoal volume restore {shlex.join([self.volume, *words])}{' --rename-existing' if self.set_aside else ''}"
+        )
+
 
 class CheckBackupRepoRequest(BackupRequestBase, frozen=True, kw_only=True):
-    """Requests a repository check. `data` also reads all data."""
+    """Requests a repository check. `data` also reads all data. `restore` tests the newest backup of `volume`, or of every volume."""
 
     data: bool = False
+    restore: bool = False
+    volume: str = ""
 
 
 class BackupExecutor(Protocol):
@@ -96,10 +107,13 @@ class LocalBackupExecutor:
             node=request.node,
             key=request.key,
             set_aside=request.set_aside,
+            command=request.format_command(),
         )
 
     def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages:
-        return self._backups.check_repository(request.resolved_target, data=request.data, key=request.key)
+        return self._backups.check_repository(
+            request.resolved_target, data=request.data, restore=request.restore, volume=request.volume, key=request.key
+        )
 
     async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> Any:
         return await self._backups.list_snapshots(request.resolved_target, request.volume, request.key)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cli.api.errors import ApiError
+from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.escape import escape_control_chars
 from cli.flags import grammar
@@ -32,16 +32,30 @@ on_node_option = grammar.option(
 
 
 def read_backup_key_file(file: str) -> dict[str, str]:
-    return {"Key": read_input_text(file, "the key")} if file else {}
+    """Return the request's Key field. The daemon decides whether surrounding whitespace is part of the key."""
+    key = read_input_text(file, "the key", strip=False).rstrip("\n") if file else ""
+    if file and not key.strip():
+        raise CliError(f"the key file {file} is empty")
+    return {"Key": key} if key else {}
 
 
-def _post_with_progress(session: CliSession, action: str, request: dict[str, Any], *, quiet: bool = False) -> None:
+def _post_with_progress(
+    session: CliSession, action: str, request: dict[str, Any], *, quiet: bool = False
+) -> dict[str, Any]:
+    """Send a request, print its progress, and return the result in its `aux` messages."""
     from cli.api.fastjson import encode_json
+
+    result: dict[str, Any] = {}
+
+    def collect_result(message: dict[str, Any]) -> dict[str, Any]:
+        result.update(message.get("aux") or {})
+        return message
 
     with session.client.stream(
         "POST", f"{VOLUMES_PATH}/{action}", body=encode_json(request), content_type="application/json"
     ) as response:
-        print_progress_messages(response.iter_json(), quiet=quiet)
+        print_progress_messages(map(collect_result, response.iter_json()), quiet=quiet)
+    return result
 
 
 @command(
@@ -76,6 +90,8 @@ COLUMNS: Columns = {
     "Node": ("NODE", lambda s: escape_control_chars(s["Node"])),
     "Time": ("TIME", lambda s: s["Time"][:19] + "Z"),
     "Age": ("AGE", lambda s: format_timestamp_age(s["Time"])),
+    "Lineage": ("LINEAGE", lambda s: s.get("Lineage", "")[:8]),
+    "Epoch": ("EPOCH", lambda s: str(s.get("Epoch") or "")),
 }
 DEFAULT_COLUMNS = ("ID", "Volume", "Hostname", "Time", "Age")
 
@@ -94,7 +110,11 @@ def snapshots(session: CliSession, target: str, volume: str, form: str, on: str,
     )
     names = IdToNameResolver(session.client)
     columns: Columns = {**COLUMNS, "Hostname": ("NODE", lambda s: escape_control_chars(names.node_name(s["Node"])))}
-    print_list(rows, columns, DEFAULT_COLUMNS, form=form, quiet="ID" if quiet else "")
+    has_several_lineages = len({(row["Volume"], row.get("Lineage")) for row in rows}) > len(
+        {row["Volume"] for row in rows}
+    )
+    shown = (*DEFAULT_COLUMNS, "Lineage") if has_several_lineages else DEFAULT_COLUMNS
+    print_list(rows, columns, shown, form=form, quiet="ID" if quiet else "")
 
 
 def _resolve_node_id(session: CliSession, name: str) -> str:
@@ -130,11 +150,14 @@ def _resolve_node_id(session: CliSession, name: str) -> str:
     help="Point in time to restore, as a date or a duration before now (default: the latest backup)",
 )
 @grammar.option(
+    "--snapshot", default="", metavar="ID", help="Restore this snapshot, as listed by `shoal volume snapshots`"
+)
+@grammar.option(
     "--from-node",
     "node",
     default="",
     metavar="NODE",
-    help="Restore a backup taken on this node (default: prefer scheduled backups and those of the restoring node)",
+    help="Restore a backup taken on this node (default: prefer backups of the existing volume)",
 )
 @grammar.option(
     "--on", default="", metavar="NODE", help="Node to create the volume on (default: the node that holds the original)"
@@ -150,17 +173,20 @@ def restore(
     to: str,
     set_aside: bool,
     at: str,
+    snapshot: str,
     node: str,
     on: str,
     key_file: str,
     quiet: bool,
 ) -> None:
     """Always creates a new volume and never overwrites an existing one."""
+    if snapshot and at:
+        raise grammar.UsageError("--snapshot and --at are mutually exclusive")
     request = {
         "Volume": volume,
         "Target": target,
         "To": to,
-        "At": at,
+        "At": f"snapshot:{snapshot}" if snapshot else at,
         "Node": _resolve_node_id(session, node),
         "On": on,
         "SetAside": set_aside,
@@ -169,14 +195,36 @@ def restore(
     _post_with_progress(session, "restore", request, quiet=quiet)
 
 
-@command(usage="TARGET", examples=["shoal volume check /mnt/backups", "shoal volume check --read-data offsite"])
+@command(
+    usage="TARGET [VOLUME]",
+    examples=[
+        "shoal volume check /mnt/backups",
+        "shoal volume check --read-data offsite",
+        "shoal volume check --restore offsite shop_data",
+    ],
+)
 @grammar.option("--read-data", is_flag=True, help="Also verify all data, which takes as long as downloading it")
-@on_node_option
+@grammar.option(
+    "--restore",
+    is_flag=True,
+    help="Restore the newest backup of VOLUME, or of every volume, to a temporary directory and verify it",
+)
+@grammar.option("--on", default="", metavar="NODE", help="Node to run on (default: this node)")
 @key_file_option
 @name_argument("TARGET", "target")
+@grammar.argument("volume", required=False, default="", metavar="[VOLUME]")
 @grammar.pass_session
-def check(session: CliSession, target: str, read_data: bool, on: str, key_file: str) -> None:
-    """Fails if any data is missing or corrupt."""
-    _post_with_progress(
-        session, "check", {"Target": target, "Data": read_data, "On": on, **read_backup_key_file(key_file)}
+def check(
+    session: CliSession, target: str, volume: str, read_data: bool, restore: bool, on: str, key_file: str
+) -> None:
+    """Fails if any data is missing or corrupt. Never changes a volume."""
+    if volume and not restore:
+        raise grammar.UsageError("a volume name requires --restore: without it, the whole repository is checked")
+    request = {"Target": target, "Data": read_data, "On": on, **read_backup_key_file(key_file)}
+    result = _post_with_progress(
+        session, "check", {**request, "Restore": True, "Volume": volume} if restore else request
     )
+    if restore and "Restored" not in result:
+        raise CliError(
+            "no backup was restored, because the node's version does not support --restore: upgrade the node"
+        )

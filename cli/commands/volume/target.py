@@ -40,6 +40,7 @@ def add(
     """The target is available on all nodes. If the repository does not exist, it is created and its key is shown once."""
     with grammar.as_usage_error():
         variables = collect_credentials(env_file, env)
+    _warn_about_overridden_variables(variables, repository)
     response = session.client.post(
         f"{VOLUMES_PATH}/targets",
         {"Name": name, "Repository": repository, "Env": variables, **read_backup_key_file(key_file)},
@@ -52,6 +53,17 @@ def add(
             err=True,
         )
         print(response["Key"])
+
+
+def _warn_about_overridden_variables(variables: list[str], repository: str) -> None:
+    for name, _, value in (variable.partition("=") for variable in variables):
+        if name == "RESTIC_REPOSITORY" and value != repository:
+            grammar.echo(f"WARNING: {name} is ignored in favor of the REPOSITORY argument", err=True)
+        elif name in ("RESTIC_PASSWORD_FILE", "RESTIC_PASSWORD_COMMAND"):
+            grammar.echo(
+                f"WARNING: {name} overrides the target's key and must work on every node: use --key-file instead",
+                err=True,
+            )
 
 
 COLUMNS: Columns = {

@@ -177,9 +177,9 @@ import worker.runtime.layout
 import worker.runtime.logdrivers.base
 import worker.runtime.logdrivers.connection
 import worker.storage.backups.from_replica
-import worker.storage.backups.operations
 import worker.storage.backups.repo_store
-import worker.storage.backups.retention
+import worker.storage.backups.repository
+import worker.storage.backups.snapshots
 import worker.storage.backups.timing
 import worker.storage.fencing.deadline_file
 import worker.storage.fencing.peer_lease_server
@@ -379,7 +379,7 @@ API: dict[str, Any] = {
     "volume settings request": manager.api.volumes.VolumeSettingsRequest,
     "volume backup request": worker.api.backups.BackupRequest,
     "volume snapshots request": worker.api.backups.ListBackupSnapshotsRequest,
-    "volume snapshot": worker.storage.backups.operations.BackupSnapshot,
+    "volume snapshot": worker.storage.backups.snapshots.BackupSnapshot,
     "volume restore request": worker.api.backups.RestoreVolumeRequest,
     "backup check request": worker.api.backups.CheckBackupRepoRequest,
     "backup target create request": worker.api.backup_targets.CreateBackupTargetRequest,
@@ -439,9 +439,9 @@ EXTERNAL: dict[str, Any] = {
     "etcd keepalive response": manager.store.etcd.wire.KeepAliveResponse,
     "etcd watch response": manager.store.etcd.wire.EtcdWatchStreamLine,
     "etcd error response": manager.store.etcd.wire.EtcdErrorResponse,
-    "restic snapshot": worker.storage.backups.operations._ResticSnapshot,
-    "restic snapshot for retention": worker.storage.backups.retention._Snapshot,
-    "restic forget result": worker.storage.backups.retention._ForgetGroup,
+    "restic snapshot": worker.storage.backups.repository._ResticSnapshot,
+    "restic snapshot for retention": worker.storage.backups.repository._ResticSnapshot,
+    "restic statistics": worker.storage.backups.repository._ResticStats,
     "restic REST file listing": worker.storage.backups.repo_store.BackupRepoFile,
 }
 

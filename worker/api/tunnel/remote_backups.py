@@ -28,7 +28,6 @@ from worker.api.backups import (
     CheckBackupRepoRequest,
     ListBackupSnapshotsRequest,
     LocalBackupExecutor,
-    ProgressMessages,
     RestoreVolumeRequest,
 )
 from worker.api.tunnel.pool import NodeTunnelPool
@@ -37,6 +36,7 @@ from worker.engine.container.container import TASK_LABEL
 from worker.engine.containers import ContainerManager
 from worker.membership.manager_api import LocalManagerClient
 from worker.storage.backups.operations import BackupOperations
+from worker.storage.backups.repository import ProgressMessages
 from worker.storage.backups.targets import BackupTargetStore
 from worker.volumes.local import LocalVolumeStore
 
@@ -70,7 +70,9 @@ class BackupRouter:
             await self.manager.call("POST", RESTORED_VOLUME_PATH, RestoredVolume(volume=name, node_id=node_id))
 
     def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages:
-        return self._dispatch(request, "check", self.local.check_repository, "")
+        return self._dispatch(
+            request, "check", self.local.check_repository, request.volume if request.target.startswith("/") else ""
+        )
 
     async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> Any:
         node, request = await self._choose_node(request, request.volume if request.target.startswith("/") else "")
@@ -121,6 +123,8 @@ class BackupRouter:
             return None, request
         if site.target is not None:
             request = replace(request, target=site.target.name, full_target=site.target)
+        elif site.target_name:
+            request = replace(request, target=site.target_name)
         if site.node is None or site.node.node_id == self.local_node_id():
             return None, request
         return site.node, request if request.full_target else self._attach_credentials(request, site.node)

@@ -13,8 +13,8 @@ A repository is either external or hosted on cluster nodes. For a hosted one, re
 to all hosting nodes and reads from any of them. The first hosting node repairs nodes that missed writes. Only that node may
 delete backups, and only while all hosting nodes are reachable, so that deleted files do not reappear.
 
-Retention applies only to scheduled backups in the current series, so backups of a recreated, empty volume never expire those of
-the lost one.
+A snapshot carries the lineage and epoch of its volume (snapshots.py). Restore (selection.py) and retention (retention.py) compare
+them, so backups of a recreated, empty volume or of a former primary never take the place of good ones.
 
 Start reading at `BackupService` (worker/storage/backups/service.py).
 """

@@ -6,7 +6,7 @@ environment, so the definition must come from the managers. restic reads only th
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -22,7 +22,9 @@ from common.model import Target
 from common.net.error_messages import describe_request_error
 from worker.peers.client import CONNECT_TIMEOUT, PeerClient
 from worker.peers.server import PeerRoute
-from worker.storage.backups.operations import BackupOperations, ProgressMessages
+from worker.storage.backups.operations import BackupOperations
+from worker.storage.backups.repository import ProgressMessages
+from worker.storage.backups.snapshots import parse_snapshot_identity
 from worker.storage.replication.replicator import VolumeReplicator
 
 REPLICA_BACKUP_PATH = "/shoal/v1/copies/{name}/backup"
@@ -32,7 +34,10 @@ _IDLE_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT, 
 
 
 class ReplicaBackupRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """Requests a backup to `target`. A replica older than `since` (on the primary's clock) is rejected."""
+    """Requests a backup to `target`. A replica older than `since` (on the primary's clock) is rejected.
+
+    `tag` holds the snapshot's tags, separated by commas as in restic's `--tag`.
+    """
 
     target: str
     tag: str
@@ -46,7 +51,7 @@ class ReplicaBackupClient:
         self._replicator = replicator
         self._peers = peers
 
-    async def back_up(self, name: str, target: Target, tag: str) -> ProgressMessages:
+    async def back_up(self, name: str, target: Target, tags: Sequence[str]) -> ProgressMessages:
         """Back up from the first replica that succeeds. Raises ShoalError if none does."""
         error: ShoalError = Unavailable(f"volume {name} has no replica on another node")
         for node_id, address in self._replicator.consistent_replicas(name):
@@ -54,7 +59,7 @@ class ReplicaBackupClient:
                 async with (
                     self._replicator.suspend_syncs_to(name, node_id),
                     self._peers.keep_open(),
-                    aclosing(self._request_backup(name, address, target, tag)) as messages,
+                    aclosing(self._request_backup(name, address, target, tags)) as messages,
                 ):
                     async for message in messages:
                         yield message
@@ -65,9 +70,9 @@ class ReplicaBackupClient:
                 )
         raise error
 
-    async def _request_backup(self, name: str, address: str, target: Target, tag: str) -> ProgressMessages:
+    async def _request_backup(self, name: str, address: str, target: Target, tags: Sequence[str]) -> ProgressMessages:
         body = msgspec.json.encode(
-            ReplicaBackupRequest(target=target.name, tag=tag, since=datetime.now(UTC) - MAX_REPLICA_AGE)
+            ReplicaBackupRequest(target=target.name, tag=",".join(tags), since=datetime.now(UTC) - MAX_REPLICA_AGE)
         )
         path, last = REPLICA_BACKUP_PATH.format(name=name), dict[str, Any]()
         async with self._peers.checked_request("POST", address, path, data=body, timeout=_IDLE_TIMEOUT) as response:
@@ -108,11 +113,15 @@ class ReplicaBackupServer:
     async def _stream_backup(self, name: str, spec: ReplicaBackupRequest, primary: str) -> AsyncGenerator[bytes, None]:
         """Run the backup and yield JSON lines; an error is the last line. The snapshot's host is `primary`, not this node."""
         try:
-            async with self._replicator.replica_readers.lock_for_reading(name, spec.since) as directory:
-                options = "--host", primary, "--tag", spec.tag
-                async with aclosing(
-                    self._backups.back_up_directory(name, directory, self._assigned_target(spec.target), *options)
-                ) as messages:
+            async with self._replicator.replica_readers.lock_for_reading(name, spec.since) as (directory, replica):
+                tags = spec.tag.split(",")
+                identity = parse_snapshot_identity(tags)
+                if identity and (replica.epoch != identity.epoch or replica.lineage not in ("", identity.lineage)):
+                    raise Unavailable(f"the replica of volume {name} predates its last move, failover or restore")
+                saving = self._backups.repository(self._assigned_target(spec.target)).save(
+                    name, directory, tags=tags, taken_at=replica.taken_at, options=["--host", primary]
+                )
+                async with aclosing(saving) as messages:
                     async for message in messages:
                         yield msgspec.json.encode(message) + b"\n"
         except (ShoalError, OSError) as error:

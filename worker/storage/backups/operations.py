@@ -1,23 +1,16 @@
-"""Implements the backup operations: back up, list, restore and check.
-
-Long operations yield progress messages in the format of `docker pull`. Snapshots use the path /volumes/NAME and the node ID as
-their host name, in a standard repository, so restic alone can list and restore them.
-"""
+"""Implements the backup operations on this node's volumes and targets: back up, list, restore and check."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
-from contextlib import aclosing, nullcontext
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import aclosing, nullcontext, suppress
 from dataclasses import KW_ONLY, dataclass
-from datetime import UTC, datetime, timedelta
-from pathlib import Path
+from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
-import msgspec
 import structlog
 from msgspec.structs import replace
 
-from common.api.timestamps import parse_datetime
 from common.errors import Conflict, Forbidden, NotFound, ShoalError
 from common.masking import mask_credentials
 from common.model import Target
@@ -25,11 +18,23 @@ from common.settings import DaemonSettings
 from worker.host.events import EventBus
 from worker.host.locks import KeyedLocks
 from worker.peers.client import PeerClient
-from worker.storage.backups import retention
-from worker.storage.backups.inside import VOLUMES_ROOT
+from worker.storage.backups.repository import BackupRepository, ProgressMessages, progress_message
 from worker.storage.backups.restic import ResticRunner
-from worker.storage.backups.restic_proxy import describe_node_errors
-from worker.storage.backups.series import format_backup_series_tag, parse_backup_series_tag, series_start_by_snapshot
+from worker.storage.backups.restore_check import check_snapshots_restore
+from worker.storage.backups.retention import elect_backup_pruning_node
+from worker.storage.backups.selection import (
+    SnapshotQuery,
+    find_restore_candidates,
+    parse_restore_point,
+    select_backup_snapshot,
+)
+from worker.storage.backups.snapshots import (
+    CLUSTER_TAG_PREFIX,
+    BackupSnapshot,
+    format_snapshot_tags,
+    group_by_lineage,
+    lineage_start_time,
+)
 from worker.storage.backups.staging import BackupHooks, stage_volume_for_backup
 from worker.storage.backups.subprocesses import require_backup_tools
 from worker.storage.backups.targets import BackupTargetStore, generate_backup_repo_key
@@ -38,7 +43,6 @@ from worker.volumes.base import FIRST_CREATED, original_creation_time
 from worker.volumes.local import LocalVolumeStore
 
 log = structlog.get_logger()
-ProgressMessages = AsyncGenerator[dict[str, Any], None]
 _NEW_KEY_NOTICE = """Generated a new key for the repository at {place}:
 
     {key}
@@ -46,24 +50,7 @@ _NEW_KEY_NOTICE = """Generated a new key for the repository at {place}:
 Store it somewhere other than this node. The backups cannot be restored without it.
 
 """
-CLUSTER_TAG_PREFIX = "cluster-"  # marks scheduled backups
-# after this period, restore defaults to a recreated volume's newest backup
-RECREATION_WARNING_PERIOD = timedelta(days=7)
 TargetRef = str | Target  # a user-supplied name or URL, or a target from a manager or peer
-
-
-class BackupSnapshot(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
-    """Describes one backup, made by the node with ID `node`. `origin` is the cluster tag, if any, so it survives failovers."""
-
-    id: str = msgspec.field(name="ID")
-    volume: str
-    node: str
-    time: datetime
-    tags: list[str] = []
-
-    @property
-    def origin(self) -> str:
-        return next((tag for tag in self.tags if tag.startswith(CLUSTER_TAG_PREFIX)), self.node)
 
 
 class BackupProgress(NamedTuple):
@@ -75,16 +62,6 @@ class BackupProgress(NamedTuple):
     def updated_from(self, message: Mapping[str, Any]) -> BackupProgress:
         detail = message.get("progressDetail")
         return self._replace(percent=detail["current"] * 10 // detail["total"] * 10) if detail else self
-
-
-class _ResticSnapshot(msgspec.Struct, frozen=True):
-    """Holds a snapshot as listed by `restic snapshots --json`."""
-
-    id: str
-    time: datetime
-    hostname: str = ""
-    paths: list[str] = []
-    tags: list[str] | None = None
 
 
 @dataclass(eq=False)
@@ -104,7 +81,7 @@ class BackupOperations:
     cluster_id: Callable[[], str]
     _: KW_ONLY
     backup_hooks: BackupHooks = lambda name: nullcontext(True)
-    back_up_from_replica: Callable[[str, Target, str], ProgressMessages] | None = None
+    back_up_from_replica: Callable[[str, Target, Sequence[str]], ProgressMessages] | None = None
     on_change: Callable[[], None] = lambda: None
 
     def __post_init__(self) -> None:
@@ -144,58 +121,38 @@ class BackupOperations:
 
     async def _back_up(self, name: str, ref: TargetRef, key: str, tag: str) -> ProgressMessages:
         require_backup_tools("restic", "rsync")
-        volume = self.volumes.get(name)
-        if tag:  # restic splits --tag at commas, so replica nodes on the previous release also write both tags
-            tag = f"{tag},{format_backup_series_tag(original_creation_time(volume))}"
+        self.volumes.get(name)
         resolved = self._resolve_target(ref)
         async with self._init_locks[resolved.repository]:
             target, show_key = await self._open_or_init(resolved, key)
         if show_key:
             yield {"stream": _NEW_KEY_NOTICE.format(place=target.location, key=target.key)}
+        created_at = original_creation_time(self.volumes.get(name))
+        tags = format_snapshot_tags(self.volumes.ensure_identity(name), created_at, self.cluster_id())
+        tags += [tag] if tag else []
         if tag and self.back_up_from_replica:
             try:
-                async with aclosing(self.back_up_from_replica(name, target, tag)) as messages:
+                async with aclosing(self.back_up_from_replica(name, target, tags)) as messages:
                     async for message in messages:
                         yield message
                 return
             except ShoalError as error:
                 log.info("no usable replica, backing up the volume on its primary", volume=name, reason=error.message)
-        yield _progress_message(name, "Copying")
+        yield progress_message(name, "Copying")
         async with stage_volume_for_backup(self.volumes, self.quiescer, name, self.backup_hooks) as staged:
             if staged.frozen_containers:
                 containers = (
                     "1 container" if staged.frozen_containers == 1 else f"{staged.frozen_containers} containers"
                 )
-                yield _progress_message(name, f"Copied, {containers} paused for {staged.frozen_seconds:.1f} s")
+                yield progress_message(name, f"Copied, {containers} paused for {staged.frozen_seconds:.1f} s")
             # Staged files are new, so their inodes and ctimes are meaningless. --force makes restic read them all; it still
             # uploads only new data.
-            options = "--force", *(("--tag", tag) if tag else ())
-            async with aclosing(self.back_up_directory(name, staged.directory, target, *options)) as messages:
+            saving = self.repository(target).save(
+                name, staged.directory, tags=tags, taken_at=staged.taken_at, options=["--force"]
+            )
+            async with aclosing(saving) as messages:
                 async for message in messages:
                     yield message
-
-    async def back_up_directory(self, name: str, directory: Path, target: Target, *options: str) -> ProgressMessages:
-        """Back up `directory`, which must not change during the call. `options` are passed to `restic backup`."""
-        restic, summary = self._restic(target), dict[str, Any]()
-        arguments = "backup", *options, f"{VOLUMES_ROOT}/{name}"
-        async with aclosing(restic.stream_json(*arguments, name=name, directory=directory)) as documents:
-            async for document in documents:
-                if document["message_type"] == "status":
-                    yield _progress_message(
-                        name, "Saving", document.get("bytes_done", 0), document.get("total_bytes", 0)
-                    )
-                elif document["message_type"] == "summary":
-                    summary = document
-        snapshot, size = summary.get("snapshot_id", ""), summary.get("total_bytes_processed", 0)
-        yield _progress_message(name, "Saved")
-        if restic.failed_nodes:
-            yield {
-                "status": (
-                    f"Some nodes of the target missed this backup and will be synced later: {describe_node_errors(restic.failed_nodes)}"
-                )
-            }
-        yield {"status": f"Backed up volume {name} as snapshot {snapshot[:8]}"}
-        yield {"aux": {"ID": snapshot, "Size": size, "Added": summary.get("data_added", 0)}}
 
     async def ensure_repository(self, target: Target) -> None:
         """Initialize the repository if it does not exist. Raises ShoalError if this node cannot use it."""
@@ -215,24 +172,35 @@ class BackupOperations:
 
         The key of a named target was already shown by `target add`. A repository that existed before is never recreated.
         """
-        keyed = replace(target, key=key or target.key or generate_backup_repo_key())
+        keyed = replace(target, key=await self.normalize_key(target, key) or target.key or generate_backup_repo_key())
         try:
             await self._verify_repository(keyed, has_key=bool(key or target.key))
         except NotFound as error:
             if target.initialized:
                 raise NotFound(
                     f"{error.message}. The repository existed before: check that its disk is mounted, or run `shoal "
-                    f"volume target rm {target.name}` to start over"
+                    f"volume target rm {target.name}` to start over. Save the target's key first"
                 ) from None
             self.targets.save(keyed)  # before init: a repository is unreadable if its key is lost
             await self._restic(keyed).run("init")
             return self._mark_initialized(keyed), not key and target.name == target.repository
         return self._mark_initialized(keyed), False
 
+    async def normalize_key(self, target: Target, key: str) -> str:
+        """Strip whitespace from a user's key, as restic's `--password-file` does.
+
+        Earlier releases kept the whitespace, so the key stays as it is if it opens the repository.
+        """
+        if key != key.strip():
+            with suppress(ShoalError):
+                await self._restic(replace(target, key=key)).verify_access()
+                return key
+        return key.strip()
+
     async def _verify_repository(self, target: Target, *, has_key: bool) -> None:
-        """Raise NotFound if the repository does not exist, or Forbidden if the key is wrong."""
+        """Raise NotFound if the repository does not exist, Forbidden if the key is wrong, or Unavailable."""
         try:
-            await self._restic(target).run("cat", "config", "--no-lock")
+            await self._restic(target).verify_access()
         except Forbidden:
             if has_key:
                 raise
@@ -244,35 +212,22 @@ class BackupOperations:
             self.targets.save(initialized)
         return initialized
 
-    async def _open_existing(self, ref: TargetRef, key: str) -> Target:
-        """Resolve a target and verify that its repository exists and its key is correct."""
+    async def open_repository(self, ref: TargetRef, key: str = "") -> BackupRepository:
+        """Resolve a target, and verify that its repository exists and its key is correct. Raises NotFound, Forbidden, Unavailable."""
         require_backup_tools("restic")
         target = self._resolve_target(ref)
-        keyed = replace(target, key=key or target.key or generate_backup_repo_key())
+        keyed = replace(target, key=await self.normalize_key(target, key) or target.key or generate_backup_repo_key())
         await self._verify_repository(keyed, has_key=bool(key or target.key))
-        return self._mark_initialized(keyed)
+        return self.repository(self._mark_initialized(keyed))
+
+    def repository(self, target: Target) -> BackupRepository:
+        """Return the repository of a target that is known to work."""
+        return BackupRepository(self._restic(target))
 
     async def list_snapshots(self, ref: TargetRef, volume: str = "", key: str = "") -> Sequence[BackupSnapshot]:
-        """Return the snapshots of all nodes, oldest first."""
-        return await self._list_snapshots(await self._open_existing(ref, key), volume)
-
-    async def _list_snapshots(self, target: Target, volume: str) -> Sequence[BackupSnapshot]:
-        entries = msgspec.json.decode(
-            await self._restic(target).run("snapshots", "--json", "--no-lock"), type=list[_ResticSnapshot] | None
-        )
-        snapshots = [
-            BackupSnapshot(
-                id=entry.id,
-                volume=path.removeprefix(f"{VOLUMES_ROOT}/"),
-                node=entry.hostname,
-                time=entry.time,
-                tags=entry.tags or [],
-            )
-            for entry in entries or []
-            for path in entry.paths
-            if path.startswith(f"{VOLUMES_ROOT}/") and volume in ("", path.removeprefix(f"{VOLUMES_ROOT}/"))
-        ]
-        return sorted(snapshots, key=lambda snapshot: snapshot.time)
+        """Return the volume snapshots of all nodes, oldest first."""
+        repository = await self.open_repository(ref, key)
+        return [snapshot for snapshot in await repository.list_snapshots(volume) if snapshot.is_volume]
 
     async def restore(
         self,
@@ -284,49 +239,92 @@ class BackupOperations:
         node: str = "",
         key: str = "",
         set_aside: bool = False,
+        command: str = "",
     ) -> ProgressMessages:
         """Restore a snapshot into a new volume, which appears only once it is complete.
 
-        Raises Conflict if the destination volume exists, unless `set_aside` is true and the volume is not in use.
+        Raises Conflict if the destination volume exists, unless `set_aside` is true and the volume is not in use. Also raises
+        Conflict if the choice of snapshot is ambiguous, with a message that extends the user's `command`.
         """
-        latest = parse_datetime(at) if at else None
+        query = self._complete_query(name, parse_restore_point(at)._replace(node=node))
         to = to or name
         if not set_aside and to in self.volumes.names():
             raise Conflict(
                 f"volume {to} already exists: restore under another name with --to, or rename it with --rename-existing",
                 ("volume", to),
             )
-        target = await self._open_existing(ref, key)
-        origins = self.node_id(), self.cluster_tag
-        snapshots = await self._list_snapshots(target, name)
-        snapshot = select_backup_snapshot(snapshots, name, own_origins=origins, node=node, latest=latest)
-        labels = {
-            FIRST_CREATED: f"{series_start_by_snapshot(snapshots)[snapshot.id].astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
-        }
-        yield _progress_message(to, "Restoring")
+        repository = await self.open_repository(ref, key)
+        snapshots = await repository.list_snapshots(name)
+        snapshot = select_backup_snapshot(snapshots, name, query, command)
+        restoring = self.restore_snapshot(repository, snapshot, snapshots, to=to, set_aside=set_aside)
+        async with aclosing(restoring) as messages:
+            async for message in messages:
+                yield message
+
+    def _complete_query(self, name: str, query: SnapshotQuery) -> SnapshotQuery:
+        record = self.volumes.epoch_records().get(name)
+        return query._replace(lineage=record.lineage if record else "", origins=(self.node_id(), self.cluster_tag))
+
+    async def restore_snapshot(
+        self,
+        repository: BackupRepository,
+        snapshot: BackupSnapshot,
+        snapshots: Sequence[BackupSnapshot],
+        *,
+        to: str = "",
+        set_aside: bool = False,
+    ) -> ProgressMessages:
+        """Create a volume from `snapshot`, one of the repository's `snapshots`.
+
+        Under its original name, the volume continues the snapshot's lineage in a new epoch. Otherwise, it starts a new lineage.
+        """
+        to = to or snapshot.volume
+        members = group_by_lineage(snapshots)[snapshot.lineage]
+        labels = {FIRST_CREATED: f"{lineage_start_time(members):%Y-%m-%dT%H:%M:%SZ}"}
+        lineage, epoch = snapshot.lineage, max(member.epoch or 0 for member in members)
+        if to != snapshot.volume:
+            labels, lineage, epoch = {FIRST_CREATED: f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"}, "", 0
+        yield progress_message(to, "Restoring")
         if set_aside:
             await self.quiescer.release_volume(to)
-        async with self.volumes.restore_into(to, set_aside=set_aside, labels=labels) as directory:
-            arguments = "restore", "--no-lock", "--target", "/", "--include", f"{VOLUMES_ROOT}/{name}", snapshot.id
-            async with aclosing(
-                self._restic(target).stream_json(*arguments, name=name, directory=directory)
-            ) as documents:
-                async for document in documents:
-                    if document["message_type"] == "status":
-                        yield _progress_message(
-                            to, "Restoring", document.get("bytes_restored", 0), document.get("total_bytes", 0)
-                        )
-        yield _progress_message(to, "Restored")
-        yield {
-            "status": f"Restored volume {to} from the backup of {name} taken at {snapshot.time.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"
-        }
+        async with (
+            self.volumes.restore_into(
+                to, set_aside=set_aside, labels=labels, lineage=lineage, epoch=epoch
+            ) as directory,
+            aclosing(repository.extract(snapshot, directory)) as messages,
+        ):
+            async for message in messages:
+                yield {**message, "id": to}
+        yield progress_message(to, "Restored")
+        taken = f"{snapshot.time:%Y-%m-%d %H:%M:%S} UTC (snapshot {snapshot.id[:8]})"
+        yield {"status": f"Restored volume {to} from the backup of {snapshot.volume} taken at {taken}"}
 
-    async def check_repository(self, ref: TargetRef, *, data: bool = False, key: str = "") -> ProgressMessages:
-        """Check the repository's integrity. With `data`, also read and verify all stored data."""
-        restic = self._restic(await self._open_existing(ref, key))
-        async with aclosing(restic.stream_lines("check", *(["--read-data"] if data else []))) as lines:
-            async for line in lines:
-                yield {"stream": f"{line.decode(errors='replace')}\n"}
+    async def check_repository(
+        self, ref: TargetRef, *, data: bool = False, restore: bool = False, volume: str = "", key: str = ""
+    ) -> ProgressMessages:
+        """Check the repository's integrity. With `data`, also read and verify all stored data.
+
+        With `restore`, test the snapshots that a restore of `volume`, or of each volume, would use. This replaces the integrity
+        check unless `data` is set too, because that check locks out backups.
+        """
+        repository = await self.open_repository(ref, key)
+        if data or not restore:
+            async with aclosing(repository.check(read_data=data)) as messages:
+                async for message in messages:
+                    yield message
+        if restore:
+            snapshots = [snapshot for snapshot in await repository.list_snapshots(volume) if snapshot.is_volume]
+            candidates = [
+                candidate
+                for name in sorted({snapshot.volume for snapshot in snapshots})
+                for candidate in find_restore_candidates(
+                    [item for item in snapshots if item.volume == name], self._complete_query(name, SnapshotQuery())
+                )
+            ]
+            checking = check_snapshots_restore(repository, candidates, self.settings.root / "volumes")
+            async with aclosing(checking) as messages:
+                async for message in messages:
+                    yield message
 
     async def remove_stale_locks(self, ref: TargetRef) -> None:
         """Remove stale locks, such as those of killed restic processes. Live locks are kept."""
@@ -337,83 +335,13 @@ class BackupOperations:
 
         Raises Conflict if the repository is locked.
         """
-        await retention.forget_expired_snapshots(
-            self._restic(self._resolve_target(ref)), f"{VOLUMES_ROOT}/{name}", self.cluster_tag, keep
-        )
+        await self.repository(self._resolve_target(ref)).forget_expired(name, self.cluster_tag, keep)
 
     async def prune_if_responsible(self, ref: TargetRef) -> None:
         """Free the space of forgotten snapshots, if this node is responsible for pruning the repository."""
-        target = self._resolve_target(ref)
-        if (
-            target.nodes
-            or retention.elect_backup_pruning_node(await self._list_snapshots(target, "")) == self.node_id()
-        ):
-            await retention.prune_restic_repository(self._restic(target))
+        repository = self.repository(self._resolve_target(ref))
+        if repository.target.nodes or elect_backup_pruning_node(await repository.list_snapshots()) == self.node_id():
+            await repository.prune()
 
     def _restic(self, target: Target) -> ResticRunner:
         return ResticRunner(self.settings, self.node_id(), target, self.peers)
-
-
-def select_backup_snapshot(
-    snapshots: Sequence[BackupSnapshot], name: str, *, own_origins: Collection[str], node: str, latest: datetime | None
-) -> BackupSnapshot:
-    """Select the newest snapshot no later than `latest`, preferring `own_origins`.
-    Raises NotFound if none matches, or Conflict if the choice is ambiguous.
-    """
-    matches = [item for item in snapshots if item.node.startswith(node) and (latest is None or item.time <= latest)]
-    if not matches:
-        first = f": the oldest was taken at {snapshots[0].time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}" if snapshots else ""
-        raise NotFound(f"no matching snapshot of volume {name}{first}", ("volume", name))
-    preferred = [item for item in matches if item.origin in own_origins]
-    nodes = {item.node for item in matches}
-    if not preferred and len(nodes) > 1 and len({item.origin for item in matches}) > 1:
-        raise Conflict(
-            f"volume {name} has snapshots from several nodes ({', '.join(sorted(nodes))}): choose one with --from-node"
-        )
-    newest, series = (preferred or matches)[-1], series_start_by_snapshot(snapshots)
-    if not node and preferred and _has_foreign_series(matches, newest, own_origins, series):
-        reason = "has backups from more than one cluster"
-    elif latest is None and _is_recently_recreated(matches, newest):
-        reason = "was recreated after some of its backups were taken"
-    else:
-        return newest
-    raise Conflict(
-        f"volume {name} {reason}, so the newest backup may be of an empty volume. Choose one (oldest first): "
-        + _format_choices(matches, series),
-        ("volume", name),
-    )
-
-
-def _has_foreign_series(
-    snapshots: Sequence[BackupSnapshot],
-    selected: BackupSnapshot,
-    origins: Collection[str],
-    series: Mapping[str, datetime],
-) -> bool:
-    """Return whether another cluster's latest scheduled backup belongs to a different series than `selected`."""
-    newest = {
-        item.origin: item
-        for item in snapshots
-        if item.origin.startswith(CLUSTER_TAG_PREFIX) and item.origin not in origins
-    }
-    return any(series[last.id] != parse_backup_series_tag(selected) for last in newest.values())
-
-
-def _is_recently_recreated(snapshots: Sequence[BackupSnapshot], selected: BackupSnapshot) -> bool:
-    created = parse_backup_series_tag(selected)
-    if created is None or selected.time - created > RECREATION_WARNING_PERIOD:
-        return False
-    return any((parse_backup_series_tag(snapshot) or snapshot.time) < created for snapshot in snapshots)
-
-
-def _format_choices(snapshots: Sequence[BackupSnapshot], series: Mapping[str, datetime]) -> str:
-    """Return the flags that select the newest snapshot of each origin and series. Times are rounded up, as `--at` is an upper bound."""
-    newest = {(snapshot.origin, series[snapshot.id]): snapshot for snapshot in snapshots}
-    return " or ".join(
-        f"--from-node {snapshot.node} --at {snapshot.time.astimezone(UTC) + timedelta(seconds=1):%Y-%m-%dT%H:%M:%SZ}"
-        for snapshot in sorted(newest.values(), key=lambda snapshot: snapshot.time)
-    )
-
-
-def _progress_message(name: str, status: str, done: int = 0, total: int = 0) -> dict[str, Any]:
-    return {"id": name, "status": status, "progressDetail": {"current": done, "total": total} if total else {}}

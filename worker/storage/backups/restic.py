@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import pwd
 import re
 import sys
-from collections.abc import AsyncGenerator, Mapping, Sequence
-from contextlib import aclosing, nullcontext
+from asyncio.subprocess import Process
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from contextlib import aclosing, asynccontextmanager, nullcontext, suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 import msgspec
 
 from common.errors import Conflict, Forbidden, NoSpace, NotFound, ShoalError, Unavailable
 from common.fs.durable import ensure_private_dir
+from common.masking import mask_credentials
 from common.model import Target
 from common.model.target import NODES_PREFIX
 from common.settings import DaemonSettings
@@ -27,15 +30,25 @@ from worker.storage.backups.subprocesses import (
     interrupt_process,
     read_stderr_tail,
     require_backup_tools,
+    run_command,
     spawn_process,
 )
 
 # since restic 0.17; earlier versions always exit with 1
 _EXIT_NO_REPOSITORY, _EXIT_LOCKED, _EXIT_WRONG_KEY = 10, 11, 12
+OPEN_TIMEOUT = 60  # seconds for a server to respond and for restic to derive the key
+MAX_OPEN_RETRIES = 3  # restic 0.18 and later would otherwise retry for 15 minutes
+_RETRY_NOTICE = re.compile(r"^.* returned error, retrying after \S+ ", re.MULTILINE)
+_OPEN_FAILURE = re.compile(r"is there a repository at|<config/\w*>\) returned error", re.IGNORECASE)
+# how restic's storage backends report a missing file or bucket
+_MISSING_FILE = re.compile(
+    r"does not exist|doesn't exist|no ?such ?(file|key|object|bucket)|(blob|container|object|file) ?not ?found|[ (]404\b",
+    re.IGNORECASE,
+)
+_FIRST_SPARSE_VERSION = (0, 15)
 DELETE_FORBIDDEN_MESSAGE = "blob not removed, server response: 403"
 _KNOWN_ERRORS: Sequence[tuple[str, int, type[ShoalError], str]] = (  # stderr text, exit code, error type, message
     ("wrong password", _EXIT_WRONG_KEY, Forbidden, "wrong key for the repository at {place}: pass the correct one with --key-file"),
-    ("is there a repository at", _EXIT_NO_REPOSITORY, NotFound, "the repository at {place} does not exist or is unreadable: {said}"),
     ("already locked", _EXIT_LOCKED, Conflict,
      "the repository at {place} is locked by another operation: try again later. A failed node's lock expires after 30 minutes"),
     ("no space left on device", 0, NoSpace, "no space left on the disk that holds {place}: free some space, or choose another target"),
@@ -64,8 +77,8 @@ class ResticRunner:
         self._cache_dir = settings.root / "backups" / "cache"
         self._chroot_dir = settings.state / "backups"
         self._hostname = hostname
-        self._target = target
-        self.location = target.location
+        self.target = target
+        self.location = mask_credentials(target.location)
 
     async def stream_lines(
         self, *arguments: str, name: str = "", directory: Path | None = None
@@ -88,6 +101,32 @@ class ResticRunner:
     async def _run_once(
         self, *arguments: str, name: str = "", directory: Path | None = None
     ) -> AsyncGenerator[bytes, None]:
+        async with self._spawn(*arguments, name=name, directory=directory) as (process, _):
+            assert process.stdout is not None
+            async for line in process.stdout:
+                yield line.rstrip(b"\n")
+
+    async def verify_access(self) -> None:
+        """Open the repository, and give up early if its server fails. Raises NotFound, Forbidden or Unavailable."""
+        async with self._spawn("cat", "config", "--no-lock") as (process, stderr_file):
+            for _ in range(OPEN_TIMEOUT):
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(1):
+                        await process.wait()
+                    return
+                stderr = read_stderr_tail(stderr_file)
+                if len(_RETRY_NOTICE.findall(stderr)) >= MAX_OPEN_RETRIES:
+                    raise translate_restic_error(1, stderr.splitlines()[-1], self.location)
+            raise Unavailable(
+                f"the server of the repository at {self.location} did not respond within {OPEN_TIMEOUT} seconds: "
+                "check that it is running and reachable from this node"
+            )
+
+    @asynccontextmanager
+    async def _spawn(
+        self, *arguments: str, name: str = "", directory: Path | None = None
+    ) -> AsyncIterator[tuple[Process, BinaryIO]]:
+        """Yield the restic process and its stderr. After the block, wait for the process and raise ShoalError if it failed."""
         require_backup_tools("restic")
         ensure_private_dir(self._cache_dir)
         ensure_private_dir(self._chroot_dir)
@@ -101,16 +140,14 @@ class ResticRunner:
         ]
         command = [*wrapper, name, str(directory or ""), "restic", *arguments]
         proxy = (
-            ResticProxy(self._peers, self._target, lambda: interrupt_process(process))
-            if self._peers and self._target.repository.startswith(NODES_PREFIX)
+            ResticProxy(self._peers, self.target, lambda: interrupt_process(process))
+            if self._peers and self.target.repository.startswith(NODES_PREFIX)
             else None
         )
-        async with proxy.serve() if proxy else nullcontext(self._target.repository) as address:
+        async with proxy.serve() if proxy else nullcontext(self.target.repository) as address:
             with create_stderr_file() as file:
                 async with spawn_process(*command, env=self._environment(address), stderr_fd=file.fileno()) as process:
-                    assert process.stdout is not None
-                    async for line in process.stdout:
-                        yield line.rstrip(b"\n")
+                    yield process, file
                     code = await process.wait()
                 self.failed_nodes = proxy.failed_nodes if proxy else {}
                 if code:
@@ -129,20 +166,33 @@ class ResticRunner:
     def _environment(self, address: str) -> dict[str, str]:
         return {
             "HOME": pwd.getpwuid(os.getuid()).pw_dir,  # for ssh and rclone
-            **self._target.environment,
+            **self.target.environment,
             **child_process_environment(),
             "RESTIC_REPOSITORY": address,
-            "RESTIC_PASSWORD": self._target.key,
+            "RESTIC_PASSWORD": self.target.key,
             "RESTIC_CACHE_DIR": str(self._cache_dir),
             "RESTIC_PROGRESS_FPS": "2",
+            "TZ": "UTC",  # the time zone of `backup --time`
         }
 
 
+async def supports_sparse_restore() -> bool:
+    version = re.search(rb"restic (\d+)\.(\d+)", await run_command("restic", "version"))
+    return version is not None and (int(version[1]), int(version[2])) >= _FIRST_SPARSE_VERSION
+
+
 def translate_restic_error(code: int, stderr: str, location: str) -> ShoalError:
-    detail = " ".join(
-        _ERROR_PREFIX.sub("", line) for line in stderr.partition("\nIs there a")[0].splitlines() if line.strip()
-    )
+    lines = _RETRY_NOTICE.sub("", stderr.partition("\nIs there a")[0]).splitlines()
+    detail = mask_credentials(" ".join(dict.fromkeys(_ERROR_PREFIX.sub("", line) for line in lines if line.strip())))
     for pattern, exit_code, kind, template in _KNOWN_ERRORS:
         if code == exit_code or pattern in stderr.lower():
-            return kind(template.format(place=location, said=detail))
+            return kind(template.format(place=location))
+    # restic asks whether the repository exists after every failure to open it, so only the cause tells them apart.
+    if code == _EXIT_NO_REPOSITORY or (_OPEN_FAILURE.search(stderr) and _MISSING_FILE.search(detail)):
+        return NotFound(f"the repository at {location} does not exist: {detail}")
+    if _OPEN_FAILURE.search(stderr):
+        return Unavailable(
+            f"cannot open the repository at {location}: {detail.rstrip('.')}. Check that its server is running and "
+            "reachable from this node, and that it accepts the target's credentials"
+        )
     return ShoalError(f"restic exited with code {code} for the repository at {location}: {detail}")

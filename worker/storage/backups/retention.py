@@ -1,81 +1,50 @@
-"""Applies retention policies: forgets expired snapshots, and elects one node to prune each repository."""
+"""Decides which snapshots a retention policy expires, and which node prunes a repository."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Protocol
-
-import msgspec
 
 from common.errors import Conflict
-from worker.storage.backups.restic import DELETE_FORBIDDEN_MESSAGE, ResticRunner, translate_restic_error
-from worker.storage.backups.series import series_start_by_snapshot
+from worker.storage.backups.snapshots import BackupSnapshot, find_stale_snapshots
 
 MAX_LOCK_RETRIES = 5
 LOCK_RETRY_DELAY = 20.0  # seconds
-FORGET_BATCH_SIZE = 1000  # snapshot IDs per command line
 PRUNER_ACTIVITY_WINDOW = timedelta(days=7)  # only nodes that made a backup within this window can be elected
+_PERIOD_FORMATS = {"hourly": "%Y-%m-%d %H", "daily": "%Y-%m-%d", "weekly": "%G-%V", "monthly": "%Y-%m", "yearly": "%Y"}
 
 
-class _Snapshot(msgspec.Struct, frozen=True):
-    id: str
-    time: datetime
-    tags: list[str] | None = None
+def select_expired_snapshots(snapshots: Sequence[BackupSnapshot], tag: str, keep: Mapping[str, int]) -> list[str]:
+    """Return the IDs of a volume's snapshots that have the cluster's `tag` and that `keep` does not retain.
 
-
-class _ForgetGroup(msgspec.Struct, frozen=True):
-    """Holds the result of `restic forget` for one volume."""
-
-    keep: list[_Snapshot] | None = None
-    remove: list[_Snapshot] | None = None
-
-
-class NodeBackupSnapshot(Protocol):
-    @property
-    def node(self) -> str: ...
-
-    @property
-    def time(self) -> datetime: ...
-
-
-async def forget_expired_snapshots(restic: ResticRunner, path: str, tag: str, keep: Mapping[str, int]) -> None:
-    """Forget the snapshots that `keep` does not retain. Raises Conflict if the repository is locked, or Forbidden if it is append-only."""
-    if not keep:
-        return
-    await restic.run("unlock")  # removes only stale locks
-    periods = [f"--keep-{name}={count}" for name, count in keep.items()]
-    selection = "--tag", tag, "--path", path, "--group-by", "paths"
-    output = await restic.run("forget", "--dry-run", "--no-lock", "--json", *selection, *periods)
-    groups = msgspec.json.decode(output.splitlines()[0], type=list[_ForgetGroup] | None) if output.strip() else None
-    expired = [id for group in groups or () for id in _select_expired(group)]
-    if not expired:
-        return
-    for start in range(0, len(expired), FORGET_BATCH_SIZE):
-        await restic.run("forget", *expired[start : start + FORGET_BATCH_SIZE])
-    if not (await _list_snapshot_ids(restic)).isdisjoint(expired):  # restic 0.18 does not report this failure
-        raise translate_restic_error(1, DELETE_FORBIDDEN_MESSAGE, restic.location)
-
-
-def _select_expired(group: _ForgetGroup) -> list[str]:
-    """Return the expired IDs of the current series only. An earlier series may hold the only copy of a lost volume."""
-    if not group.remove:
+    Only the newest snapshot's lineage expires, because another lineage may be the only copy of a lost volume. The snapshots of a
+    former primary are counted separately, so that they never displace those of its successor.
+    """
+    scheduled = [snapshot for snapshot in snapshots if tag in snapshot.tags]
+    if not (keep and scheduled):
         return []
-    snapshots = [*(group.keep or ()), *group.remove]
-    series = series_start_by_snapshot(snapshots)
-    current = series[max(snapshots, key=lambda snapshot: snapshot.time).id]
-    return [snapshot.id for snapshot in group.remove if series[snapshot.id] == current]
+    members = [snapshot for snapshot in scheduled if snapshot.lineage == scheduled[-1].lineage]
+    stale = find_stale_snapshots(members)
+    retained = _select_retained([item for item in members if item.id in stale], keep)
+    retained |= _select_retained([item for item in members if item.id not in stale], keep)
+    return [snapshot.id for snapshot in members if snapshot.id not in retained]
 
 
-async def _list_snapshot_ids(restic: ResticRunner) -> set[str]:
-    snapshots = msgspec.json.decode(await restic.run("snapshots", "--json", "--no-lock"), type=list[_Snapshot] | None)
-    return {snapshot.id for snapshot in snapshots or ()}
+def _select_retained(snapshots: Sequence[BackupSnapshot], keep: Mapping[str, int]) -> set[str]:
+    """Apply the policy as `restic forget` does: retain the newest snapshot of each of the last periods that have one.
+
+    While there are fewer such periods than the policy counts, the oldest snapshot is retained too.
+    """
+    retained: set[str] = set()
+    for period, count in keep.items():
+        newest = {_format_period(snapshot, period): snapshot.id for snapshot in snapshots}
+        retained.update([*(oldest.id for oldest in snapshots[:1]), *newest.values()][-count:])
+    return retained
 
 
-async def prune_restic_repository(restic: ResticRunner) -> None:
-    """Free the space of forgotten snapshots. Raises Conflict if the repository is locked."""
-    await restic.run("prune")
+def _format_period(snapshot: BackupSnapshot, period: str) -> str:
+    return snapshot.id if period == "last" else snapshot.time.astimezone(UTC).strftime(_PERIOD_FORMATS[period])
 
 
 async def retry_while_repo_locked(operation: Callable[[], Awaitable[None]]) -> None:
@@ -89,7 +58,7 @@ async def retry_while_repo_locked(operation: Callable[[], Awaitable[None]]) -> N
     await operation()
 
 
-def elect_backup_pruning_node(snapshots: Collection[NodeBackupSnapshot], now: datetime | None = None) -> str:
+def elect_backup_pruning_node(snapshots: Collection[BackupSnapshot], now: datetime | None = None) -> str:
     """Return the lowest ID among the nodes with recent backups. All nodes agree on it, and an inactive node is eventually replaced."""
     since = (now or datetime.now(UTC)) - PRUNER_ACTIVITY_WINDOW
     return min((snapshot.node for snapshot in snapshots if snapshot.time >= since), default="")

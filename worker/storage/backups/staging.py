@@ -15,6 +15,7 @@ import os
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext, suppress
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
@@ -35,11 +36,12 @@ BackupHooks = Callable[[str], AbstractAsyncContextManager[bool]]  # see VolumeRe
 
 
 class VolumeStagingCopy(NamedTuple):
-    """Describes a staging copy and the freeze that it required."""
+    """Describes a staging copy and the freeze that it required. `taken_at` is when the volume held this data."""
 
     directory: Path
     frozen_containers: int
     frozen_seconds: float
+    taken_at: datetime
 
 
 @asynccontextmanager
@@ -68,13 +70,13 @@ async def _make_staging_copy(
         await asyncio.to_thread(_sync_filesystem, source)
         await run_command(*_RSYNC_COMMAND, f"{source}/", f"{dest}/", ok_codes=_LIVE_COPY_EXIT_CODES)
     async with hooks(name) as pause, quiescer.quiesced(name) if pause else nullcontext(()) as writers:
-        started = time.monotonic()
+        started, taken_at = time.monotonic(), datetime.now(UTC)
         await asyncio.to_thread(_sync_filesystem, source)
         if cloned:
             await run_command("cp", "-a", "--reflink=auto", f"{source}/.", f"{dest}/")
         else:
             await _copy_changes(source, dest, since, ok_codes=(0,) if pause else _LIVE_COPY_EXIT_CODES)
-        return VolumeStagingCopy(dest, len(writers), time.monotonic() - started)
+        return VolumeStagingCopy(dest, len(writers), time.monotonic() - started, taken_at)
 
 
 async def _copy_changes(source: Path, dest: Path, since: float, ok_codes: tuple[int, ...] = (0,)) -> None:

@@ -37,8 +37,9 @@ def create_stderr_file() -> BinaryIO:
 
 
 def read_stderr_tail(file: BinaryIO) -> str:
-    file.seek(max(0, file.seek(0, os.SEEK_END) - _STDERR_TAIL_SIZE))
-    return file.read().decode(errors="replace").strip()
+    """Return the end of the file, without moving the offset that a running process writes at."""
+    offset = max(0, os.fstat(file.fileno()).st_size - _STDERR_TAIL_SIZE)
+    return os.pread(file.fileno(), _STDERR_TAIL_SIZE, offset).decode(errors="replace").strip()
 
 
 @asynccontextmanager

@@ -9,7 +9,7 @@ from datetime import datetime
 from pathlib import Path
 
 from common.errors import Unavailable
-from worker.storage.replication.replica_store import VolumeReplicaStore
+from worker.storage.replication.replica_store import ReplicaMetadata, VolumeReplicaStore
 
 
 class VolumeReplicaReaders:
@@ -18,8 +18,8 @@ class VolumeReplicaReaders:
         self._cancel_scopes: dict[str, asyncio.Timeout] = {}
 
     @asynccontextmanager
-    async def lock_for_reading(self, name: str, since: datetime) -> AsyncIterator[Path]:
-        """Lock the replica and yield its directory. Raises Unavailable if it is older than `since`, or if the read is interrupted."""
+    async def lock_for_reading(self, name: str, since: datetime) -> AsyncIterator[tuple[Path, ReplicaMetadata]]:
+        """Lock the replica and yield its directory and metadata. Raises Unavailable if it is older than `since`, or if interrupted."""
         async with self._replica_store.locks[name]:
             metadata = await self._replica_store.prepare_for_sync(name)
             if metadata is None or metadata.taken_at < since:
@@ -27,7 +27,7 @@ class VolumeReplicaReaders:
             try:
                 async with asyncio.timeout(None) as scope:
                     self._cancel_scopes[name] = scope
-                    yield self._replica_store.data_dir(name)
+                    yield self._replica_store.data_dir(name), metadata
             except TimeoutError:
                 if not scope.expired():
                     raise

@@ -13,9 +13,10 @@ from msgspec.structs import replace
 from common.errors import Conflict, Unavailable
 from common.model import BackupSchedule, Target, VolumePlacement, VolumePlacementSpec
 from tests.harness.virtual_time import VirtualTimeLoop, run
-from worker.storage.backups.operations import BackupOperations, BackupSnapshot
+from worker.storage.backups.operations import BackupOperations
 from worker.storage.backups.retention import MAX_LOCK_RETRIES
 from worker.storage.backups.scheduler import BackupScheduler
+from worker.storage.backups.snapshots import BackupSnapshot
 from worker.storage.backups.targets import BackupTargetStore
 
 HOUR = 3600.0

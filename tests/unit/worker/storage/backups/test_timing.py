@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from common.model import BackupSchedule
-from tests.unit.worker.storage.backups.test_targets import snapshot
+from tests.unit.worker.storage.backups.test_snapshot_selection import snapshot
 from worker.storage.backups.retention import elect_backup_pruning_node
 from worker.storage.backups.scheduler import ActiveBackupPlan
 from worker.storage.backups.status import backup_findings
@@ -79,7 +79,7 @@ def test_doctor_reports_overdue_and_failing_backups() -> None:
 
 
 def test_one_recently_active_node_maintains_the_repository() -> None:
-    snapshots = [snapshot("c", 1), snapshot("b", 2), snapshot("a", 3)]
+    snapshots = [snapshot("c1"), snapshot("b2"), snapshot("a3")]
     now = datetime(2026, 5, 1, 4, tzinfo=UTC)
     assert elect_backup_pruning_node(snapshots, now) == "a"
     assert elect_backup_pruning_node(snapshots[:2], now) == "b"

@@ -1,0 +1,61 @@
+"""Proves that backups can be restored, by restoring them into a temporary directory that no container can mount."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import aclosing
+from pathlib import Path
+
+from common.errors import NotFound, ShoalError
+from common.ids import random_hex_id
+from common.text.sizes import format_size
+from worker.images.layout import remove_tree
+from worker.storage.backups.repository import BackupRepository, ProgressMessages, progress_message
+from worker.storage.backups.snapshots import EMPTY_TAG, BackupSnapshot, format_snapshot_time
+from worker.storage.replication.steps import require_free_space
+
+
+async def check_snapshots_restore(
+    repository: BackupRepository, snapshots: Sequence[BackupSnapshot], volumes_dir: Path
+) -> ProgressMessages:
+    """Restore and verify one snapshot at a time. The final message's `aux` lists the snapshot IDs.
+
+    Raises NotFound if there is no snapshot, or ShoalError after trying all of them if any failed.
+    """
+    if not snapshots:
+        raise NotFound(f"the repository at {repository.restic.location} has no matching backup to restore")
+    failures = []
+    for snapshot in snapshots:
+        try:
+            async with aclosing(_check_snapshot(repository, snapshot, volumes_dir)) as messages:
+                async for message in messages:
+                    yield message
+        except ShoalError as error:
+            failures.append(f"\n  {snapshot.volume}, snapshot {snapshot.id[:8]}: {error.message}")
+    if failures:
+        raise ShoalError(f"{len(failures)} of {len(snapshots)} backups could not be restored:{''.join(failures)}")
+    yield {"aux": {"Restored": [snapshot.id for snapshot in snapshots]}}
+
+
+async def _check_snapshot(
+    repository: BackupRepository, snapshot: BackupSnapshot, volumes_dir: Path
+) -> ProgressMessages:
+    yield progress_message(snapshot.volume, "Restoring")
+    size = await repository.restore_size(snapshot)
+    require_free_space(volumes_dir, size, f"a test restore of {format_size(size)}")
+    directory = volumes_dir / f".check-{random_hex_id()[:12]}"  # leftovers are removed at daemon startup
+    try:
+        # The restore sets the mode of the inner directory. The outer one keeps other users out.
+        await asyncio.to_thread(directory.mkdir, mode=0o700)
+        await asyncio.to_thread((directory / "data").mkdir)
+        async with aclosing(repository.extract(snapshot, directory / "data", verify=True)) as messages:
+            async for message in messages:
+                yield message
+    finally:
+        await remove_tree(directory)
+    content = "no files" if EMPTY_TAG in snapshot.tags else format_size(size)
+    yield {
+        "status": f"Verified snapshot {snapshot.id[:8]} of volume {snapshot.volume} "
+        f"({content}, taken at {format_snapshot_time(snapshot)})"
+    }

@@ -1,0 +1,155 @@
+"""Describes backup snapshots, and the tags that record which data each one holds. All functions are pure.
+
+    cluster-ID     a schedule of this cluster took the snapshot; only such snapshots expire
+    origin-ID      the cluster that took the snapshot, manually or on schedule
+    lineage-ID     the volume's lineage (worker/volumes/epoch_record.py)
+    epoch-N        the volume's epoch
+    created-TIME   when the lineage started, in Unix seconds
+    empty          the volume had no files
+
+Snapshots of earlier releases have at most the first tag. They are assigned a lineage when they are listed, and are never rewritten.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime
+
+import msgspec
+from msgspec.structs import replace
+
+from worker.volumes.epoch_record import VolumeIdentity
+
+CLUSTER_TAG_PREFIX = "cluster-"
+EMPTY_TAG = "empty"
+_ORIGIN_TAG = re.compile(r"(?:cluster|origin)-(.+)")
+_LINEAGE_TAG = re.compile(r"lineage-([0-9a-f]{1,64})")
+_EPOCH_TAG = re.compile(r"epoch-([0-9]{1,15})")
+_CREATED_TAG = re.compile(r"created-([0-9]{1,11})")
+
+
+class BackupSnapshot(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    """Describes one backup of the node with ID `node`. `time` is when the volume held this data.
+
+    `lineage` and `epoch` are set by `assign_snapshot_lineages`. `epoch` is None for a snapshot of an earlier release.
+    """
+
+    id: str = msgspec.field(name="ID")
+    volume: str
+    node: str
+    time: datetime
+    tags: list[str] = []
+    lineage: str = ""
+    epoch: int | None = None
+
+    @property
+    def cluster_tag(self) -> str:
+        """Return the tag that the schedules of the snapshot's cluster use, or "" if the cluster is unknown."""
+        cluster_id = _find_tag(_ORIGIN_TAG, self.tags)
+        return cluster_id and CLUSTER_TAG_PREFIX + cluster_id
+
+    @property
+    def origins(self) -> set[str]:
+        """Return the node ID and, if known, the cluster tag."""
+        return {self.node, self.cluster_tag} - {""}
+
+    @property
+    def is_scheduled(self) -> bool:
+        return self.cluster_tag in self.tags
+
+    @property
+    def is_volume(self) -> bool:
+        """Return False for the cluster's own data, which is stored under names that no volume can have."""
+        return not self.volume.startswith(".")
+
+
+def format_snapshot_tags(identity: VolumeIdentity, created_at: datetime, cluster_id: str) -> list[str]:
+    return [
+        f"origin-{cluster_id}",
+        f"lineage-{identity.lineage}",
+        f"epoch-{identity.epoch}",
+        f"created-{int(created_at.timestamp())}",
+    ]
+
+
+def parse_snapshot_identity(tags: Sequence[str]) -> VolumeIdentity | None:
+    lineage, epoch = _find_tag(_LINEAGE_TAG, tags), _find_tag(_EPOCH_TAG, tags)
+    return VolumeIdentity(lineage, int(epoch)) if lineage and epoch else None
+
+
+def _find_tag(pattern: re.Pattern[str], tags: Iterable[str]) -> str:
+    return next((match[1] for tag in tags if (match := pattern.fullmatch(tag))), "")
+
+
+def assign_snapshot_lineages(snapshots: Iterable[BackupSnapshot]) -> list[BackupSnapshot]:
+    """Return the snapshots, oldest first, with `lineage` and `epoch` set."""
+    by_volume = defaultdict[str, list[BackupSnapshot]](list)
+    for snapshot in snapshots:
+        identity = parse_snapshot_identity(snapshot.tags)
+        by_volume[snapshot.volume].append(
+            replace(snapshot, lineage=identity.lineage, epoch=identity.epoch) if identity else snapshot
+        )
+    assigned = (snapshot for group in by_volume.values() for snapshot in _adopt_untagged_snapshots(group))
+    return sorted(assigned, key=lambda snapshot: snapshot.time)
+
+
+def _adopt_untagged_snapshots(snapshots: Sequence[BackupSnapshot]) -> Iterable[BackupSnapshot]:
+    """Assign each untagged snapshot of one volume to the latest lineage that had started on its node or cluster by then.
+
+    If there is none, the snapshot may be all that is left of a lost volume. It then gets a lineage that is derived from its origin.
+    """
+    clusters = {snapshot.node: snapshot.cluster_tag for snapshot in snapshots if snapshot.is_scheduled}
+    tagged = [
+        (lineage_start_time(members), lineage, {origin for member in members for origin in member.origins})
+        for lineage, members in group_by_lineage(snapshots).items()
+        if lineage
+    ]
+    for snapshot in snapshots:
+        if snapshot.lineage:
+            yield snapshot
+            continue
+        origin = snapshot.cluster_tag or clusters.get(snapshot.node, snapshot.node)
+        started = [
+            (start, lineage)
+            for start, lineage, origins in tagged
+            if start <= snapshot.time and not origins.isdisjoint((origin, snapshot.node))
+        ]
+        derived = hashlib.sha256(f"{origin}/{snapshot.volume}".encode()).hexdigest()[:16]
+        yield replace(snapshot, lineage=max(started)[1] if started else derived)
+
+
+def group_by_lineage(snapshots: Iterable[BackupSnapshot]) -> dict[str, list[BackupSnapshot]]:
+    groups = defaultdict[str, list[BackupSnapshot]](list)
+    for snapshot in snapshots:
+        groups[snapshot.lineage].append(snapshot)
+    return dict(groups)
+
+
+def lineage_start_time(members: Iterable[BackupSnapshot]) -> datetime:
+    """Return when the lineage of these snapshots started, or else the time of the oldest one, in whole seconds."""
+    times = (
+        datetime.fromtimestamp(int(created), UTC) if (created := _find_tag(_CREATED_TAG, member.tags)) else member.time
+        for member in members
+    )
+    return min(times).replace(microsecond=0)
+
+
+def find_stale_snapshots(members: Iterable[BackupSnapshot]) -> set[str]:
+    """Return the IDs of the snapshots that a former primary took after a later epoch was backed up.
+
+    `members` are the snapshots of one lineage, oldest first.
+    """
+    stale, highest_epoch = set(), 0
+    for member in members:
+        if member.epoch is not None:
+            highest_epoch = max(highest_epoch, member.epoch)
+            if member.epoch < highest_epoch:
+                stale.add(member.id)
+    return stale
+
+
+def format_snapshot_time(snapshot: BackupSnapshot) -> str:
+    return f"{snapshot.time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
