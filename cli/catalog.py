@@ -110,6 +110,7 @@ TARGET = {
 }
 
 VOLUME = {
+    "ack": CommandEntry(f"{_V}.losses:ack", "Acknowledge that volumes lost data, and stop reporting it"),
     "backup": CommandEntry(f"{_V}.backup:backup", "Back up a volume to a restic repository"),
     "check": CommandEntry(f"{_V}.backup:check", "Verify the integrity of backups"),
     "create": CommandEntry(f"{_V}.manage:create", "Create a volume"),
@@ -118,6 +119,7 @@ VOLUME = {
     "move": CommandEntry(f"{_V}.move:move", "Move a volume to another node, with the services that use it"),
     "prune": CommandEntry(f"{_V}.manage:prune", "Remove unused volumes"),
     "restore": CommandEntry(f"{_V}.backup:restore", "Restore a backup to a new volume"),
+    "revert": CommandEntry(f"{_V}.losses:revert", "Switch a volume back to data that was set aside"),
     "rm": CommandEntry(f"{_V}.manage:rm", "Remove volumes"),
     "snapshots": CommandEntry(f"{_V}.backup:snapshots", "List volume backups"),
     "target": CommandEntry(TARGET, "Manage backup targets"),

@@ -29,7 +29,7 @@ from manager.controllers.autoscale.metrics import autoscaled_services
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.loops.base import ControlLoop, Requeue
 from manager.loops.driver import ControlLoopDriver
-from manager.scheduling.scheduler.replicas import has_current_replica
+from manager.scheduling.scheduler.replicas import has_current_replica, replication_lag
 from manager.state.canary import awaits_approval
 from manager.state.lookup import node_name
 from manager.state.runs import COMPLETE, last_run_error
@@ -147,18 +147,7 @@ class MetricsEndpoint:
         page.add_gauges("registry_account_failing", "Whether the registry credentials are failing", "registry", failing)
         moving = any(cluster.rebalancing_since for cluster in view.all(Cluster))
         page.add_gauge("rebalancing", "Whether a task rebalance is pending or in progress", moving)
-        replicated = {p.spec.name: p for p in view.all(VolumePlacement) if p.spec.copies}
-        missing = {name: float(p.spec.copies - _count_current_replicas(p)) for name, p in replicated.items()}
-        page.add_gauges(
-            "volume_copies_missing", "Number of volume replicas that are missing or out of date", "volume", missing
-        )
-        snapshot_times = {name: newest for name, p in replicated.items() if (newest := _newest_replica_time(p))}
-        page.add_gauges(
-            "volume_copied_seconds",
-            "Snapshot time of the volume's newest replica, in Unix seconds",
-            "volume",
-            snapshot_times,
-        )
+        _add_volume_metrics(page, view)
         reachable = Counter("reachable" if m.reachable else "unreachable" for m in self._group.members())
         page.add_gauges(
             "managers",
@@ -183,6 +172,27 @@ class MetricsEndpoint:
         page.add_gauges(
             "loop_backlog", "Number of keys waiting to be reconciled on the leader", "loop", self._driver.backlog()
         )
+
+
+def _add_volume_metrics(page: MetricsPage, view: StoreView) -> None:
+    replicated = {p.spec.name: p for p in view.all(VolumePlacement) if p.spec.copies}
+    missing = {name: float(p.spec.copies - _count_current_replicas(p)) for name, p in replicated.items()}
+    page.add_gauges(
+        "volume_copies_missing", "Number of volume replicas that are missing or out of date", "volume", missing
+    )
+    snapshot_times = {name: newest for name, p in replicated.items() if (newest := _newest_replica_time(p))}
+    page.add_gauges(
+        "volume_copied_seconds",
+        "Snapshot time of the volume's newest replica, in Unix seconds",
+        "volume",
+        snapshot_times,
+    )
+    lags = {
+        name: lag.total_seconds() for name, p in replicated.items() if (lag := replication_lag(view, p)) is not None
+    }
+    page.add_gauges("volume_replication_lag_seconds", "Age of the volume's newest replica", "volume", lags)
+    losses = {p.spec.name: float(len(p.losses)) for p in view.find(VolumePlacement, "lost", "true")}
+    page.add_gauges("volume_losses", "Number of unacknowledged data losses; absent if there are none", "volume", losses)
 
 
 def _count_current_replicas(placement: VolumePlacement) -> int:

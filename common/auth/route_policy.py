@@ -204,7 +204,9 @@ POST   /shoal/v1/cluster/users/{name}/update                             manager
 GET    /shoal/v1/cluster/volumes                     deploy view         managers
 POST   /shoal/v1/cluster/volumes                                         managers
 DELETE /shoal/v1/cluster/volumes/{name}                                  managers
+POST   /shoal/v1/cluster/volumes/{name}/ack                              managers
 POST   /shoal/v1/cluster/volumes/{name}/move                             managers
+POST   /shoal/v1/cluster/volumes/{name}/revert                           managers
 GET    /shoal/v1/cluster/watch                       deploy view         managers
 
 GET    /shoal/v1/address

@@ -27,7 +27,7 @@ class ReceiverSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
 class Alert(Spec, frozen=True, kw_only=True):
     """Describes an alert.
 
-    `subject` is the name of a service or node, or empty for the cluster. `level` is as in Finding (common/protocol/checkup.py).
+    `subject` is the name of a service, node or volume, or empty for the cluster. `level` is as in Finding (common/protocol/checkup.py).
     `notified` is set once a notification was delivered. `resolution` is empty while the alert is active.
     """
 

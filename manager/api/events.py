@@ -11,6 +11,7 @@ from aiohttp import web
 
 from common.api import http
 from common.model import (
+    EPOCH,
     ClusterCredentials,
     Config,
     Network,
@@ -115,6 +116,8 @@ def _update_attributes(before: Any, after: Any) -> dict[str, str]:
             _add_if_changed(attrs, "home", before.primary, after.primary)
             _add_if_changed(attrs, "moving", before.move_target, after.move_target)
             _add_if_changed(attrs, "note", before.abort_reason, after.abort_reason)
+            _add_if_changed(attrs, "revert", before.revert_to, after.revert_to)
+            attrs |= _loss_attributes(before, after)
             return attrs
         case ClusterCredentials():
             _add_if_changed(attrs, "state", *("failing" if obj.error else "ok" for obj in (before, after)))
@@ -129,6 +132,17 @@ def _update_attributes(before: Any, after: Any) -> dict[str, str]:
 def _add_if_changed(attrs: dict[str, str], name: str, old: str, new: str) -> None:
     if old != new:
         attrs |= {f"{name}.new": new, f"{name}.old": old} if old else {f"{name}.new": new}
+
+
+def _loss_attributes(before: VolumePlacement, after: VolumePlacement) -> dict[str, str]:
+    """Return the attributes of a new data loss, or of the resolution of the last one."""
+    if not after.losses:
+        return {"loss": "resolved"} if before.losses else {}
+    loss = after.losses[-1]
+    if loss in before.losses:
+        return {}
+    taken = {"loss.taken": f"{loss.replica_taken_at:%Y-%m-%dT%H:%M:%SZ}"} if loss.replica_taken_at != EPOCH else {}
+    return {"loss": loss.cause, "loss.node": loss.node_name, **taken}
 
 
 def _replicas(service: Service) -> str:

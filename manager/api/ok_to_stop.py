@@ -11,7 +11,7 @@ from itertools import filterfalse
 from aiohttp import web
 
 from common.api import http
-from common.model import Node, RegistryContent, Service, Task, TaskState
+from common.model import SECOND, Node, RegistryContent, Service, Task, TaskState, VolumePlacement
 from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, WARNING, DoctorFinding, NodeStopImpact
 from manager.api.base import Endpoints
 from manager.api.cluster_checks import ClusterCheckInput
@@ -20,8 +20,10 @@ from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
 from manager.state.disruption import find_unhealthy_sibling_task
 from manager.state.lookup import node_name, require_object, unique_node_name
 from manager.state.slots import is_job, runs_at_most_once, should_task_run
-from manager.state.volumes import find_volume_placement, has_replica, local_volume_names
+from manager.state.volume_topology import ADD_MANAGERS_HINT
+from manager.state.volumes import describe_nodes, find_volume_placement, has_replica, is_node_ready, local_volume_names
 from manager.store.base import StoreView
+from manager.store.indices import placement_node_ids
 
 Check = Callable[[ClusterCheckInput, Node], Iterable[DoctorFinding]]
 
@@ -42,18 +44,51 @@ class NodeOkToStopApi(Endpoints):
 
 
 def check_quorum(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFinding]:
-    managers = [other for other in state.view.all(Node) if other.manager_status is not None]
-    if node.manager_status is None:
-        return
-    reachable = sum(_is_reachable(other) for other in managers if other.id != node.id)
-    if reachable < (len(managers) // 2 + 1 if state.uses_raft else 1):
+    if _loses_quorum(state, node):
+        managers, reachable = _count_managers(state.view, node)
         text = (
-            f"stopping this node leaves {reachable or 'none'} of {len(managers)} managers reachable: the cluster "
+            f"stopping this node leaves {reachable or 'none'} of {managers} managers reachable: the cluster "
             "cannot be changed until it returns"
         )
-        promote = "use `shoal node promote` to reach 3 managers"
-        hint = promote if len(managers) < 3 else "bring the other managers back online first: see `shoal doctor`"
+        hint = ADD_MANAGERS_HINT if managers < 3 else "bring the other managers back online first: see `shoal doctor`"
         yield DoctorFinding(level=ERROR, topic="quorum", text=text, next=hint)
+
+
+def _count_managers(view: StoreView, stopped: Node) -> tuple[int, int]:
+    """Return the number of managers, and how many of them are reachable without `stopped`."""
+    managers = [node for node in view.all(Node) if node.manager_status is not None]
+    return len(managers), sum(_is_reachable(node) for node in managers if node.id != stopped.id)
+
+
+def _loses_quorum(state: ClusterCheckInput, node: Node) -> bool:
+    managers, reachable = _count_managers(state.view, node)
+    return node.manager_status is not None and reachable < (managers // 2 + 1 if state.uses_raft else 1)
+
+
+def check_replicated_volumes(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFinding]:
+    """Report replicated volumes that would fail over and lose writes, or that would be unavailable without a quorum.
+
+    Without a quorum, a primary keeps its lease only while all other nodes of the volume respond (worker/storage/fencing).
+    """
+    view, loses_quorum = state.view, _loses_quorum(state, node)
+    for placement in view.all(VolumePlacement) if loses_quorum else view.find(VolumePlacement, "node", node.id):
+        name, seconds = placement.spec.name, placement.spec.failover_after // SECOND
+        if not placement.replicas or placement.pending_removal:
+            continue
+        if placement.primary == node.id and loses_quorum:
+            text = f"volume {name} is on this node, and cannot fail over without a quorum of managers"
+            yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=ADD_MANAGERS_HINT)
+        elif placement.primary == node.id and has_replica(view, placement):
+            text = f"volume {name} would fail over after {seconds}s, and lose the writes since its last sync"
+            hint = f"move it without loss: `shoal node update --availability drain {unique_node_name(view, node)}`"
+            yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)
+        elif loses_quorum and any(id == node.id or not is_node_ready(view, id) for id in placement_node_ids(placement)):
+            text = (
+                f"tasks that write to volume {name} on {describe_nodes(view, [placement.primary])} would be stopped within "
+                f"{seconds}s, because that node could reach neither a quorum nor all replicas"
+            )
+            hint = f"{ADD_MANAGERS_HINT}, or deploy the volume with `copies: 0` until this node is back"
+            yield DoctorFinding(level=ERROR, topic="volumes", text=text, next=hint)
 
 
 def _is_reachable(node: Node) -> bool:
@@ -118,13 +153,11 @@ def _service_finding(view: StoreView, service: Service, task: Task, node: Node, 
 def _single_copy_volumes(view: StoreView, service: Service, task: Task, node: Node) -> set[str]:
     """Return the task's volumes that are not replicated and exist on no other node."""
     names = local_volume_names(task, service.spec.task_template)
-    local = {
-        name
-        for name in names
-        if not ((placement := find_volume_placement(view, name)) and has_replica(view, placement))
-    }
+    placements = {name: placement for name in names if (placement := find_volume_placement(view, name))}
+    placed = {name for name, p in placements.items() if p.primary == node.id and not has_replica(view, p)}
+    unplaced = {*names} - placements.keys()
     elsewhere = (other.description.volumes or () for other in view.all(Node) if other.id != node.id)
-    return local.intersection(node.description.volumes or local).difference(*elsewhere)
+    return placed | unplaced.intersection(node.description.volumes or unplaced).difference(*elsewhere)
 
 
 def check_registry_blobs(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFinding]:
@@ -137,4 +170,10 @@ def check_registry_blobs(state: ClusterCheckInput, node: Node) -> Iterator[Docto
         yield DoctorFinding(level=WARNING, topic="registry", text=text, next=hint)
 
 
-CHECKS: tuple[Check, ...] = (check_quorum, check_services, check_ordered_services, check_registry_blobs)
+CHECKS: tuple[Check, ...] = (
+    check_quorum,
+    check_services,
+    check_ordered_services,
+    check_replicated_volumes,
+    check_registry_blobs,
+)

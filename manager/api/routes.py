@@ -30,6 +30,7 @@ from manager.api.tasks import TasksApi
 from manager.api.tokens import UserTokensApi
 from manager.api.usage import UsageHistoryApi
 from manager.api.users import UsersApi
+from manager.api.volume_losses import VolumeLossesApi
 from manager.api.volume_references import VolumeReferencesApi
 from manager.api.volumes import VolumesApi
 from manager.api.watch import ClusterWatchApi
@@ -69,6 +70,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         UsageHistoryApi,
         WebRoutesApi,
         VolumesApi,
+        VolumeLossesApi,
         VolumeReferencesApi,
         BackupTargetsApi,
         RebalanceApi,

@@ -1,14 +1,17 @@
-"""Builds the status message of a task: its error, its next retry, what it is waiting for, or a port conflict on its node."""
+"""Builds the status message of a task: its error, its next retry, what it is waiting for, a port conflict or a data loss."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
-from common.model import Node, Service, Task, TaskState, Version
+from common.model import Node, Service, Task, TaskState, Version, VolumePlacement
 from manager.loops.restart_backoff import is_task_start_held, restart_due_at
 from manager.state.disruption import describe_sibling_task_wait, find_disruption_blocker
 from manager.state.health import describe_service_wait, previous_task_error
 from manager.state.port_conflicts import describe_port_conflict
+from manager.state.specs import task_spec
+from manager.state.volume_losses import describe_volume_loss
+from manager.state.volumes import find_volume_placement, local_volume_names
 from manager.store.base import StoreView
 
 
@@ -27,6 +30,7 @@ def task_status_message(view: StoreView, task: Task, wait_reason: Callable[..., 
         or reason
         or _stop_wait_message(view, task)
         or _port_conflict_message(view, task)
+        or _data_loss_message(view, task)
     )
 
 
@@ -44,6 +48,19 @@ def _stop_wait_message(view: StoreView, task: Task) -> str:
     service = view.get(Service, task.service_id) if task.status.state is TaskState.RUNNING else None
     blocker = find_disruption_blocker(view, service, task) if service else None
     return describe_sibling_task_wait(view, service, blocker) if service and blocker else ""
+
+
+def _data_loss_message(view: StoreView, task: Task) -> str:
+    """Describe the latest unacknowledged loss of each volume that the running task uses, or return ""."""
+    if task.status.state is not TaskState.RUNNING or not view.size(VolumePlacement, "lost", "true"):
+        return ""
+    spec = task_spec(view, task)
+    placements = (find_volume_placement(view, name) for name in (local_volume_names(task, spec) if spec else ()))
+    return ". ".join(
+        f"data loss: {describe_volume_loss(view, placement, placement.losses[-1])}"
+        for placement in placements
+        if placement and placement.losses and placement.primary == task.node_id
+    )
 
 
 def _port_conflict_message(view: StoreView, task: Task) -> str:

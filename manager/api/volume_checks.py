@@ -6,40 +6,76 @@ from collections.abc import Iterator
 from datetime import timedelta
 
 from common.model import Service, VolumePlacement
-from common.protocol.checkup import WARNING, DoctorFinding
-from manager.scheduling.scheduler.replicas import has_current_replica, replica_shortage_reason
-from manager.state.lookup import node_name
+from common.protocol.checkup import ERROR, WARNING, DoctorFinding
+from manager.scheduling.scheduler.replicas import has_current_replica, replica_shortage_reason, replication_lag
+from manager.state.lookup import node_name, summarize_names
+from manager.state.volume_losses import describe_volume_loss, suggest_loss_remedy
+from manager.state.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
 from manager.state.volumes import find_stranded_volumes
 from manager.store.base import StoreView
 
 INITIAL_REPLICATION_GRACE = timedelta(minutes=15)  # time a new volume has to create its replicas
-MAX_REPLICA_AGE = timedelta(minutes=30)  # replicas older than this are stale
+MAX_REPLICATION_LAG = timedelta(minutes=3)  # same threshold as packaging/monitoring
+MAX_DUMP_LAG = timedelta(minutes=30)  # for volumes with a pre-copy hook, which are synced less often
+
+
+def check_losses(view: StoreView) -> Iterator[DoctorFinding]:
+    """Report the data losses that no user has acknowledged."""
+    for placement in view.find(VolumePlacement, "lost", "true"):
+        yield from loss_findings(view, placement)
+
+
+def loss_findings(view: StoreView, placement: VolumePlacement) -> Iterator[DoctorFinding]:
+    """Yield a finding for each loss of the volume, newest first."""
+    for loss in reversed(placement.losses):
+        text, hint = describe_volume_loss(view, placement, loss), suggest_loss_remedy(view, placement, loss)
+        yield DoctorFinding(level=ERROR, topic="volumes", text=text, next=hint)
 
 
 def check_replicas(view: StoreView) -> Iterator[DoctorFinding]:
     """Report volumes whose replicas are too few or stale."""
     for placement in view.all(VolumePlacement):
-        if (
-            placement.spec.copies
-            and not placement.pending_removal
-            and placement.created_at + INITIAL_REPLICATION_GRACE < view.now
-            and (text := _describe_shortfall(view, placement))
-        ):
-            error = next((state.error for state in placement.states.values() if state.error), "")
-            if shortage := replica_shortage_reason(view, placement):
-                error, hint = shortage, "bring nodes back online, free up disk space or add nodes"
-            else:
-                hint = "`shoal volume ls --cluster`"
-            text = f"volume {placement.spec.name} has {text}{f': {error}' if error else ''}"
-            yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)
+        yield from replica_findings(view, placement)
+
+
+def replica_findings(view: StoreView, placement: VolumePlacement) -> Iterator[DoctorFinding]:
+    if not placement.spec.copies or placement.pending_removal or not (text := _describe_shortfall(view, placement)):
+        return
+    error = next((state.error for state in placement.states.values() if state.error), "")
+    if shortage := replica_shortage_reason(view, placement):
+        error, hint = shortage, "bring nodes back online, free up disk space, add nodes or relax placement constraints"
+    else:
+        hint = "`shoal volume ls --cluster`"
+    text = f"volume {placement.spec.name} has {text}{f': {error}' if error else ''}"
+    yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)
 
 
 def _describe_shortfall(view: StoreView, placement: VolumePlacement) -> str:
-    snapshot_times = [placement.states[id].taken_at for id in placement.replicas if has_current_replica(placement, id)]
-    if len(snapshot_times) < placement.spec.copies:
-        return f"{len(snapshot_times) or 'none'} of {placement.spec.copies} replicas"
-    age = view.now - max(snapshot_times)
-    return f"no replica newer than {int(age.total_seconds() // 60)} minutes" if age > MAX_REPLICA_AGE else ""
+    current, copies = sum(has_current_replica(placement, id) for id in placement.replicas), placement.spec.copies
+    is_in_initial_sync = (
+        len(placement.replicas) >= copies and view.now < placement.created_at + INITIAL_REPLICATION_GRACE
+    )
+    if current < copies and not is_in_initial_sync:
+        return f"{current or 'none'} of {copies} replicas"
+    lag = replication_lag(view, placement)
+    if lag is None or lag <= (MAX_DUMP_LAG if placement.spec.pre_copy else MAX_REPLICATION_LAG):
+        return ""
+    return (
+        f"no replica newer than {lag // timedelta(minutes=1)} minutes, so a failover would lose the writes since then"
+    )
+
+
+def check_sole_manager(view: StoreView) -> Iterator[DoctorFinding]:
+    """Report replicated volumes that are unavailable while the only manager is down, although another node has their data."""
+    manager = find_sole_manager(view)
+    placements = view.find(VolumePlacement, "node", manager.id) if manager else ()
+    names = sorted(placement.spec.name for placement in placements if placement.spec.copies and placement.replicas)
+    if manager and names:
+        text = (
+            f"the only manager holds data of replicated volume {summarize_names(names)}: while it is down, no failover is "
+            "possible, and tasks that write to that data are stopped on other nodes too"
+        )
+        yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=ADD_MANAGERS_HINT, node=node_name(manager))
 
 
 def check_stranded_volumes(view: StoreView) -> Iterator[DoctorFinding]:

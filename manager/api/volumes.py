@@ -14,16 +14,22 @@ from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.errors import Conflict, NotFound
 from common.ids import random_object_id
-from common.model import EPOCH, Cluster, Node, Service, Volume, VolumePlacement, VolumeSpec, VolumeState
+from common.model import EPOCH, Cluster, Node, Service, Volume, VolumeLoss, VolumePlacement, VolumeSpec, VolumeState
 from common.model.base import EngineSpec
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.text.sizes import format_size
 from manager.api.base import Endpoints
-from manager.loops.volume_moves import request_volume_move
+from manager.loops.volume_moves import is_reinstating, request_volume_move
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.replicas import can_host_volumes, has_free_space, replica_shortage_reason, volume_size
 from manager.state.lookup import node_name, require_object
 from manager.state.scoped_view import StackOwnership
+from manager.state.volume_losses import (
+    describe_volume_loss,
+    find_abandoned_data,
+    list_set_aside_volumes,
+    suggest_loss_remedy,
+)
 from manager.state.volumes import (
     colocated_volumes,
     find_volume_placement,
@@ -60,14 +66,16 @@ class VolumesApi(Endpoints):
             web.post(f"{item_path}/move", self.move),
         ]
 
-    async def list(self, _: web.Request) -> web.Response:
-        """List the volumes that nodes report. Deploy users see only those of their own stacks."""
+    async def list(self, request: web.Request) -> web.Response:
+        """List the volumes that nodes report, or with `lost` those with a data loss. Deploy users see only their own."""
         user, view = caller.current_caller(), self._context.store.view()
         owners = StackOwnership(view, user.stacks)
         names = sorted({*view.sizes(Node, "volume"), *(placement.spec.name for placement in view.all(VolumePlacement))})
+        if http.query_bool(request, "lost"):
+            names = sorted(placement.spec.name for placement in view.find(VolumePlacement, "lost", "true"))
         if user.role == DEPLOY:
             names = [name for name in names if owners.owner_of_name(name) in user.stacks]
-        services = _services_by_volume(view)
+        services = _services_by_volume(view) if names else {}
         return http.json_response([_volume_json(view, name, services.get(name, ())) for name in names])
 
     async def configure(self, request: web.Request) -> web.Response:
@@ -107,27 +115,39 @@ def _remove_volume(view: StoreView, name: str) -> Sequence[Change]:
 
 def move_volume(view: StoreView, name: str, target: str) -> Sequence[Change]:
     """Return the changes that move a volume, and the volumes colocated with it, to node `target`. Raises NotFound, Conflict."""
-    placement, node = find_volume_placement(view, name), require_object(view, Node, target)
-    if placement is None:
-        if not view.size(Node, "volume", name):
-            raise NotFound(f"no such volume: {name}", ("volume", name))
-        raise Conflict(
-            f"volume {name} is not managed by the cluster: no service deployed with `shoal up` uses it",
-            ("volume", name),
-        )
+    node, placement = require_object(view, Node, target), require_volume_placement(view, name)
     changes = []
     for member in colocated_volumes(view, placement):
         if member is placement or member.move_target or is_primary_available(view, member):
             if node.id != member.primary:
-                _check_can_move(view, member, node)
+                check_can_move(view, member, node)
+            elif is_reinstating(member):
+                continue
             updated = request_volume_move(view, member, node.id)
-            if (updated.move_target, member.closed, member.abort_reason) != (member.move_target, False, ""):
+            if (updated.move_target, member.closed, member.abort_reason, member.revert_to) != (
+                member.move_target,
+                False,
+                "",
+                "",
+            ):
                 changes.append(PutObject(updated))
     return changes
 
 
-def _check_can_move(view: StoreView, placement: VolumePlacement, node: Node) -> None:
+def require_volume_placement(view: StoreView, name: str) -> VolumePlacement:
+    if placement := find_volume_placement(view, name):
+        return placement
+    if not view.size(Node, "volume", name):
+        raise NotFound(f"no such volume: {name}", ("volume", name))
+    raise Conflict(
+        f"volume {name} is not managed by the cluster: no service deployed with `shoal up` uses it", ("volume", name)
+    )
+
+
+def check_can_move(view: StoreView, placement: VolumePlacement, node: Node, *, needs_space: bool = True) -> None:
     name, subject = node_name(node), ("volume", placement.spec.name)
+    if is_reinstating(placement):
+        raise Conflict(f"volume {placement.spec.name} is switching to {placement.revert_to}: try again later", subject)
     if not is_node_ready(view, placement.primary):
         raise Conflict(f"cannot move volume {placement.spec.name}: its primary node is down", subject)
     if not can_host_volumes(node):
@@ -136,7 +156,7 @@ def _check_can_move(view: StoreView, placement: VolumePlacement, node: Node) -> 
             f"it is in state {state}" if state != "active" else "it runs an older release of Shoal and must be upgraded"
         )
         raise Conflict(f"node {name} cannot accept volumes: {reason}", subject)
-    if not has_free_space(placement, node):
+    if needs_space and not has_free_space(placement, node):
         needed, free = format_size(volume_size(placement), 3), format_size(node.description.free_space or 0, 3)
         raise Conflict(
             f"not enough free space on node {name}: the volume needs {needed}, about {free} is available", subject
@@ -184,11 +204,9 @@ def _placement_json(view: StoreView, placement: VolumePlacement) -> dict[str, An
             for id, state in replicas.items()
             if id in placement.replicas or state.taken_at != EPOCH
         ],
-        "Aside": [
-            {"Node": _node_name_by_id(view, id), "Name": name}
-            for id, state in placement.states.items()
-            for name in state.preserved_volumes
-        ],
+        "Aside": [{"Node": _node_name_by_id(view, id), "Name": name} for id, name in list_set_aside_volumes(placement)],
+        "Losses": [_loss_json(view, placement, loss) for loss in placement.losses],
+        "RevertTo": placement.revert_to,
         "Moving": _node_name_by_id(view, placement.move_target),
         "Closed": placement.closed,
         "Note": placement.abort_reason,
@@ -204,6 +222,18 @@ def _placement_json(view: StoreView, placement: VolumePlacement) -> dict[str, An
         "Saving": {"Since": primary.backup_started_at, "Percent": primary.backup_percent}
         if primary.backup_started_at != EPOCH
         else None,
+    }
+
+
+def _loss_json(view: StoreView, placement: VolumePlacement, loss: VolumeLoss) -> dict[str, Any]:
+    aside = find_abandoned_data(view, placement, loss)
+    return {
+        "At": loss.at,
+        "Node": loss.node_name,
+        "Taken": loss.replica_taken_at if loss.replica_taken_at != EPOCH else None,
+        "Aside": aside.name if aside else "",
+        "Message": describe_volume_loss(view, placement, loss),
+        "Next": suggest_loss_remedy(view, placement, loss),
     }
 
 

@@ -18,7 +18,7 @@ from aiohttp import web
 
 from common.api import http
 from common.auth import caller
-from common.model import Node, Service, Stack, Task
+from common.model import Node, Service, Stack, Task, VolumePlacement
 from common.model.kinds import kind_noun
 from manager.api.base import Endpoints
 from manager.api.summaries import (
@@ -34,7 +34,9 @@ from manager.api.task_messages import start_wait_reason, task_status_message
 from manager.scheduling.allocator.nodes import node_network_errors
 from manager.state.health import HEALTHY
 from manager.state.scoped_view import event_for_caller
-from manager.store.base import CommitEvent, StoredObject, StoreView
+from manager.state.volume_losses import list_set_aside_volumes
+from manager.state.volumes import task_mounts_volume
+from manager.store.base import CommitEvent, ObjectChange, StoredObject, StoreView
 
 PATH = "/shoal/v1/cluster/watch"
 KEEPALIVE_INTERVAL = 15.0  # seconds
@@ -154,6 +156,8 @@ def summarize_store_commit(
         match change.object:
             case Service(id=id) | Task(service_id=id):
                 affected.add(id)
+        if tasks := _tasks_with_changed_loss(view, change):
+            updated["tasks"] += filter(None, map(summarize, tasks))
     if summaries := _refresh_service_summaries(view, affected, services):
         updated["services"] = [*summaries]
     for name in sorted(_affected_stacks(event)):
@@ -162,6 +166,16 @@ def summarize_store_commit(
         else:
             updated["stacks"].append(stack)
     return {**updated, "gone": removed} if removed else updated
+
+
+def _tasks_with_changed_loss(view: StoreView, change: ObjectChange) -> list[Task]:
+    """Return the tasks whose message changes because a loss of their volume was recorded, resolved or located."""
+    before, after = change.before, change.after
+    if not isinstance(before, VolumePlacement) or not isinstance(after, VolumePlacement):
+        return []
+    is_located = after.losses and list_set_aside_volumes(before) != list_set_aside_volumes(after)
+    tasks = view.find(Task, "node", after.primary) if before.losses != after.losses or is_located else ()
+    return [task for task in tasks if task_mounts_volume(view, task, after.spec.name)]
 
 
 def _affected_stacks(event: CommitEvent) -> set[str]:

@@ -14,6 +14,8 @@ from msgspec.structs import replace
 
 from common.model import EPOCH, Node, Service, Task, Version, Volume, VolumePlacement, VolumeState
 from common.model.feature_gates import VOLUME_PLACEMENTS
+from common.model.list_index import find_entries
+from common.model.shared import Mount
 from manager.loops import volume_moves
 from manager.loops.base import Requeue
 from manager.loops.reprovision import release_volume_if_node_lost
@@ -24,8 +26,10 @@ from manager.scheduling.scheduler.replicas import (
     select_replica_nodes,
 )
 from manager.state.disruption import find_unhealthy_sibling_task
+from manager.state.lookup import node_name
 from manager.state.slots import should_task_run, shut_down_task
 from manager.state.specs import task_spec
+from manager.state.volume_losses import record_volume_loss
 from manager.state.volumes import (
     assign_volume_primary,
     colocated_volumes,
@@ -142,7 +146,7 @@ class VolumePlacementLoop:
         )
         successor, delay = self._failover_target(view, updated)
         updated = (
-            _fail_over(updated, successor)
+            _fail_over(view, updated, successor)
             if successor
             else volume_moves.advance_volume_move(view, updated, blockers, target_id)
         )
@@ -155,6 +159,9 @@ class VolumePlacementLoop:
         if successor and (node := view.get(Node, placement.primary)):
             yield PutObject(node)  # version check: the commit fails if the node has come back
         yield from map(shut_down_task, _tasks_to_stop(view, updated))
+        if updated.primary != placement.primary:
+            for node_id in (placement.primary, updated.primary):
+                yield from map(shut_down_task, _tasks_holding_volume(view, node_id, placement.spec.name))
         checks = (
             volume_moves.next_volume_move_check(view, updated),
             next_replica_check(view, updated),
@@ -167,7 +174,8 @@ class VolumePlacementLoop:
         """Return the node to promote now (or "") and the seconds until a failover may be due (0 if there is no wait)."""
         if is_node_ready(view, placement.primary):
             # the node reports no data: its disk was replaced or wiped
-            lost = placement.states.get(placement.primary, _STATE_WITH_DATA).epoch == 0
+            state = placement.states.get(placement.primary, _STATE_WITH_DATA)
+            lost = state.epoch == 0 and not (volume_moves.is_reinstating(placement) and state.preserved_volumes)
             return next(
                 (node.id for node in failover_candidates(view, placement) if lost and is_node_ready(view, node.id)), ""
             ), 0
@@ -236,10 +244,23 @@ def _backfill_placements(view: StoreView, service_id: str) -> Iterator[Change | 
         yield from map(PutObject, created.values())
 
 
-def _fail_over(placement: VolumePlacement, node_id: str) -> VolumePlacement:
-    """Promote a node. The old primary always gets an entry in `states`, so that it is notified of the failover."""
+def _fail_over(view: StoreView, placement: VolumePlacement, node_id: str) -> VolumePlacement:
+    """Promote a node and record the loss. The old primary always gets an entry in `states`, so that it is notified."""
+    cause = _describe_primary_failure(view, placement)
+    recorded = record_volume_loss(view, placement, cause, placement.states[node_id].taken_at)
     states = {placement.primary: VolumeState(epoch=placement.epoch), **placement.states}
-    return volume_moves.promote_replica(replace(placement, states=states), node_id)
+    promoted = volume_moves.promote_replica(replace(recorded, states=states), node_id)
+    if not placement.move_target:
+        return promoted
+    aborted = volume_moves.abort_volume_move(view, placement, f"{cause}, and the volume failed over")
+    return replace(promoted, abort_reason=aborted.abort_reason)
+
+
+def _describe_primary_failure(view: StoreView, placement: VolumePlacement) -> str:
+    node = view.get(Node, placement.primary)
+    if node is None:
+        return "its node was removed"
+    return f"node {node_name(node)} {'no longer had the data' if is_node_ready(view, node.id) else 'was unreachable'}"
 
 
 def _removal_step(view: StoreView, placement: VolumePlacement) -> Change | None:
@@ -255,9 +276,29 @@ def _removal_step(view: StoreView, placement: VolumePlacement) -> Change | None:
             else None
         )
     if any(volume.spec.name == placement.spec.name for volume in view.find(Volume, "name", placement.spec.name)):
-        removing = replace(placement, pending_removal=True, replicas=[], move_target="", closed=False)
+        removing = replace(
+            placement, pending_removal=True, replicas=[], move_target="", revert_to="", closed=False, losses=[]
+        )
         return PutObject(removing) if removing != placement else None
     return DeleteObject(placement) if placement.pending_removal and not has_replica(view, placement) else None
+
+
+def _tasks_holding_volume(view: StoreView, node_id: str, name: str) -> Iterator[Task]:
+    """Yield the node's tasks that mount the volume in any way, including those of global services and external mounts.
+
+    A node can replace or set aside its volume only after all of them have stopped. Their replacements wait for that on the node.
+    """
+    for task in filter(should_task_run, view.find(Task, "node", node_id)):
+        spec = task_spec(view, task)
+        mounts = spec.container_spec.mounts if spec and spec.container_spec else ()
+        if task_mounts_volume(view, task, name) or any(
+            mount.type == "volume" for mount in find_entries(mounts, _mount_source, name)
+        ):
+            yield task
+
+
+def _mount_source(mount: Mount) -> str:
+    return mount.source
 
 
 def _tasks_to_stop(view: StoreView, placement: VolumePlacement) -> Iterator[Task]:
@@ -267,11 +308,7 @@ def _tasks_to_stop(view: StoreView, placement: VolumePlacement) -> Iterator[Task
     """
     node, name = view.get(Node, placement.primary), placement.spec.name
     if placement.closed:
-        yield from (
-            task
-            for task in view.find(Task, "node", placement.primary)
-            if should_task_run(task) and task_mounts_volume(view, task, name)
-        )
+        yield from _tasks_holding_volume(view, placement.primary, name)
         return
     is_stuck = node is not None and node.spec.availability == "drain" and not placement.move_target
     if placement.epoch == 1 and not is_stuck:

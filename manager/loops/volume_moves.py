@@ -6,7 +6,10 @@
 
 3. The primary sends the remaining data, and the target is promoted.
 
-Every step is recorded in the store, so an interrupted move either resumes or is aborted.
+Every step is recorded in the store, so an interrupted move either resumes or is aborted. An automatic move whose target
+fails continues with another node.
+
+A revert (`revert_to`) is a move that sends no data: the target reinstates a set-aside volume, and the primary sets its data aside.
 
 Volumes mounted by the same task are colocated (manager/state/volumes.py) and take each step in the same commit. If they end up on
 different nodes, for example after a failover, they are moved back together.
@@ -20,7 +23,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from common.model import Node, Service, Task, VolumePlacement
+from common.model import Node, Service, Task, VolumePlacement, VolumeState
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from manager.scheduling.scheduler.replicas import (
     can_host_volumes,
@@ -31,6 +34,7 @@ from manager.scheduling.scheduler.replicas import (
 from manager.state.disruption import find_unhealthy_sibling_task
 from manager.state.lookup import node_name
 from manager.state.slots import should_task_run
+from manager.state.volume_losses import SetAsideVolume, find_abandoned_data
 from manager.state.volumes import is_primary_available, services_pinned_to_volume, task_mounts_volume
 from manager.store.base import StoreView
 
@@ -38,18 +42,22 @@ MAX_REPLICA_AGE = timedelta(minutes=3)  # a replica this recent catches up quick
 CATCH_UP_TIMEOUT = timedelta(minutes=10)  # then cut over even if the replica is or appears stale
 CUTOVER_TIMEOUT = timedelta(minutes=5)  # for the remaining data to arrive
 DISRUPTION_POLL_INTERVAL = timedelta(seconds=5)  # while waiting for the service's other tasks to be up
-MOVE_RETRY_DELAY = timedelta(minutes=30)  # before an aborted automatic move is retried
+MOVE_RETRY_DELAY = timedelta(minutes=30)  # before an automatic move tries a failed target again
+TARGET_POLL_INTERVAL = timedelta(seconds=10)  # while a volume must move but no node can take it
 
 
 def choose_volume_move_target(view: StoreView, group: Sequence[VolumePlacement]) -> str:
     """Return the ID of the node to which a group of colocated volumes should move, or "" if they stay."""
-    if any(_is_backing_off(view, p) for p in group):
+    if any(is_reinstating(p) for p in group):
         return ""
-    if target_id := next((p.move_target for p in group if p.move_target), ""):
-        return target_id
+    failed = {id for p in group for id in _recently_failed_targets(view, p)}
+    target_id = next((p.move_target for p in group if p.move_target), "")
+    if target_id and (can_host_volumes(view.get(Node, target_id)) or any(p.revert_to for p in group)):
+        return "" if target_id in failed else target_id
     movable = [p for p in group if _primary_supports_moves(view, p)]
     is_split = len({p.primary for p in movable if is_primary_available(view, p)}) > 1
-    return select_next_primary(view, movable) if is_split or any(must_evacuate_volume(view, p) for p in movable) else ""
+    must_move = is_split or any(must_evacuate_volume(view, p) for p in movable)
+    return (select_next_primary(view, movable, failed) if must_move else "") or target_id
 
 
 def find_volume_move_blockers(
@@ -62,11 +70,13 @@ def find_volume_move_blockers(
     movers = [
         p
         for p in group
-        if p.move_target in ("", target_id) and p.primary != target_id and is_primary_available(view, p)
+        if p.move_target in ("", target_id)
+        and (p.move_target or p.primary != target_id)
+        and is_primary_available(view, p)
     ]
     reasons = (
         (p for p in movers if p.closed and not _is_handed_over(p)),
-        (p for p in movers if _is_backing_off(view, p)),
+        (p for p in movers if target_id in _recently_failed_targets(view, p)),
         (p for p in movers if not _can_cut_over(view, p)),
     )
     return [p for blocked in reasons for p in islice(blocked, 1)]
@@ -76,39 +86,71 @@ def advance_volume_move(
     view: StoreView, placement: VolumePlacement, blockers: Sequence[VolumePlacement], target_id: str
 ) -> VolumePlacement:
     """Return the placement after the next step of its move, if one is due. `target_id` is the result of `choose_volume_move_target`."""
+    if is_reinstating(placement):
+        is_done = placement.states.get(placement.primary, VolumeState()).epoch == placement.epoch
+        return replace(placement, revert_to="") if is_done else placement
     if not placement.move_target:
         starts = (
             target_id not in ("", placement.primary)
+            and can_host_volumes(view.get(Node, target_id))
             and _primary_supports_moves(view, placement)
             and (is_primary_available(view, placement) or must_evacuate_volume(view, placement))
         )
-        return replace(placement, move_target=target_id, since=view.now, abort_reason="") if starts else placement
+        return _start_move(view, placement, target_id) if starts else placement
     group = [placement, *blockers]
     target = view.get(Node, placement.move_target)
+    if not can_host_volumes(target) and target_id not in ("", placement.move_target):
+        return _start_move(view, placement, target_id)
     if target is None or target.spec.availability != "active":
         return abort_volume_move(view, placement, "the node no longer accepts tasks")
+    if placement.revert_to and placement.revert_to not in _set_aside_on_target(placement):
+        return _fail_move(view, placement, f"volume {placement.revert_to} no longer exists")
     if placement.closed and all(_is_handed_over(p) for p in group if p.closed):
-        return promote_replica(placement, placement.move_target)
+        return _complete_move(view, placement)
     if not can_host_volumes(target):  # it may come back
         return replace(placement, closed=False, since=view.now) if placement.closed else placement
     if placement.closed and view.now >= placement.since + CUTOVER_TIMEOUT:
-        return abort_volume_move(view, placement, _replication_error(placement) or "the final sync timed out")
-    if held_back := next((p for p in group if _is_backing_off(view, p)), None):
-        return abort_volume_move(view, placement, f"colocated volume {held_back.spec.name} could not be moved")
+        return _fail_move(view, placement, _replication_error(placement) or "the final sync timed out")
+    if held_back := next((p for p in blockers if target.id in _recently_failed_targets(view, p)), None):
+        return _fail_move(view, placement, f"colocated volume {held_back.spec.name} could not be moved")
     if not placement.closed and all(_can_cut_over(view, p) for p in group):
         return replace(placement, closed=True, close_count=placement.close_count + 1, since=view.now)
     return placement
 
 
-def request_volume_move(view: StoreView, placement: VolumePlacement, node_id: str) -> VolumePlacement:
-    """Start a user-requested move, replacing any move in progress. Requesting the current primary cancels the move."""
+def request_volume_move(
+    view: StoreView, placement: VolumePlacement, node_id: str, revert_to: str = ""
+) -> VolumePlacement:
+    """Start a user-requested move or revert, replacing any in progress. Requesting a move to the current primary cancels it."""
+    return _start_move(view, replace(placement, failed_targets=[]), node_id, revert_to)
+
+
+def _start_move(view: StoreView, placement: VolumePlacement, node_id: str, revert_to: str = "") -> VolumePlacement:
     return replace(
         placement,
-        move_target=node_id if node_id != placement.primary else "",
+        move_target=node_id if node_id != placement.primary or revert_to else "",
+        revert_to=revert_to,
+        failed_targets=_recently_failed_targets(view, placement),
         closed=False,
         since=view.now,
         abort_reason="",
     )
+
+
+def _complete_move(view: StoreView, placement: VolumePlacement) -> VolumePlacement:
+    """Promote the target. A revert resolves the loss whose data it reinstates."""
+    reinstated = SetAsideVolume(placement.move_target, placement.revert_to)
+    losses = [loss for loss in placement.losses if find_abandoned_data(view, placement, loss) != reinstated]
+    return replace(promote_replica(placement, placement.move_target), revert_to=placement.revert_to, losses=losses)
+
+
+def is_reinstating(placement: VolumePlacement) -> bool:
+    """Return whether a revert has promoted its target, which has not switched to the set-aside volume yet."""
+    return bool(placement.revert_to) and not placement.move_target
+
+
+def _set_aside_on_target(placement: VolumePlacement) -> Sequence[str]:
+    return placement.states.get(placement.move_target, VolumeState()).preserved_volumes
 
 
 def promote_replica(placement: VolumePlacement, node_id: str) -> VolumePlacement:
@@ -122,13 +164,21 @@ def promote_replica(placement: VolumePlacement, node_id: str) -> VolumePlacement
         move_target="",
         closed=False,
         abort_reason="",
+        failed_targets=[],
+        revert_to="",
     )
+
+
+def _fail_move(view: StoreView, placement: VolumePlacement, reason: str) -> VolumePlacement:
+    """Abort the move, and keep automatic moves away from its target for MOVE_RETRY_DELAY."""
+    failed = sorted({*placement.failed_targets, placement.move_target})
+    return replace(abort_volume_move(view, placement, reason), failed_targets=failed)
 
 
 def abort_volume_move(view: StoreView, placement: VolumePlacement, reason: str) -> VolumePlacement:
     node = view.get(Node, placement.move_target)
     note = f"the move to {f'node {node_name(node)}' if node else 'a removed node'} was aborted: {reason}"
-    return replace(placement, move_target="", closed=False, since=view.now, abort_reason=note)
+    return replace(placement, move_target="", revert_to="", closed=False, since=view.now, abort_reason=note)
 
 
 def next_volume_move_check(view: StoreView, placement: VolumePlacement) -> datetime | None:
@@ -136,13 +186,15 @@ def next_volume_move_check(view: StoreView, placement: VolumePlacement) -> datet
     if (
         placement.move_target
         and not placement.closed
-        and has_current_replica(placement, placement.move_target)
+        and _target_has_data(placement)
         and is_disruption_blocked(view, placement)
     ):
         return view.now + DISRUPTION_POLL_INTERVAL
+    if not can_host_volumes(view.get(Node, placement.move_target)) and must_evacuate_volume(view, placement):
+        return view.now + TARGET_POLL_INTERVAL
     if placement.move_target:
         return placement.since + (CUTOVER_TIMEOUT if placement.closed else CATCH_UP_TIMEOUT)
-    return placement.since + MOVE_RETRY_DELAY if placement.abort_reason else None
+    return placement.since + MOVE_RETRY_DELAY if placement.failed_targets else None
 
 
 def must_evacuate_volume(view: StoreView, placement: VolumePlacement) -> bool:
@@ -167,26 +219,25 @@ def _primary_supports_moves(view: StoreView, placement: VolumePlacement) -> bool
     return node is not None and node.status.state == "ready" and VOLUME_PLACEMENTS in node.description.features
 
 
-def _is_backing_off(view: StoreView, placement: VolumePlacement) -> bool:
-    """Return whether a move of this volume was aborted recently."""
-    return bool(placement.abort_reason) and not placement.move_target and view.now < placement.since + MOVE_RETRY_DELAY
+def _recently_failed_targets(view: StoreView, placement: VolumePlacement) -> list[str]:
+    return placement.failed_targets if view.now < placement.since + MOVE_RETRY_DELAY else []
+
+
+def _target_has_data(placement: VolumePlacement) -> bool:
+    return bool(placement.revert_to) or has_current_replica(placement, placement.move_target)
 
 
 def _can_cut_over(view: StoreView, placement: VolumePlacement) -> bool:
     return placement.closed or (
-        has_current_replica(placement, placement.move_target)
-        and _is_cutover_due(view, placement)
+        _target_has_data(placement)
+        and (bool(placement.revert_to) or _is_cutover_due(view, placement))
         and not is_disruption_blocked(view, placement)
     )
 
 
 def _is_handed_over(placement: VolumePlacement) -> bool:
     state = placement.states.get(placement.primary)
-    return (
-        state is not None
-        and state.handoff_count == placement.close_count
-        and has_current_replica(placement, placement.move_target)
-    )
+    return state is not None and state.handoff_count == placement.close_count and _target_has_data(placement)
 
 
 def is_disruption_blocked(view: StoreView, placement: VolumePlacement) -> bool:

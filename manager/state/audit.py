@@ -42,7 +42,7 @@ _AUDITED_FIELDS: dict[type, tuple[str, ...]] = {  # user-controlled fields; the 
     Config: ("spec",),
     Network: ("spec",),
     Volume: ("spec",),
-    VolumePlacement: ("move_target",),
+    VolumePlacement: ("move_target", "revert_to", "losses"),
     Stack: ("revisions", "follow"),
     User: ("spec", "token", "certificate", "tokens"),
     Receiver: ("spec", "sealed"),

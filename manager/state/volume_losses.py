@@ -6,7 +6,9 @@ acknowledges it. Every report (`service ps`, `volume ls`, `doctor`, events, noti
 
 from __future__ import annotations
 
+import re
 from datetime import datetime
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -15,6 +17,13 @@ from manager.state.lookup import node_name
 from manager.store.base import StoreView
 
 MAX_LOSSES = 20  # per volume; the oldest are dropped
+_SET_ASIDE_EPOCH = re.compile(r"\.before-(\d+)(-\d+)?$")
+_TIME_FORMAT = "%Y-%m-%d %H:%M:%S UTC"
+
+
+class SetAsideVolume(NamedTuple):
+    node_id: str
+    name: str
 
 
 def record_volume_loss(
@@ -39,3 +48,57 @@ def record_volume_loss(
         replica_taken_at=replica_taken_at,
     )
     return replace(placement, losses=[*placement.losses, loss][-MAX_LOSSES:])
+
+
+def acknowledge_volume_losses(placement: VolumePlacement) -> VolumePlacement:
+    """Return the placement without its losses, and without the report of a move that a failover interrupted."""
+    return replace(placement, losses=[], abort_reason="") if placement.losses else placement
+
+
+def list_set_aside_volumes(placement: VolumePlacement) -> list[SetAsideVolume]:
+    return [SetAsideVolume(id, name) for id, state in placement.states.items() for name in state.preserved_volumes]
+
+
+def find_abandoned_data(view: StoreView, placement: VolumePlacement, loss: VolumeLoss) -> SetAsideVolume | None:
+    """Return the volume that holds the lost writes, or None if their node has not returned or the volume was removed.
+
+    The node sets its data aside under the first later epoch that it learns of. A node that joined again has only kept its name.
+    """
+    candidates = [
+        (int(match[1]), aside)
+        for aside in list_set_aside_volumes(placement)
+        if (match := _SET_ASIDE_EPOCH.search(aside.name)) and int(match[1]) > loss.epoch
+        if (node := view.get(Node, aside.node_id)) and (node.id == loss.node_id or node_name(node) == loss.node_name)
+    ]
+    return min(candidates)[1] if candidates else None
+
+
+def describe_volume_loss(view: StoreView, placement: VolumePlacement, loss: VolumeLoss) -> str:
+    """Describe which data the volume continued with, why, and where the missing data is."""
+    name, location = placement.spec.name, _describe_abandoned_data(view, placement, loss)
+    if loss.replica_taken_at != EPOCH:
+        taken = f"{loss.replica_taken_at:{_TIME_FORMAT}}"
+        return f"volume {name} resumed from a replica, as it was at {taken}, because {loss.cause}; later writes are {location}"
+    return f"volume {name} lost its data at {loss.at:{_TIME_FORMAT}}, because {loss.cause}; that data is {location}"
+
+
+def _describe_abandoned_data(view: StoreView, placement: VolumePlacement, loss: VolumeLoss) -> str:
+    if aside := find_abandoned_data(view, placement, loss):
+        return f"on {loss.node_name or aside.node_id} in volume {aside.name}"
+    if (node := view.get(Node, loss.node_id)) is None:
+        return f"only on the disk of {loss.node_name or 'the former primary'}, which is no longer in the cluster"
+    if node.status.state != "ready":
+        return f"on {loss.node_name}, which is down"
+    state = placement.states.get(loss.node_id)
+    is_being_set_aside = state is not None and state.epoch == loss.epoch and state.taken_at == EPOCH
+    return f"on {loss.node_name}" if is_being_set_aside else f"no longer on {loss.node_name}"
+
+
+def suggest_loss_remedy(view: StoreView, placement: VolumePlacement, loss: VolumeLoss) -> str:
+    name = placement.spec.name
+    accept = f"accept the loss with `shoal volume ack {name}`"
+    if find_abandoned_data(view, placement, loss):
+        return f"switch back to that data with `shoal volume revert {name}`, or {accept}"
+    if (node := view.get(Node, loss.node_id)) and node.status.state != "ready":
+        return f"start {loss.node_name} and switch back with `shoal volume revert {name}`, or {accept}"
+    return f"restore a backup with `shoal volume restore`, or {accept}"

@@ -120,8 +120,8 @@ class StoreView(Protocol):
         The indices of each kind are:
 
         * All except Task and the Registry* kinds below: "name" (case-insensitive, except for VolumePlacement).
-        * Node: "hostname", "state", "volume" (names of its volumes), "taken" (published ports that other processes hold, as
-          "80/tcp").
+        * Node: "hostname", "state", "role", "volume" (names of its volumes), "taken" (published ports that other processes
+          hold, as "80/tcp").
         * Task: "service", "node", "slot", "desired" and "state" (TaskState values), "phase" (see `task_phase_index_keys`). A
           slot key is f"{service_id}.{slot}", or f"{service_id}.{node_id}" for a global service. Job tasks are also indexed
           with the suffix f".{iteration}".
@@ -136,7 +136,8 @@ class StoreView(Protocol):
           `repository_object_id` builds these keys.
         * RegistryManifest and RegistryBlob: "digest", "content".
         * RegistryContent: "node" (desired and actual holders), "count" (number of desired holders).
-        * VolumePlacement: "node" (nodes that have, had or will have the data), "short" ("true" if replicas are missing).
+        * VolumePlacement: "node" (nodes that have, had or will have the data), "short" ("true" if replicas are missing),
+          "lost" ("true" if a data loss is unacknowledged).
         """
 
     def latest(self, kind: type[T], index: str, key: str) -> Iterator[T]:

@@ -215,6 +215,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
             lambda node: _optional_key(node.description.hostname.lower())
         ),
         "state": _index_on("status.state")(lambda node: (node.status.state,)),
+        "role": _index_on("spec.role")(lambda node: (node.spec.role,)),
         "taken": _index_on("description.taken_ports")(lambda node: node.description.taken_ports),
         "volume": _index_on("description.volumes")(lambda node: node.description.volumes or ()),
         "network": _index_on("attached_containers", "attachments")(
@@ -256,6 +257,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
     },
     VolumePlacement: {
         "node": _index_on("primary", "replicas", "move_target", "states")(placement_node_ids),
+        "lost": _index_on("losses")(lambda placement: ("true",) if placement.losses else ()),
         "short": _index_on("spec.copies", "replicas")(
             lambda placement: ("true",) if len(placement.replicas) < placement.spec.copies else ()
         ),

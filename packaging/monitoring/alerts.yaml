@@ -142,6 +142,24 @@ groups:
             For "node", automatic renewal has failed: check the node's log for the cause. For "ca", rotate the root CA with
             `shoal swarm ca --rotate`. For "server", replace the `--tls-cert` file and restart shoald.
 
+      - alert: ShoalVolumeDataLost
+        expr: max by (job, volume) (shoal_volume_losses) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Volume {{ $labels.volume }} continued without some of its data
+          description: >-
+            Run `shoal doctor` to see which writes are missing and where they are. Switch back to them with
+            `shoal volume revert {{ $labels.volume }}`, or accept the loss with `shoal volume ack {{ $labels.volume }}`.
+
+      - alert: ShoalReplicationLagging
+        expr: min by (job, volume) (shoal_volume_replication_lag_seconds) > 180
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The newest replica of volume {{ $labels.volume }} is {{ $value | humanizeDuration }} old
+          description: >-
+            A failover would lose the writes since then. Run `shoal volume ls --cluster` to see the cause.
+
       - alert: ShoalBackupLate
         expr: time() - shoal_backup_last_seconds > 2 * shoal_backup_every_seconds
         for: 5m

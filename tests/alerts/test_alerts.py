@@ -140,6 +140,29 @@ def restore_hosts(cluster_lab: ClusterLab, monitor: Prometheus) -> Iterator[None
 
 
 @pytest.mark.usefixtures("restore_hosts")
+def test_alerts_fire_for_a_failover_and_a_lagging_replica(cluster_lab: ClusterLab, monitor: Prometheus) -> None:
+    manager = cluster_lab.host("manager1")
+    mount = "type=volume,source=rows,target=/data,volume-label=shoal.copies=1,volume-label=shoal.failover_after=30s"
+    only_workers = "node.role==worker"
+    create = ("service", "create", "--name", "rows", "--constraint", only_workers, "--mount", mount)
+    manager.docker(*create, "busybox", "sleep", "100000")
+    manager.docker("service", "update", "--detach", "--constraint-rm", only_workers, "rows")
+    until(lambda: "ago)" in manager.shoal("volume", "ls", "--cluster"), "the volume has a replica", timeout=120)
+    worker = cluster_lab.host("worker1")
+    failing_hook = f"{mount},volume-label=shoal.pre_copy=false"
+    manager.docker("service", "update", "--detach", "--mount-add", failing_hook, "rows")
+    until(
+        lambda: any(alert["alertname"] == "ShoalReplicationLagging" for alert in monitor.firing()),
+        "syncs fail",
+        timeout=400,
+    )
+    worker.kill()
+    monitor.until_fires("ShoalVolumeDataLost", volume="rows")
+    manager.shoal("volume", "ack", "rows")
+    manager.docker("service", "rm", "rows")
+
+
+@pytest.mark.usefixtures("restore_hosts")
 def test_nodes_that_are_cut_off_or_gone(cluster_lab: ClusterLab, monitor: Prometheus) -> None:
     cluster_lab.cut("worker1")
     monitor.until_fires("ShoalWorkerWithoutSession", instance="worker1")

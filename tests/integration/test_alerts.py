@@ -172,6 +172,18 @@ CASES = {
         certificate(since=70, left=20),
         certificate(since=1, left=1),  # short-lived, not yet due for renewal
     ),
+    "ShoalVolumeDataLost": Case(
+        "Volume data continued without some of its data",
+        {"job": "shoal", "volume": "data"},
+        {metric("shoal_volume_losses", volume="data"): just_changed(0, 1)},
+        {metric("shoal_volume_losses", volume="data"): just_changed(1, 0)},
+    ),
+    "ShoalReplicationLagging": Case(
+        "The newest replica of volume data is 4m 0s old",
+        {"job": "shoal", "volume": "data"},
+        {metric("shoal_volume_replication_lag_seconds", volume="data"): constant(240)},
+        {metric("shoal_volume_replication_lag_seconds", volume="data"): constant(70)},
+    ),
     "ShoalBackupLate": Case(
         "The last successful backup of volume data is 13h 0m 0s old",
         NODE | {"volume": "data"},

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
+from cli.api.errors import ApiError
 from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.field import build_request_body, pairs_to_dict, request_field_list_option, request_field_option
@@ -64,6 +67,15 @@ def ls(session: CliSession, filters: dict[str, list[str]], form: str, quiet: boo
         grammar.echo(f"WARNING: {warning}", err=True)
     volumes = sorted(response.get("Volumes") or [], key=lambda v: v["Name"])
     print_list(volumes, COLUMNS, ["Driver", "Name"], form=form, quiet="Name" if quiet else "")
+    if not (quiet or form):
+        _warn_about_losses(session)
+
+
+def _warn_about_losses(session: CliSession) -> None:
+    with suppress(ApiError):  # only managers know about losses
+        for volume in session.client.get(f"/{CLUSTER_VOLUMES_PATH}", lost=True):
+            for loss in volume.get("Losses") or ():
+                grammar.echo(f"WARNING: {loss['Message']}", err=True)
 
 
 def _usage_value(volume: dict[str, dict[str, int]], name: str) -> int:
@@ -98,11 +110,16 @@ def _format_replica(replica: dict[str, str]) -> str:
 
 
 def _volume_notes(volume: dict[str, Any]) -> Iterator[str]:
-    if volume.get("Moving"):
+    prefix, losses = f"volume {volume['Name']} ", volume.get("Losses") or ()
+    yield from (f"DATA LOSS: {loss['Message'].removeprefix(prefix)}" for loss in losses)
+    if volume.get("RevertTo"):
+        yield f"reverting to {volume['RevertTo']}"
+    elif volume.get("Moving"):
         yield f"moving to {volume['Moving']}"
     yield from (
         f"data from a former primary is kept on {stale['Node']} as {stale['Name']}"
         for stale in volume.get("Aside") or ()
+        if not any((loss["Node"], loss["Aside"]) == (stale["Node"], stale["Name"]) for loss in losses)
     )
     yield from filter(None, (volume.get("Note"), volume.get("Trouble")))
 

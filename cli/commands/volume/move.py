@@ -14,6 +14,7 @@ from cli.session import CliSession
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Sequence
     from typing import Any
 
 POLL_INTERVAL = 0.5  # seconds
@@ -30,27 +31,45 @@ def move(session: CliSession, name: str, node: str, detach: bool) -> None:
     The services then stop for the final sync and restart on the new node. Their other volumes move too. To cancel a move, move the
     volume to its current node.
     """
+    known_losses = find_cluster_volume(session, name).get("Losses") or ()
     session.client.post(object_path(CLUSTER_VOLUMES_PATH, name, "move"), {"Node": node})
-    if detach:
-        return
-    last_phase = ""
-    while (volume := _find_volume(session, name)).get("Moving"):
+    if not detach:
+        print(f"{name} is on {wait_for_move(session, name, known_losses)}")
+
+
+def wait_for_move(session: CliSession, name: str, known_losses: Sequence[dict[str, Any]]) -> str:
+    """Print the progress of a move or revert, and return the name of the new primary.
+
+    Raises CliError if the volume failed over instead, stayed on its node or went to another one.
+    """
+    volume = find_cluster_volume(session, name)
+    target, last_phase = volume.get("Moving") or volume["Home"], ""
+    while volume.get("Moving") or volume.get("RevertTo"):
         if (phase := _describe_move_phase(volume)) != last_phase:
             last_phase = phase
-            print(last_phase)
+            print(phase)
         time.sleep(POLL_INTERVAL)
-    if volume.get("Note"):
-        raise CliError(volume["Note"])
-    print(f"{name} is on {volume['Home']}")
+        volume = find_cluster_volume(session, name)
+    known_times = {loss["At"] for loss in known_losses}
+    losses = [
+        f"{loss['Message']}: {loss['Next']}" for loss in volume.get("Losses") or () if loss["At"] not in known_times
+    ]
+    if errors := [*filter(None, (volume.get("Note"), *losses))]:
+        raise CliError("\n".join(errors))
+    if volume["Home"] != target:
+        raise CliError(f"the move to node {target} was canceled or redirected: {name} is on {volume['Home']}")
+    return str(target)
 
 
-def _find_volume(session: CliSession, name: str) -> dict[str, Any]:
+def find_cluster_volume(session: CliSession, name: str) -> dict[str, Any]:
     matches = (volume for volume in session.client.get(f"/{CLUSTER_VOLUMES_PATH}") if volume["Name"] == name)
     return next(matches, {"Home": "no node (the volume was removed)"})
 
 
 def _describe_move_phase(volume: dict[str, Any]) -> str:
-    if volume["Closed"]:
-        return f"services are stopped for the final sync to {volume['Moving']}"
     error = f" ({volume['Trouble']})" if volume["Trouble"] else ""
+    if volume.get("RevertTo"):
+        return f"switching to {volume['RevertTo']} on {volume['Moving'] or volume['Home']}{error}"
+    if volume["Closed"]:
+        return f"services are stopped for the final sync to {volume['Moving']}{error}"
     return f"copying to {volume['Moving']} while services keep running{error}"

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
-from common.model import Alert, Node, Service
+from msgspec.structs import replace
+
+from common.model import Alert, Node, Service, VolumePlacement
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding, sort_findings
 from manager.api.cluster_checks import (
     ClusterCheckInput,
@@ -16,13 +18,15 @@ from manager.api.cluster_checks import (
     service_findings,
 )
 from manager.api.summaries import stack_name_of
+from manager.api.volume_checks import loss_findings, replica_findings
 from manager.state.canary import awaits_approval
 from manager.state.health import HEALTHY, assess_health
 from manager.state.lookup import node_name
 from manager.state.runs import last_run_error
+from manager.state.volumes import find_volume_placement, services_pinned_to_volume
 from manager.store.base import StoreView
 
-SERVICES, NODES, QUORUM, CERTIFICATES, DISK, WEB, BACKUPS, UPDATES, ACCOUNTS = TOPICS = (
+SERVICES, NODES, QUORUM, CERTIFICATES, DISK, WEB, BACKUPS, UPDATES, ACCOUNTS, LOSSES, REPLICATION = TOPICS = (
     "services",
     "nodes",
     "quorum",
@@ -32,8 +36,11 @@ SERVICES, NODES, QUORUM, CERTIFICATES, DISK, WEB, BACKUPS, UPDATES, ACCOUNTS = T
     "backups",
     "updates",
     "accounts",
+    "losses",
+    "replication",
 )
 SERVICE_TOPICS = (SERVICES, UPDATES)
+VOLUME_TOPICS = (LOSSES, REPLICATION)
 NODE_TOPICS = (CERTIFICATES, DISK, BACKUPS)  # topics that only the node itself can check
 _MAX_TEXT_LENGTH = 500  # characters
 _RESOLUTION_MESSAGES = {
@@ -44,6 +51,8 @@ _RESOLUTION_MESSAGES = {
     WEB: "web routes are healthy again",
     BACKUPS: "volume backups are succeeding again",
     ACCOUNTS: "the cluster's registry credentials are working again",
+    LOSSES: "the data loss was acknowledged or reverted",
+    REPLICATION: "the replicas are up to date again",
 }
 
 
@@ -51,6 +60,16 @@ def cluster_alerts(view: StoreView, uses_raft: bool) -> Iterator[Alert]:
     state = ClusterCheckInput(view, uses_raft=uses_raft)
     for check in (check_quorum, check_nodes, check_certificates, check_web, check_accounts):
         yield from _alerts_from_findings(check(state))
+    for placement in view.all(VolumePlacement):
+        yield from _volume_alerts(view, placement)
+
+
+def _volume_alerts(view: StoreView, placement: VolumePlacement) -> Iterator[Alert]:
+    name = placement.spec.name
+    for topic, findings in ((LOSSES, loss_findings), (REPLICATION, replica_findings)):
+        if finding := next(findings(view, placement), None):
+            stack = next((stack_name_of(service) for service, _ in services_pinned_to_volume(view, name)), "")
+            yield _alert_from_finding(replace(finding, topic=topic), name, stack)
 
 
 def service_alerts(view: StoreView, service: Service) -> Iterator[Alert]:
@@ -84,6 +103,13 @@ def alert_resolution_message(view: StoreView, alert: Alert, reporting: Collectio
             )
         healthy = assess_health(view, service).state == HEALTHY and not last_run_error(service)
         return f"service {alert.subject} is healthy again" if healthy else ""
+    if alert.topic in VOLUME_TOPICS:
+        exists = find_volume_placement(view, alert.subject) is not None
+        return (
+            f"volume {alert.subject}: {_RESOLUTION_MESSAGES[alert.topic]}"
+            if exists
+            else f"volume {alert.subject} was removed"
+        )
     if not alert.subject:
         return _RESOLUTION_MESSAGES[alert.topic]
     node = next(iter(view.find(Node, "hostname", alert.subject)), None)
@@ -102,7 +128,8 @@ def _is_alertable(finding: DoctorFinding) -> bool:
 
 
 def _alert_from_finding(finding: DoctorFinding, subject: str, stack: str = "") -> Alert:
-    text = f"node {subject}: {finding.text}" if subject and finding.topic not in SERVICE_TOPICS else finding.text
+    is_about_node = subject and finding.topic not in (*SERVICE_TOPICS, *VOLUME_TOPICS)
+    text = f"node {subject}: {finding.text}" if is_about_node else finding.text
     return Alert(
         topic=finding.topic,
         subject=subject,

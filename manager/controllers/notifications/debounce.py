@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from common.model import EPOCH, SECOND, Alert, Receiver, ReceiverSpec
 from common.protocol.checkup import LEVELS
+from manager.controllers.notifications.alert_rules import LOSSES
 
 MAX_ALERTS_PER_RECEIVER = 200  # further alerts wait until earlier ones resolve
 
@@ -79,7 +80,11 @@ def _is_subscribed(spec: ReceiverSpec, alert: Alert) -> bool:
 
 
 def _is_new_or_escalated(previous: Alert | None, alert: Alert) -> bool:
-    return previous is None or (not previous.resolution and LEVELS.index(alert.level) < LEVELS.index(previous.level))
+    if previous is None or previous.resolution:
+        return previous is None
+    # The text of a loss changes with a further failover, and when the lost writes become available.
+    is_new_loss = alert.topic == LOSSES and previous.notified and alert.text != previous.text
+    return is_new_loss or LEVELS.index(alert.level) < LEVELS.index(previous.level)
 
 
 def pending_alerts(receiver: Receiver) -> dict[str, Alert]:

@@ -15,6 +15,7 @@ from common.text.sizes import format_size
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.state.lookup import node_name, summarize_names
+from manager.state.volume_topology import find_sole_manager
 from manager.state.volumes import colocated_volumes, is_node_ready, services_pinned_to_volume
 from manager.store.base import StoreView
 
@@ -86,6 +87,13 @@ def has_current_replica(placement: VolumePlacement, node_id: str) -> bool:
     return state is not None and state.taken_at != EPOCH and state.epoch == placement.epoch
 
 
+def replication_lag(view: StoreView, placement: VolumePlacement) -> timedelta | None:
+    """Return the age of the newest replica, which is what a failover would lose. Return None if there is no replica."""
+    states = (state for id, state in placement.states.items() if id != placement.primary)
+    newest = max((state.taken_at for state in states), default=EPOCH)
+    return None if newest == EPOCH else max(view.now - newest, timedelta())
+
+
 def select_replica_nodes(view: StoreView, placement: VolumePlacement, preferred: Container[str]) -> list[str]:
     """Return the IDs of the nodes that should hold replicas, including the target of a move.
 
@@ -99,15 +107,14 @@ def select_replica_nodes(view: StoreView, placement: VolumePlacement, preferred:
         (id for id in existing if _can_keep_replica(view, placement, id)),
         key=lambda id: (not has_current_replica(placement, id), id),
     )
-    new = (
-        [node.id for node in _rank_candidates(view, placement, retained, preferred)[: count - len(retained)]]
-        if len(retained) < count
-        else []
-    )
-    desired = [*retained[:count], *new]
+    # The only manager comes last: while it is down, its replica cannot renew the primary's lease, so the writers are fenced.
+    manager_id = manager.id if (manager := find_sole_manager(view)) else ""
+    is_short = len({*retained} - {manager_id}) < count
+    new = [node.id for node in _rank_candidates(view, placement, retained, preferred)] if is_short else []
+    desired = sorted((*retained, *new), key=lambda id: id == manager_id)[:count]
     if len(desired) < count or not all(has_current_replica(placement, id) for id in desired):
         desired += [id for id in existing if has_current_replica(placement, id)]
-    return sorted({*desired, placement.move_target} - {""})
+    return sorted({*desired, "" if placement.revert_to else placement.move_target} - {""})
 
 
 def next_replica_check(view: StoreView, placement: VolumePlacement) -> datetime | None:
@@ -118,8 +125,8 @@ def next_replica_check(view: StoreView, placement: VolumePlacement) -> datetime 
     return min((due for due in deadlines if due > view.now), default=None)
 
 
-def select_next_primary(view: StoreView, group: Sequence[VolumePlacement]) -> str:
-    """Return the ID of the best node to move these volumes to, or "" if none fits.
+def select_next_primary(view: StoreView, group: Sequence[VolumePlacement], excluded: Container[str]) -> str:
+    """Return the ID of the best node, apart from the `excluded` IDs, to move these volumes to, or "" if none fits.
 
     Their current primaries are preferred, largest volume first, followed by nodes that have a replica.
     """
@@ -130,7 +137,7 @@ def select_next_primary(view: StoreView, group: Sequence[VolumePlacement]) -> st
         *(node for node in primaries if node and can_host_volumes(node)),
         *_rank_candidates(view, group[0], (), preferred),
     ):
-        if all(
+        if node.id not in excluded and all(
             satisfies_constraints(view, p, node) and (p.primary == node.id or has_free_space(p, node)) for p in group
         ):
             return node.id

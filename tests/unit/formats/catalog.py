@@ -47,6 +47,7 @@ import manager.api.summaries
 import manager.api.swarm
 import manager.api.tokens
 import manager.api.users
+import manager.api.volume_losses
 import manager.api.volumes
 import manager.auth.ca.external
 import manager.auth.oidc.provider
@@ -376,6 +377,7 @@ API: dict[str, Any] = {
     "node absence response": common.protocol.checkup.NodeStopImpact,
     "volume create request": worker.api.volumes.VolumeCreateRequest,
     "volume move request": manager.api.volumes.MoveVolumeRequest,
+    "volume revert request": manager.api.volume_losses.RevertVolumeRequest,
     "volume settings request": manager.api.volumes.VolumeSettingsRequest,
     "volume backup request": worker.api.backups.BackupRequest,
     "volume snapshots request": worker.api.backups.ListBackupSnapshotsRequest,

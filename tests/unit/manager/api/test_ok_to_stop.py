@@ -1,5 +1,7 @@
 """Tests the checks that report what would break while a node is offline."""
 
+from datetime import UTC, datetime
+
 import pytest
 from msgspec.structs import replace
 
@@ -14,6 +16,9 @@ from common.model import (
     TaskSpec,
     TaskState,
     TaskStatus,
+    VolumePlacement,
+    VolumePlacementSpec,
+    VolumeState,
 )
 from common.model.service import Placement, Schedule, ServiceMode
 from common.model.shared import Driver, Mount, VolumeOptions
@@ -65,6 +70,31 @@ async def test_stopping_manager_is_an_error_if_quorum_would_be_lost(nodes: list[
 async def test_with_etcd_one_remaining_manager_is_enough() -> None:
     assert await findings_if_offline("m0", *make_managers(True, True), uses_raft=False) == []
     assert await findings_if_offline("m0", *make_managers(True), uses_raft=False) != []
+
+
+@pytest.mark.parametrize(
+    ("managers", "primary", "replica", "expected"),
+    [
+        (1, "w1", "m0", "tasks that write to volume data on node w1 would be stopped within 60s"),
+        (1, "m0", "w1", "volume data is on this node, and cannot fail over"),
+        (3, "m0", "w1", "volume data would fail over after 60s, and lose the writes"),
+        (3, "w1", "m0", ""),
+        (1, "w1", "w2", ""),
+    ],
+)
+async def test_stopping_manager_reports_replicated_volumes(
+    managers: int, primary: str, replica: str, expected: str
+) -> None:
+    placement = VolumePlacement(
+        id="p",
+        spec=VolumePlacementSpec(name="data", copies=1),
+        primary=primary,
+        replicas=[replica],
+        states={replica: VolumeState(epoch=1, taken_at=datetime(2026, 1, 1, tzinfo=UTC))},
+    )
+    nodes = [*make_managers(*[True] * managers), make_node("w1"), make_node("w2")]
+    texts = [text for _, text in await findings_if_offline("m0", *nodes, placement) if "volume" in text]
+    assert [text.startswith(expected) for text in texts] == ([True] if expected else [])
 
 
 def make_service(*mounts: Mount, only: str = "", job: bool = False, cron: str = "") -> Service:

@@ -15,6 +15,7 @@ from common.model import (
     NodeSpec,
     NodeStatus,
     Volume,
+    VolumeLoss,
     VolumePlacement,
     VolumePlacementSpec,
     VolumeSpec,
@@ -143,8 +144,8 @@ async def test_doctor_reports_stale_or_missing_replicas(manager: Api) -> None:
     await add_replicated_volume(manager)
     (placement,) = manager.store.view().all(VolumePlacement)
     age = (placement.created_at - NOW).total_seconds() / 3600  # hours from the snapshot to the placement's creation
-    assert await replica_findings(manager, age) == []
-    assert "no replica newer than" in (await replica_findings(manager, age + 1))[0]
+    assert await replica_findings(manager, 2 / 60) == []
+    assert "no replica newer than 4 minutes" in (await replica_findings(manager, 4.5 / 60))[0]
     failing_states = placement.states | {"node2": VolumeState(error="no space left on node host2")}
     await manager.store.commit([PutObject(replace(placement, states=failing_states))])
     assert await replica_findings(manager, age + 1) == [
@@ -167,6 +168,66 @@ async def test_primary_change_emits_a_volume_event(manager: Api) -> None:
     assert (event["Type"], event["Action"], event["Actor"]["Attributes"]) == ("volume", "update", attributes)
     assert [*events_for_store_change(ObjectChange(placement, replace(placement, states={})))] == []
     assert [*events_for_store_change(ObjectChange(None, placement))] == []
+
+
+async def add_loss(manager: Api) -> None:
+    """Record that shop_data failed over from node3, which has set its data aside since."""
+    (placement,) = manager.store.view().all(VolumePlacement)
+    loss = VolumeLoss(at=NOW, cause="it failed", node_id="node3", node_name="host3", epoch=1, replica_taken_at=NOW)
+    await manager.store.commit([PutObject(replace(placement, losses=[loss]))])
+
+
+async def test_loss_is_listed_and_published_until_acknowledged(manager: Api) -> None:
+    await add_replicated_volume(manager)
+    (intact,) = manager.store.view().all(VolumePlacement)
+    await add_loss(manager)
+    (event,) = events_for_store_change(ObjectChange(intact, *manager.store.view().all(VolumePlacement)))
+    assert event["Actor"]["Attributes"]["loss.taken"] == "2026-01-01T00:00:00Z"
+    (listed,) = await manager.get(f"{PATH}?lost=1")
+    assert [(loss["Node"], loss["Aside"]) for loss in listed["Losses"]] == [("host3", "shop_data.before-2")]
+    assert (await manager.call("POST", f"{PATH}/shop_data/ack"))[0] == 204
+    assert await manager.get(f"{PATH}?lost=1") == []
+    assert (await manager.expect_error("POST", f"{PATH}/nothing/ack"))[0] == 404
+
+
+async def test_revert_needs_a_choice_between_set_aside_volumes_unless_a_loss_decides(manager: Api) -> None:
+    await add_replicated_volume(manager)
+    (placement,) = manager.store.view().all(VolumePlacement)
+    states = placement.states | {"node4": VolumeState(preserved_volumes=["shop_data.before-1"])}
+    await manager.store.commit([PutObject(replace(placement, states=states))])
+    _, message = await manager.expect_error("POST", f"{PATH}/shop_data/revert", {})
+    assert "`--to shop_data.before-2 --on host3`, `--to shop_data.before-1 --on host4`" in message
+    assert (await manager.expect_error("POST", f"{PATH}/shop_data/revert", {"To": "other"}))[0] == 404
+    await add_loss(manager)
+    for body, expected in (({}, "host3"), ({"To": "shop_data.before-1"}, "host4")):
+        assert (await manager.call("POST", f"{PATH}/shop_data/revert", body))[0] == 204
+        assert (await manager.get(PATH))[0]["Moving"] == expected
+
+
+@pytest.mark.parametrize(
+    ("copies", "constraint", "expected"),
+    [
+        (2, "node.labels.disk == fast", ""),
+        (
+            3,
+            "node.labels.disk == fast",
+            "only 2 can be created: the placement constraints of its services match only 3",
+        ),
+        (1, "node.id == node1", "no replica can be created"),
+        (7, "node.id != none", "only 5 can be created: the cluster has only 6 nodes"),
+        (5, "node.id != none", "the only manager. While that node is down"),
+    ],
+)
+async def test_service_warns_if_the_nodes_cannot_provide_its_replicas(
+    manager: Api, copies: int, constraint: str, expected: str
+) -> None:
+    await add_replicated_volume(manager)
+    service = spec_with_volume("shop_db", "shop", "shop_data")
+    service["TaskTemplate"]["Placement"] = {"Constraints": [constraint]}
+    service["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["VolumeOptions"] = {"Labels": {"shoal.copies": str(copies)}}
+    response = await manager.post("/services/create", service)
+    warnings = [text for text in response.get("Warnings") or () if "copies" in text]
+    assert [expected in text for text in warnings] == ([True] if expected else [])
 
 
 async def test_volume_can_be_removed_cluster_wide_only_when_unused(manager: Api) -> None:

@@ -1,0 +1,68 @@
+"""Finds where the cluster's nodes cannot give a replicated volume the protection that its `copies` setting requests."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from common.model import Node, ServiceSpec, VolumePlacementSpec
+from common.model.shared import Mount
+from common.specs.volume_labels import parse_placement_spec, volume_placement_labels
+from common.specs.volume_placement import has_volume_affinity
+from manager.scheduling.scheduler.filters import node_satisfies_placement
+from manager.state.lookup import node_name
+from manager.state.volumes import services_pinned_to_volume
+from manager.store.base import StoreView
+
+ADD_MANAGERS_HINT = "use `shoal node promote` to reach 3 managers"
+
+
+def find_sole_manager(view: StoreView) -> Node | None:
+    """Return the cluster's manager if there is only one."""
+    managers = view.find(Node, "role", "manager")
+    return managers[0] if len(managers) == 1 else None
+
+
+def replication_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
+    """Yield a warning for each replicated volume of the service that would lack replicas or could not fail over."""
+    container = spec.task_template.container_spec
+    mounts = [mount for mount in (container.mounts if container else ()) if has_volume_affinity(spec.mode, mount)]
+    for mount in mounts:
+        volume = _parse_mount_settings(mount)
+        if volume.copies and (problem := _describe_topology_problem(view, spec, volume)):
+            yield f"volume {volume.name} has `copies: {volume.copies}`, but {problem}"
+
+
+def _parse_mount_settings(mount: Mount) -> VolumePlacementSpec:
+    try:
+        labels = volume_placement_labels(mount.volume_options.labels) if mount.volume_options else {}
+        return parse_placement_spec(mount.source, labels)
+    except ValueError:  # the service predates these labels
+        return VolumePlacementSpec(name=mount.source)
+
+
+def _describe_topology_problem(view: StoreView, spec: ServiceSpec, volume: VolumePlacementSpec) -> str:
+    others = (service.spec for service, _ in services_pinned_to_volume(view, volume.name))
+    users = [spec, *(other for other in others if other.name != spec.name)]
+    nodes = [n for n in view.all(Node) if all(node_satisfies_placement(n, user.task_template) for user in users)]
+    if len(nodes) <= volume.copies:
+        outcome = f"only {len(nodes) - 1} can be created" if len(nodes) > 1 else "no replica can be created"
+        return f"{outcome}: {_describe_node_shortage(view, users, len(nodes))}"
+    manager = find_sole_manager(view)
+    if manager is not None and len(nodes) == volume.copies + 1 and any(node.id == manager.id for node in nodes):
+        return (
+            f"one copy must be on {node_name(manager)}, the only manager. While that node is down, the volume cannot fail over "
+            f"and the tasks that write to it are stopped: {ADD_MANAGERS_HINT}"
+        )
+    return ""
+
+
+def _describe_node_shortage(view: StoreView, users: Sequence[ServiceSpec], eligible: int) -> str:
+    if eligible == view.count(Node):
+        return f"the cluster has only {eligible} node{'' if eligible == 1 else 's'}"
+    for user in users:
+        if (placement := user.task_template.placement) and placement.pinned:
+            return (
+                f"service {user.name} is pinned to one node ({placement.pinned.reason}). Use `configs` or a named volume "
+                "instead of a bind mount"
+            )
+    return f"the placement constraints of its services match only {eligible} of {view.count(Node)} nodes"
