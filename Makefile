@@ -18,7 +18,7 @@ SEPARATE_SUITES := alerts ansible dashboard distributions node vms wheel
 
 .PHONY: setup update-constraints demo demo-single dashboard lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-integration test-dashboard test-wheel test-vm-smoke
-.PHONY: test-release test-alerts test-ansible test-databases test-debian test-node test-vms
+.PHONY: test-release test-alerts test-ansible test-databases test-debian test-haproxy test-node test-vms
 # The targets share .venv, apt and the processors.
 .NOTPARALLEL:
 
@@ -61,7 +61,7 @@ test-all: test test-remainder
 test-remainder: test-integration test-dashboard test-wheel test-vm-smoke
 
 # Run before a release, in addition to test-all.
-test-release: test-node test-ansible test-alerts test-debian test-databases test-vms
+test-release: test-node test-ansible test-alerts test-debian test-haproxy test-databases test-vms
 
 # Compiles changed tests once, half of them on each processor. Otherwise every xdist worker would compile all of them.
 COMPILED := .venv/compiled
@@ -106,6 +106,13 @@ test-alerts: setup
 test-debian:
 	@packaging/setup vms
 	$(PY) -m pytest -q tests/distributions
+
+# Runs the proxy's tests with Debian 13's HAProxy instead of the installed one.
+test-haproxy:
+	@packaging/setup vms
+	$(PY) -m tests.distributions.haproxy .venv/haproxy
+	PATH=$(CURDIR)/.venv/haproxy:$$PATH $(PYTEST) tests/unit/worker/proxy tests/conformance/test_admitted_specs.py \
+	    $(patsubst %,tests/integration/test_web%.py,_access _lifecycle _log _settings _transparency) tests/integration/test_web.py
 
 # Replicates, fails over, moves and restores the volumes of databases under load, ROUNDS times each.
 ROUNDS := 3

@@ -41,6 +41,7 @@ class InputLimits(NamedTuple):
     environment: int = 10_000  # variables per container
     labels: int = 1 << 20  # characters per object
     connections: int = 4096  # concurrent API connections per daemon
+    web_headers: int = 31  # KiB of headers in a request or response on a web route, including the URL
     audit_days: int = 90  # retention of audit records
     audit_size: int = 16  # MiB of audit records in a manager's memory
 

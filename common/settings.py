@@ -75,6 +75,9 @@ class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", fo
     log_level: str = "info"
     audit_log: str = ""  # FILE, syslog or syslog:ADDRESS; empty: none
     web_log: str = ""  # access log file; empty: none
+    web_addresses: list[str] = []  # IP addresses on which the proxy listens; empty: all
+    web_http_port: int = 80
+    web_https_port: int = 443
     wireguard_port: int = 51820  # UDP, for the cluster's encrypted networks
     labels: list[str] = []  # engine labels, key=value
     storage: str = "overlay2"

@@ -12,11 +12,12 @@ from typing import NamedTuple
 
 from common.aio.daemon_thread import run_in_daemon_thread
 from common.model import WebRoute
+from common.model.web import HTTP_PORT, HTTPS_PORT
 from common.net.error_messages import describe_request_error
 from common.net.local_addresses import is_link_local_or_unspecified
 from common.protocol.checkup import UNKNOWN, WARNING
 from manager.store.base import StoreView
-from manager.web_probe import HTTP_PORT, HTTPS_PORT, PROBE_TIMEOUT, ProxyProber
+from manager.web_probe import PROBE_TIMEOUT, ProxyProber
 
 CHECK_TIMEOUT = 15.0  # seconds for all hostnames together
 MAX_CONCURRENT_CHECKS = 20

@@ -14,6 +14,7 @@ from ipaddress import ip_address, ip_network
 from typing import NamedTuple
 
 from common.model import Cluster, Node, WebConfig
+from common.model.web import HTTP_PORT, HTTPS_PORT, ProxyListenConfig
 from common.net import tls_trust
 from common.net.error_messages import describe_request_error
 from common.version import VERSION
@@ -22,7 +23,6 @@ from manager.dispatcher.proxy_config import cluster_probe_token
 from manager.state.lookup import node_name
 from manager.store.base import StoreView
 
-HTTP_PORT, HTTPS_PORT = 80, 443
 PROBE_TIMEOUT = 4.0  # seconds per probe
 _PROBE_REQUEST = (
     f"GET {CLUSTER_PROBE_PATH} HTTP/1.1\r\nHost: {{}}\r\nUser-Agent: shoal/{VERSION}\r\nConnection: close\r\n\r\n"
@@ -61,16 +61,16 @@ class ProxyProber(NamedTuple):
             return await self.probe(address, host, HTTPS_PORT)
         return f"another server responds on port {port}"
 
-    async def probe_node_ports(self, address: str) -> list[str]:
+    async def probe_node_ports(self, address: str, listen: ProxyListenConfig) -> list[str]:
         """Return an error message for each of a node's proxy ports that fails the probe."""
         try:
             async with asyncio.timeout(PROBE_TIMEOUT):
-                _, writer = await asyncio.open_connection(address, HTTPS_PORT)
+                _, writer = await asyncio.open_connection(address, listen.https_port)
             writer.transport.abort()
             https_error = ""
         except OSError as error:
-            https_error = _connect_error_message(HTTPS_PORT, error)
-        return [message for message in (await self.probe(address, address), https_error) if message]
+            https_error = _connect_error_message(listen.https_port, error)
+        return [message for message in (await self.probe(address, address, listen.http_port), https_error) if message]
 
     async def _fetch_response(self, address: str, host: str, port: int) -> str:
         tls = _unverified_tls_context() if port == HTTPS_PORT else None

@@ -81,6 +81,9 @@ SETTING_HELP = {
     "log_level": "Log level: debug, info, warning or error",
     "audit_log": "Audit log for requests that make changes: FILE, syslog, or syslog:ADDRESS such as syslog:udp://HOST:514",
     "web_log": "Access log file for requests to web routes",
+    "web_addresses": "IP address on which the web proxy listens (repeatable; default: all)",
+    "web_http_port": "Port on which the web proxy serves HTTP",
+    "web_https_port": "Port on which the web proxy serves HTTPS",
     "wireguard_port": "UDP port for encrypted networks; must be reachable from other nodes",
     "labels": "Engine label, as KEY=VALUE (repeatable)",
     "storage": "Storage driver: overlay2",
@@ -259,8 +262,8 @@ def validate_settings(settings: DaemonSettings) -> DaemonSettings:
         _check_address(server, "DNS server")
     for address in settings.host_gateway_ips:
         _check_address(address, "host gateway IP")
-    if not 1 <= settings.wireguard_port <= 65535:
-        raise InvalidArgument(f"invalid wireguard-port {settings.wireguard_port}: must be between 1 and 65535")
+    _check_port("wireguard-port", settings.wireguard_port)
+    _check_web_listeners(settings)
     for label in settings.labels:
         _parse_key_value("labels", label)
     _check_registry(settings)
@@ -288,6 +291,20 @@ def _check_audit_log(text: str) -> None:
         from worker.api.audit import create_audit_queue
 
         create_audit_queue(text)
+
+
+def _check_port(name: str, port: int) -> None:
+    if not 1 <= port <= 65535:
+        raise InvalidArgument(f"invalid {name} {port}: must be between 1 and 65535")
+
+
+def _check_web_listeners(settings: DaemonSettings) -> None:
+    _check_port("web-http-port", settings.web_http_port)
+    _check_port("web-https-port", settings.web_https_port)
+    if settings.web_http_port == settings.web_https_port:
+        raise InvalidArgument(f"web-http-port and web-https-port are both {settings.web_http_port}: use two ports")
+    for address in settings.web_addresses:
+        _check_address(address, "web address")
 
 
 def _check_web_log(text: str) -> None:

@@ -43,7 +43,12 @@ _PARSERS: dict[str, ValueParser] = {
     PAIRS: as_labels,
     LINES: as_str_list,
 }
-_REFERENCE_SECTIONS = {"basic_auth_secret": "secrets", "certificate": "secrets", "error_pages": "configs"}
+_REFERENCE_SECTIONS = {
+    "basic_auth_secret": "secrets",
+    "certificate": "secrets",
+    "client_ca": "secrets",
+    "error_pages": "configs",
+}
 
 
 def translate_web_routes(value: Any, names: StackContext, where: str) -> list[dict[str, Any]]:

@@ -42,6 +42,9 @@ REBALANCING = "rebalancing"  # an older manager would leave two tasks in a slot
 VOLUME_PLACEMENTS = "volume homes"  # an older manager would schedule tasks away from their data
 AUTOSCALE = "autoscale"  # an older manager would drop the rule, and an older node reports no usage
 VOLUME_REVERT = "volume revert"  # an older manager or node would treat a revert as a move, and keep the current data
+ROUTE_OPTIONS = (
+    "route options"  # an older manager or node would drop `deny`, `client_ca` and others (common/web/route_support.py)
+)
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -61,6 +64,7 @@ SUPPORTED_FEATURES = [
     SCHEDULES,
     INTERVAL_SCHEDULES,
     REBALANCING,
+    ROUTE_OPTIONS,
     VOLUME_REVERT,
 ]
 # assumed for older nodes that join without a feature list

@@ -16,7 +16,7 @@ from common.model.registry import RegistryConfig
 from common.model.service import SECOND
 from common.model.shared import Driver, GenericResource, Platform
 from common.model.task import NetworkAttachment
-from common.model.web import WebConfig
+from common.model.web import ProxyListenConfig, WebConfig
 
 
 class NodeSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
@@ -77,7 +77,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `volumes`: its volume names; None for an earlier release or if there are too many. `volume_stacks`: their stacks.
     - `volume_fingerprints`: of each volume's driver options, by name (common/ids.py); None if not reported.
     - `exposes_all_containers`: manager nodes can access all of its containers, not only those of tasks.
-    - `proxy_error`: why its proxy cannot serve routes, if it cannot.
+    - `proxy_error`: why its proxy cannot serve routes, if it cannot. `proxy_listen`: where that proxy listens.
     - `raw_config_errors`: HAProxy's error for each route whose raw lines it rejects.
     - `route_errors`: why its proxy has disabled a route or cannot use the route's certificate or error page, by route.
     - `free_space`: the approximate bytes available for volume replicas; None if not reported.
@@ -107,6 +107,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
         name="RawRefusals", default_factory=dict
     )
     route_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = {}
+    proxy_listen: ProxyListenConfig = ProxyListenConfig()
     free_space: int | None = field(name="Room", default=None)
 
 

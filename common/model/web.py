@@ -21,6 +21,7 @@ from common.model.policy import (
 )
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
+HTTP_PORT, HTTPS_PORT = 80, 443
 TLS_HTTPS, TLS_OFF, TLS_BOTH, TLS_PASSTHROUGH = "", "off", "both", "passthrough"  # WebRoute.tls
 
 
@@ -44,7 +45,9 @@ class WebRoute(Spec, frozen=True, kw_only=True):
       Empty `cors_methods` and `cors_headers` allow whatever is requested. `cors_max_age` is in nanoseconds.
     - `headers`, `request_headers`: set on responses and requests; an empty value removes the header.
     - `login`: a forward authentication URL that admits a request by returning 2xx.
-    - `allow`: the allowed client networks; empty allows all. `rate`: the per-client limit, such as 20/s or 100/m.
+    - `allow`: the allowed client networks; empty allows all. `deny`: the rejected ones, which take precedence.
+    - `client_ca`: a secret with CA certificates. Only clients that present a certificate from one of them are admitted.
+    - `rate`: the per-client limit, such as 20/s or 100/m.
     - `max_body`: in bytes. `timeout`: nanoseconds to wait for a task's response. For both, 0 selects the default.
     - `sticky`: session affinity. `maintenance`: always serve the 503 page. `proxy_protocol`: v1 or v2, as in PortConfig.
     - `haproxy_config`: HAProxy configuration lines for the service's backend; admins only.
@@ -92,6 +95,8 @@ class WebRoute(Spec, frozen=True, kw_only=True):
     cors_expose_headers: Connects[list[str]] = []
     cors_credentials: Connects[bool] = False
     cors_max_age: Plain[int] = 0
+    deny: Connects[list[str]] = []
+    client_ca: Annotated[str, Policy(rule=Rule.REFERENCE, effect=Effect.CONNECTS)] = ""
 
     @property
     def host_path(self) -> str:
@@ -100,6 +105,18 @@ class WebRoute(Spec, frozen=True, kw_only=True):
     @property
     def url(self) -> str:
         return f"{'http' if self.tls == TLS_OFF else 'https'}://{self.host_path}"
+
+
+class ProxyListenConfig(Spec, frozen=True, kw_only=True):
+    """Describes where a node's proxy listens. Empty `addresses` means all of the node's addresses."""
+
+    addresses: list[str] = []
+    http_port: int = msgspec.field(name="HTTPPort", default=HTTP_PORT)
+    https_port: int = msgspec.field(name="HTTPSPort", default=HTTPS_PORT)
+
+    @property
+    def ports(self) -> tuple[int, int]:
+        return self.http_port, self.https_port
 
 
 class Certificate(Spec, frozen=True, kw_only=True):

@@ -50,6 +50,8 @@ ROUTE_SETTINGS = {  # name → (API field of WebRoute, value type)
     "basic_auth_header": ("UserHeader", TEXT),
     "forward_auth": ("Login", TEXT),
     "allow": ("Allow", STRING_LIST),
+    "deny": ("Deny", STRING_LIST),
+    "client_ca": ("ClientCA", TEXT),
     "rate": ("Rate", TEXT),
     "max_body": ("MaxBody", SIZE),
     "timeout": ("Timeout", DURATION),
@@ -61,7 +63,7 @@ ROUTE_SETTINGS = {  # name → (API field of WebRoute, value type)
     "haproxy_config": ("Raw", LINES),
 }
 # Labels cannot define these settings, because permission checks cover only the spec's fields.
-_SPEC_ONLY_SETTINGS = ("certificate", "basic_auth_secret", "error_pages", "haproxy_config")
+_SPEC_ONLY_SETTINGS = ("certificate", "client_ca", "basic_auth_secret", "error_pages", "haproxy_config")
 WEB_LABEL = "shoal.web"  # comma-separated routes; options are shoal.web.port, shoal.web.headers.NAME, …
 _SCHEMES = {"http://": "off", "https://": ""}
 

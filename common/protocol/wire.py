@@ -127,7 +127,7 @@ class ServiceCredentials(msgspec.Struct, frozen=True, omit_defaults=True, kw_onl
 
 
 class WebSettings(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """Holds the settings that every proxy needs (see WebConfig), and the secrets (`accounts`) and configs (`pages`) of routes.
+    """Holds the settings that every proxy needs (see WebConfig), and the secrets and configs (`pages`) of routes by ID.
 
     `probe_token` identifies this cluster, and proxies serve it at CLUSTER_PROBE_PATH (common/web/service_routes.py).
     """
@@ -138,6 +138,7 @@ class WebSettings(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     proxy_protocol: bool = False
     accounts: dict[str, bytes] = {}
     pages: dict[str, bytes] = {}
+    client_cas: dict[str, bytes] = {}
 
 
 class Assignments(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):

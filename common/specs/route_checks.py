@@ -19,6 +19,7 @@ CHOICES = {
     "proxy_protocol": ("", "v1", "v2"),
 }
 _HEADER = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")  # RFC 9110, 5.6.2
+_ORIGIN = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://([A-Za-z0-9_.-]+|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?")
 RATE = re.compile(r"[1-9][0-9]{0,8}/(s|m|h)")
 _ERROR_PAGE_STATUSES = (
     "400",
@@ -51,8 +52,8 @@ def check_web_route(route: WebRoute) -> None:
                 )
         for name in (route.host, *map(normalize_hostname, route.redirect_from)):
             _check_ip_host(name, route)
-        for network in route.allow:
-            _check_allowed_network(network)
+        for network in (*route.allow, *route.deny):
+            _check_network(network)
     except ValueError as error:
         raise InvalidArgument(str(error) if str(error).startswith("invalid web") else f"{prefix}: {error}") from None
     for field, choices in CHOICES.items():
@@ -71,9 +72,25 @@ def check_web_route(route: WebRoute) -> None:
     if route.max_body > _MAX_BODY_LIMIT:
         raise InvalidArgument(f"{prefix}: the request body limit is too large: omit it to allow any size")
     _check_strings(route, prefix)
+    _check_cors(route, prefix)
 
 
-def _check_allowed_network(text: str) -> None:
+def _check_cors(route: WebRoute, prefix: str) -> None:
+    for origin in route.cors_origins:
+        if origin != "*" and not _ORIGIN.fullmatch(origin):
+            raise InvalidArgument(
+                f"{prefix}: invalid origin {origin!r} in cors_origins: use * or SCHEME://HOST[:PORT], without a path or wildcard"
+            )
+    if route.cors_credentials and "*" in route.cors_origins:
+        raise InvalidArgument(f"{prefix}: cors_credentials cannot be combined with the origin *: list the origins")
+    for name in (*route.cors_methods, *route.cors_headers, *route.cors_expose_headers):
+        if not _HEADER.fullmatch(name):
+            raise InvalidArgument(f"{prefix}: {name!r} in the CORS options is not a valid method or header name")
+    if route.cors_max_age < 0:
+        raise InvalidArgument(f"{prefix}: cors_max_age must not be negative")
+
+
+def _check_network(text: str) -> None:
     """Raise ValueError for an invalid network, or one with a zone ID or an inverted mask, which HAProxy does not support."""
     network, mask = ip_network(text), text.partition("/")[2]
     if "%" in text or ("." in mask and mask != str(network.netmask)):
@@ -108,6 +125,8 @@ def _check_strings(route: WebRoute, prefix: str) -> None:
                 raise InvalidArgument(
                     f"{prefix}: invalid header {name!r}: expected a valid header name and a single-line value"
                 )
+    if route.user_header and not _HEADER.fullmatch(route.user_header):
+        raise InvalidArgument(f"{prefix}: basic_auth_header {route.user_header!r} is not a valid header name")
     for url in filter(None, (route.redirect, route.login)):
         if not _is_http_url(url):
             hint = f": use https://{url}" if "/" not in url else ""

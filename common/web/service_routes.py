@@ -119,7 +119,7 @@ def _localhost_route(spec: ServiceSpec) -> Iterator[WebRoute]:
 def route_secret_and_config_ids(spec: ServiceSpec) -> Iterator[str]:
     """Yield the IDs of the secrets and configs that a stored service's routes reference."""
     for route in spec.web:
-        yield from filter(None, (route.certificate, route.basic_auth_secret, *route.errors.values()))
+        yield from filter(None, (route.certificate, route.client_ca, route.basic_auth_secret, *route.errors.values()))
 
 
 def route_hostnames(routes: Iterable[WebRoute]) -> set[str]:

@@ -12,16 +12,19 @@ from msgspec.structs import replace
 from common.api import http
 from common.auth import caller
 from common.model import Node, Service, Task, TaskState, WebCertificate, WebRoute
+from common.model.feature_gates import ROUTE_OPTIONS
 from common.web.idn import display_hostname
+from common.web.route_support import has_gated_access_control
 from common.web.service_routes import acme_hostnames, all_web_routes, covers_hostname
 from manager.api import web_details
 from manager.api.base import Endpoints
 from manager.state.health import assess_health
-from manager.state.lookup import node_name, redact_if_hidden
+from manager.state.lookup import node_name, redact_if_hidden, summarize_names
 from manager.state.scale import wakes_on_request
 from manager.state.slots import desired_replicas
 from manager.store.base import StoreView
 from manager.validation.ignored_settings import IgnoredSetting, unenforced_access_controls
+from manager.validation.web import describe_unreachable_forward_auth
 
 PATH = "/shoal/v1/cluster/web"
 
@@ -111,6 +114,10 @@ def _route_errors(
         yield f"no task is ready: {reason}" if reason else "no tasks are running"
     elif not (route.port or _exposed_port(view, service) or route.redirect or asleep):
         yield f"the image does not expose exactly one TCP port: specify one, such as {route.host}:8000{route.path}"
+    if error := describe_unreachable_forward_auth(view, route):
+        yield error
+    if has_gated_access_control(route) and (outdated := _nodes_without_route_options(view)):
+        yield f"the route is disabled on {summarize_names(outdated)}, whose release cannot enforce its access control: upgrade Shoal there"
     proxy_errors = _proxy_errors(view, route)
     if proxy_errors and caller.current_caller().role == caller.VIEW:  # HAProxy quotes the settings that it rejects
         proxy_errors = ["the proxy rejected a setting of this route: the view role cannot see the details"]
@@ -119,6 +126,11 @@ def _route_errors(
     for other in view.find(Service, "web", route.host_path):
         if other.id != service.id and not route.weight:  # label routes were enabled after both services existed
             yield f"{redact_if_hidden(view, other, f'service {other.spec.name}')} also uses this route"
+
+
+def _nodes_without_route_options(view: StoreView) -> list[str]:
+    nodes = (node for node in view.all(Node) if node.status.state == "ready")
+    return [node_name(node) for node in nodes if ROUTE_OPTIONS not in node.description.features]
 
 
 def _proxy_errors(view: StoreView, route: WebRoute) -> list[str]:

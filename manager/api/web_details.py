@@ -29,6 +29,7 @@ def route_settings_json(view: StoreView, route: WebRoute) -> dict[str, Any]:
         path="",
         port=0,
         certificate=_secret_or_config_name(view, route.certificate),
+        client_ca=_secret_or_config_name(view, route.client_ca),
         basic_auth_secret=_secret_or_config_name(view, route.basic_auth_secret),
         users=[user.partition(":")[0] for user in route.users],
         errors={status: _secret_or_config_name(view, id) for status, id in route.errors.items()},

@@ -18,7 +18,7 @@ from manager.dispatcher.proxy_config import services_with_routes
 from manager.state.lookup import node_name, summarize_names
 from manager.store.base import StoreView
 from manager.web_dns import HostnameChecker
-from manager.web_probe import HTTP_PORT, HTTPS_PORT, ProxyProber
+from manager.web_probe import ProxyProber
 
 CA_REQUEST_TIMEOUT = 10.0  # seconds
 
@@ -56,10 +56,13 @@ async def _check_hostnames(view: StoreView, hosts: Sequence[str], checker: Hostn
 
 async def _check_proxy_ports(node: Node, prober: ProxyProber) -> list[DoctorFinding]:
     """Check that the node's proxy is reachable. The node itself reports port conflicts."""
-    if not (errors := await prober.probe_node_ports(node.status.addr)):
+    listen = node.description.proxy_listen
+    if listen.addresses and node.status.addr not in listen.addresses:
+        return []  # managers may have no route to the other addresses
+    if not (errors := await prober.probe_node_ports(node.status.addr, listen)):
         return []
     text = f"the proxy on this node is unreachable: {' and '.join(errors)}"
-    hint = f"open ports {HTTP_PORT} and {HTTPS_PORT}/TCP on that node, or point DNS only at other nodes"
+    hint = f"open ports {listen.http_port} and {listen.https_port}/TCP on that node, or point DNS only at other nodes"
     return [DoctorFinding(level=WARNING, topic="web", text=text, next=hint, node=node_name(node))]
 
 

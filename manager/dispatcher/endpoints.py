@@ -12,6 +12,7 @@ from common.model import Network, Node, Service, Task, TaskState
 from common.model.list_index import BY_NETWORK_ID, BY_TARGET, find_entries
 from common.model.service import NetworkAttachmentConfig
 from common.protocol.wire import Backend, ServiceEndpoint
+from common.web.route_support import disable_route, has_gated_access_control
 from common.web.service_routes import all_web_routes
 from manager.state.scale import wakes_on_request
 from manager.state.slots import is_on_lost_node
@@ -49,6 +50,13 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
         web=web,
         scales_from_zero=bool(web) and wakes_on_request(service.spec) and not service.stopped,
         backends=list(_backends(view, service, network_id)),
+    )
+
+
+def without_gated_routes(endpoint: ServiceEndpoint) -> ServiceEndpoint:
+    """Return the endpoint for a node without ROUTE_OPTIONS, with the routes disabled that it would serve unprotected."""
+    return replace(
+        endpoint, web=[disable_route(route) if has_gated_access_control(route) else route for route in endpoint.web]
     )
 
 

@@ -7,7 +7,7 @@ the number of dirty objects, not to the node's tasks.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any
 
 import msgspec
@@ -29,6 +29,7 @@ from common.model import (
     VolumePlacement,
     WebCertificate,
 )
+from common.model.feature_gates import ROUTE_OPTIONS, SUPPORTED_FEATURES
 from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_digest
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
 from manager.dispatcher.subscriptions import SubscriptionIndex
@@ -62,7 +63,8 @@ ObjectRef = tuple[str, str]  # (kind, id)
 class NodeAssignments:
     """Holds one node's assignments.
 
-    `on_dirty` is called when an object becomes dirty, and `on_close` with a reason when the session must end.
+    `on_dirty` is called when an object becomes dirty, and `on_close` with a reason when the session must end. `features`
+    are those that the node advertises.
     """
 
     def __init__(
@@ -71,11 +73,13 @@ class NodeAssignments:
         subscriptions: SubscriptionIndex,
         on_dirty: Callable[[], None],
         on_close: Callable[[str], None],
+        features: Collection[str] = SUPPORTED_FEATURES,
     ) -> None:
         self.node_id = node_id
         self.close = on_close
         self._subscriptions = subscriptions
         self._on_dirty = on_dirty
+        self._supports_route_options = ROUTE_OPTIONS in features
         self._sent: dict[str, dict[str, Any]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._dirty: dict[str, dict[str, None]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._task_dependencies: dict[str, frozenset[ObjectRef]] = {}  # by task ID
@@ -195,7 +199,8 @@ class NodeAssignments:
             case "holds":
                 return _blob_assignment(view.get(RegistryContent, id), self.node_id)
         on_network = id.partition("/")[2] in self._sent["networks"]
-        return self._subscriptions.endpoint(view, id) if on_network else None
+        endpoint = self._subscriptions.endpoint(view, id) if on_network else None
+        return endpoints.without_gated_routes(endpoint) if endpoint and not self._supports_route_options else endpoint
 
     def _desired_peer(self, view: StoreView, id: str) -> Peer | None:
         """Return the peer, or None for the node's own containers, which it already knows. The node itself is still a peer."""

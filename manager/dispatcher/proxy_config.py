@@ -20,17 +20,19 @@ def build_proxy_settings(view: StoreView, unseal_secret: Callable[[Secret], Secr
         return None
     config = next((cluster.web for cluster in view.all(Cluster)), WebConfig())
     routes = [route for service in services_with_routes(view) for route in service.spec.web]
-    secrets = [
-        view.get(Secret, id)
-        for id in dict.fromkeys(route.basic_auth_secret for route in routes if route.basic_auth_secret)
-    ]
+
+    def read_secrets(ids: Iterable[str]) -> dict[str, bytes]:
+        secrets = (view.get(Secret, id) for id in dict.fromkeys(ids) if id)
+        return {secret.id: unseal_secret(secret).spec.data for secret in secrets if secret}
+
     configs = [view.get(Config, id) for id in dict.fromkeys(id for route in routes for id in route.errors.values())]
     return WebSettings(
         probe_token=cluster_probe_token(view),
         thumbprint=config.thumbprint,
         trusted=config.trusted,
         proxy_protocol=config.proxy_protocol,
-        accounts={secret.id: unseal_secret(secret).spec.data for secret in secrets if secret},
+        accounts=read_secrets(route.basic_auth_secret for route in routes),
+        client_cas=read_secrets(route.client_ca for route in routes),
         pages={config.id: config.spec.data for config in configs if config},
     )
 

@@ -87,7 +87,9 @@ class WorkerSession:
         self._locked = locked
         self._socket = socket
         self._context = context
-        self._assignments = NodeAssignments(hello.node_id, context.subscriptions, self._schedule_flush, self.close)
+        self._assignments = NodeAssignments(
+            hello.node_id, context.subscriptions, self._schedule_flush, self.close, hello.description.features
+        )
         self.endpoint_acks = EndpointAcks(lambda: not self._sequence or self._assignments.has_dirty_endpoints)
         self._control_queue: deque[
             LogControlMessage | wire.BlobSourceReply | wire.BlobInventoryRequest | wire.Drained | wire.LoadRequest

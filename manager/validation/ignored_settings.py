@@ -27,12 +27,20 @@ from common.web.service_routes import explicit_web_routes
 from manager.state.backup_targets import find_backup_target
 from manager.state.lookup import redact_if_hidden
 from manager.store.base import StoreView
+from manager.validation.web import describe_unreachable_forward_auth
 
-_ACCESS_CONTROLS = ("basic_auth_secret", "basic_auth_users", "forward_auth", "allow")
+_ACCESS_CONTROLS = ("basic_auth_secret", "basic_auth_users", "forward_auth", "allow", "deny", "client_ca")
 # The settings that TLS passthrough supports. Any new setting is reported as ignored until it is listed here.
-_PASSTHROUGH_SETTINGS = ("port", "tls", "weight", "allow", "proxy_protocol", "redirect_from", "haproxy_config")
+_PASSTHROUGH_SETTINGS = ("port", "tls", "weight", "allow", "deny", "proxy_protocol", "redirect_from", "haproxy_config")
 _UNSAFE_WITH_PASSTHROUGH = (*_ACCESS_CONTROLS, "maintenance")
 _FORWARDING_SETTINGS = ("protocol", "proxy_protocol", "request_headers", "timeout", "compress", "sticky")
+_REQUIRED_SETTINGS = {  # each key needs one of the listed settings
+    "redirect_permanent": ("redirect",),
+    "basic_auth_header": ("basic_auth_secret", "basic_auth_users"),
+    **{
+        f"cors_{name}": ("cors_origins",) for name in ("methods", "headers", "expose_headers", "credentials", "max_age")
+    },
+}
 _PER_SERVICE_SETTINGS = ("port", "protocol", "proxy_protocol", "weight")  # on a shared route
 _SERVICE_LABELS = (WEB_LABEL, COMPOSE_MODE_LABEL, VOLUMES_RENEWED_LABEL)
 _MOUNT_LABELS = (*PLACEMENT_LABELS, *map(MOUNT_LABELS.current_name, PLACEMENT_LABELS), EMPTY_LABEL, EXTERNAL_LABEL)
@@ -64,6 +72,10 @@ def unenforced_access_controls(view: StoreView, spec: ServiceSpec) -> list[Ignor
 
 def ignored_setting_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     yield from (setting.message for setting in _ignored_web_settings(view, spec))
+    routes = explicit_web_routes(spec)
+    for route in routes:
+        if error := describe_unreachable_forward_auth(view, route, routes):
+            yield f"route {route.host_path}: {error}"
     container = spec.task_template.container_spec or ContainerSpec()
     yield from _label_warnings(
         "label", (label for label in spec.labels if not _is_route_option(label)), _SERVICE_LABELS
@@ -112,10 +124,15 @@ def _dropped_by_mode(route: WebRoute) -> Iterator[IgnoredSetting]:
     if route.redirect:
         for key in filter(settings.get, _FORWARDING_SETTINGS):
             yield IgnoredSetting(f"{key} has no effect with redirect, because no request reaches the tasks")
-    if route.certificate and route.tls == TLS_OFF:
-        yield IgnoredSetting("certificate has no effect because the route serves only HTTP")
-    if route.strip and not route.path:
-        yield IgnoredSetting("strip has no effect because the address has no path")
+    if route.tls == TLS_OFF:
+        for key in filter(settings.get, ("certificate", "client_ca", "hsts")):
+            yield IgnoredSetting(f"{key} has no effect because the route serves only HTTP", key in _ACCESS_CONTROLS)
+    if not route.path:
+        for key in filter(settings.get, ("strip", "string_prefix")):
+            yield IgnoredSetting(f"{key} has no effect because the address has no path")
+    for key, required in _REQUIRED_SETTINGS.items():
+        if key in settings and settings.keys().isdisjoint(required):
+            yield IgnoredSetting(f"{key} has no effect without {' or '.join(required)}", key == "basic_auth_header")
 
 
 def _hidden_by_passthrough(view: StoreView, spec: ServiceSpec) -> Iterator[IgnoredSetting]:

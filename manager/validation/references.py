@@ -65,6 +65,7 @@ def _resolve_route_files(view: StoreView, route: WebRoute) -> WebRoute:
     return replace(
         route,
         certificate=route.certificate and _resolve_id(view, Secret, route.certificate),
+        client_ca=route.client_ca and _resolve_id(view, Secret, route.client_ca),
         basic_auth_secret=route.basic_auth_secret and _resolve_id(view, Secret, route.basic_auth_secret),
         errors={status: _resolve_id(view, Config, name) for status, name in route.errors.items()},
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from operator import attrgetter
 from typing import Any, NamedTuple
 
@@ -29,12 +29,14 @@ from common.model.feature_gates import (
     REBALANCING,
     RECEIVERS,
     REGISTRY_CREDENTIALS,
+    ROUTE_OPTIONS,
     SCHEDULES,
     USERS,
     VOLUME_PLACEMENTS,
     WEB,
 )
 from common.version import NODE_VERSION
+from common.web.route_support import uses_gated_route_options
 from manager.state.cron import is_interval_schedule
 from manager.state.lookup import summarize_names
 from manager.store.base import CommitEvent, StoreView
@@ -57,11 +59,12 @@ GATED_KINDS = (
     FeatureGatedKind(ClusterCredentials, REGISTRY_CREDENTIALS, "registry credentials"),
     FeatureGatedKind(WebCertificate, WEB, "web certificates"),
 )
-_GATED_SERVICE_FEATURES = (
+_GATED_SERVICE_FEATURES: tuple[tuple[str, str, Callable[[ServiceSpec], object]], ...] = (
     (SCHEDULES, "schedules", attrgetter("schedule")),
     (INTERVAL_SCHEDULES, "@every schedules", lambda spec: spec.schedule and is_interval_schedule(spec.schedule)),
     (AUTOSCALE, "autoscaling", attrgetter("autoscale")),
     (CANARY, "canary updates", attrgetter("canary")),
+    (ROUTE_OPTIONS, "newer route options", uses_gated_route_options),
 )
 
 

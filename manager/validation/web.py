@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container
+from collections.abc import Collection, Iterable
+from urllib.parse import urlsplit
 
 from common.errors import InvalidArgument
-from common.model import Service, ServiceSpec
+from common.model import Node, Service, ServiceSpec, WebRoute
+from common.model.web import ProxyListenConfig
 from common.specs.route_checks import check_web_route
 from common.web.service_routes import explicit_web_routes, is_localhost_name, route_hostnames, routes_from_labels
 from manager.state.lookup import redact_if_hidden
 from manager.store.base import StoreView
 
-PROXY_PORTS = ("80/tcp", "443/tcp")
 _EXCLUSIVE, _WEIGHTED = "exclusive", "weighted"
 
 
@@ -66,12 +67,30 @@ def _claimed_addresses(spec: ServiceSpec) -> dict[str, str]:
     return redirects | {route.host_path: _WEIGHTED if route.weight else _EXCLUSIVE for route in routes}
 
 
-def check_proxy_port_conflict(view: StoreView, ports: Container[str]) -> None:
+def describe_unreachable_forward_auth(view: StoreView, route: WebRoute, own_routes: Iterable[WebRoute] = ()) -> str:
+    """Return an error if `forward_auth` names a service, which only containers can resolve, and otherwise ""."""
+    host = urlsplit(route.login).hostname if route.login else None
+    if not host or "." in host or ":" in host or host == "localhost":
+        return ""
+    if view.find(Service, "host", host) or any(other.host == host for other in own_routes):
+        return ""
+    return (
+        f"every login fails, because forward_auth uses the name {host}, which the nodes cannot resolve: "
+        f"give that service a route such as {host}.internal, and use it in the URL"
+    )
+
+
+def check_proxy_port_conflict(view: StoreView, ports: Collection[str]) -> None:
     """Raise InvalidArgument if `ports` (such as "80/tcp") includes a proxy port while a service has a hostname outside `localhost`.
 
-    Such routes need ports 80 and 443 on every node.
+    Such routes need the proxy's ports on every node.
     """
-    if port := next((port for port in PROXY_PORTS if port in ports), ""):
+    if not ports:
+        return
+    proxy_ports = {port for node in view.all(Node) for port in node.description.proxy_listen.ports}
+    if port := next(
+        (key for number in sorted(proxy_ports or ProxyListenConfig().ports) if (key := f"{number}/tcp") in ports), ""
+    ):
         for service in view.all(Service):
             hostnames = route_hostnames(explicit_web_routes(service.spec))
             if name := min((name for name in hostnames if not is_localhost_name(name)), default=""):

@@ -38,7 +38,8 @@ from tests.harness.haproxy import haproxy_config_errors
 from worker.agent import translate
 from worker.agent.templates import build_template_context
 from worker.proxy import isolation
-from worker.proxy.configuration import CONFIG_FILE, render_haproxy_files
+from worker.proxy.configuration import render_haproxy_files
+from worker.proxy.layout import CONFIG_FILE
 from worker.proxy.plan import ProxyConfigPlan
 from worker.proxy.process import parse_first_alert
 from worker.proxy.sites import build_proxy_sites, compute_task_weights
@@ -73,6 +74,9 @@ _LIKELY_ROUTE_VALUES = {
     "allow": st.lists(
         st.ip_addresses().map(str) | st.sampled_from(["::/0", "10.0.0.0/255.0.0.0", "10.0.0.0/0.0.0.255", "fe80::1%a"])
     ),
+    "deny": st.lists(st.ip_addresses().map(str)),
+    "client_ca": st.just(SECRET_ID),
+    "cors_origins": st.lists(st.sampled_from(["*", "https://a.example", "http://[::1]:8"]), max_size=2),
     "rate": st.sampled_from(["1/s", "999999999/h"]),
     "certificate": st.just(SECRET_ID),
     "basic_auth_secret": st.just(SECRET_ID),

@@ -7,7 +7,8 @@ import subprocess
 from pathlib import Path
 
 from worker.proxy.accesslog import LOG_FD_VARIABLE
-from worker.proxy.configuration import CHROOT_DIR, INTERNAL_SOCKETS, certificate_path, render_haproxy_files
+from worker.proxy.configuration import render_haproxy_files
+from worker.proxy.layout import CHROOT_DIR, INTERNAL_SOCKETS, certificate_path
 from worker.proxy.local_ca import make_placeholder_certificate
 from worker.proxy.plan import ProxyConfigPlan, tls_hostnames
 from worker.proxy.slots import ServerSlots

@@ -13,6 +13,7 @@ from aiohttp import WSMsgType, web
 from aiohttp.abc import AbstractResolver, ResolveResult
 
 from common.model import WebRoute
+from common.model.web import ProxyListenConfig
 from common.protocol.wire import Assignments, Backend, ServiceEndpoint
 from tests.harness.netns import Host, host
 from tests.harness.wait import eventually
@@ -46,10 +47,10 @@ class _LoopbackMesh(IngressMesh, frozen=True):
 class LoopbackNetwork:
     """Implements ProxyNetwork for tasks that listen on loopback addresses."""
 
-    def __init__(self) -> None:
+    def __init__(self, listen: ProxyListenConfig) -> None:
         self.ingress_mesh = _LoopbackMesh()
         self.ingress_changed = asyncio.Event()
-        self.proxy_sockets = ProxySockets(self.ingress_changed.set)
+        self.proxy_sockets = ProxySockets(listen, self.ingress_changed.set)
 
     def describe_port_publisher(self, protocol: str, port: int) -> str:
         return ""
@@ -66,6 +67,7 @@ class ProxyTestbed:
     def __init__(self, where: Host, folder: Path, group: asyncio.TaskGroup, log: Path | None = None) -> None:
         self.host = where
         self.directory = folder
+        self.listen = ProxyListenConfig()  # takes effect on restart
         self._log = log
         self._group = group
         self._previous_proxies: list[WebProxy] = []
@@ -73,7 +75,7 @@ class ProxyTestbed:
 
     def _start(self) -> None:
         access_log = AccessLog(self._log, self.directory / "web.pipe") if self._log else None
-        network = self._network = LoopbackNetwork()
+        network = self._network = LoopbackNetwork(self.listen)
         proxy = self.proxy = WebProxy(
             self.directory / "web", self.directory / "root", network, network.wait_programmed, access_log
         )
@@ -166,7 +168,7 @@ async def echo_backends(*addresses: str) -> AsyncIterator[None]:
     for address in addresses:
         application = web.Application(client_max_size=1 << 30)
         application.router.add_route("*", "/{rest:.*}", _handle_request)
-        runner = web.AppRunner(application, shutdown_timeout=0.1)
+        runner = web.AppRunner(application, shutdown_timeout=0.1, max_line_size=1 << 16, max_field_size=1 << 16)
         await runner.setup()
         await web.TCPSite(runner, address, PORT, reuse_address=True).start()
         runners.append(runner)
@@ -181,10 +183,12 @@ async def _handle_request(request: web.Request) -> web.StreamResponse:
     """Echo the request as JSON, except on special paths.
 
     /status/N responds with status N, /socket is a WebSocket echo, /events sends two events with a pause, /slow waits one second,
-    and /verify is a forward-auth endpoint that accepts the session "tom".
+    /headers/N responds with N headers, and /verify is a forward-auth endpoint that accepts the session "tom".
     """
     if request.path.startswith("/status/"):
         return web.Response(status=int(request.path.rpartition("/")[2]), text="the task's own page")
+    if request.path.startswith("/headers/"):
+        return web.Response(headers={f"X-{number}": "x" for number in range(int(request.path.rpartition("/")[2]))})
     if request.path == "/socket":
         return await _echo_websocket(request)
     if request.path == "/events":
@@ -209,7 +213,7 @@ def _local_address(request: web.Request) -> str:
 
 def _handle_forward_auth(request: web.Request) -> web.Response:
     if request.cookies.get("session") == "tom":
-        return web.Response(headers={"Remote-User": "tom"})
+        return web.Response(headers={"Remote-User": "tom", "Set-Cookie": "renewed=yes"})
     original_url = "{}://{}{}".format(*(request.headers[f"X-Forwarded-{name}"] for name in ("Proto", "Host", "Uri")))
     return web.Response(status=302, headers={"Location": f"https://{request.host}/?to={original_url}"})
 

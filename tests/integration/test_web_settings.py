@@ -55,11 +55,24 @@ async def test_redirects_and_plain_http_routes(testbed: ProxyTestbed) -> None:
         service("s2", WebRoute(host="old.example.com", redirect="https://new.example.com/x/")),
         service("s3", WebRoute(host="plain.example.com", tls="off")),
         service("s4", WebRoute(host="both.example.com", tls="both")),
+        service(
+            "s5",
+            WebRoute(host="a.example", path="/old", redirect="https://b.example/landing", redirect_permanent=True),
+            WebRoute(host="a.example", path="/blog", redirect="https://b.example"),
+            WebRoute(host="a.example", path="/find", redirect="https://b.example/?q=1%20"),
+            WebRoute(host="a.example", exact=True, redirect="https://b.example/start"),
+        ),
     )
     for url, status, location in (
         ("http://shop.example.com/a?b", 308, "https://shop.example.com/a?b"),
         ("https://www.example.com/a?b", 308, "https://shop.example.com/a?b"),
         ("http://old.example.com/a%20b", 307, "https://new.example.com/x/a%20b"),
+        ("http://a.example/old", 308, "https://b.example/landing"),
+        ("http://a.example/old?a=%7E", 308, "https://b.example/landing?a=%7E"),
+        ("http://a.example/old/a?b", 308, "https://b.example/landing/a?b"),
+        ("http://a.example/blog/a", 307, "https://b.example/blog/a"),
+        ("http://a.example/find/a", 307, "https://b.example/?q=1%20"),
+        ("http://a.example/", 307, "https://b.example/start"),
     ):
         response = await testbed.get(url)
         assert (response.status, response.headers["location"]) == (status, location)
@@ -90,7 +103,8 @@ async def test_custom_headers_are_set_and_forged_forwarding_headers_replaced(tes
     received = response.echoed["headers"]
     assert received["x-shop"] == "100% \\ ${HOME}"
     assert "user-agent" not in received
-    assert not received.keys() & {"forwarded", "x-forwarded-port"}
+    assert "forwarded" not in received
+    assert received["x-forwarded-port"] == "443"
     client = testbed.host.outside_address
     assert [received[f"x-{name}"] for name in ("forwarded-for", "real-ip", "forwarded-proto", "forwarded-host")] == [
         client,
@@ -108,7 +122,7 @@ async def test_trusted_proxies_supply_client_address(testbed: ProxyTestbed) -> N
     )
     forwarded = ("-H", "X-Forwarded-For: 6.6.6.6, 9.9.9.9, 10.9.1.1", "-H", "X-Forwarded-Proto: https")
     received = (await testbed.get("http://shop.example.com/", *forwarded, outside=True)).echoed["headers"]
-    assert (received["x-forwarded-for"], received["x-forwarded-proto"]) == ("9.9.9.9", "https")
+    assert [received[f"x-forwarded-{name}"] for name in ("for", "proto", "port")] == ["9.9.9.9", "https", "443"]
     assert (await testbed.get("http://shop.example.com/", *forwarded)).status == 308
     await testbed.set_services(
         endpoint, needs=ProxyInputs(settings=WebSettings(trusted=[proxy_network], proxy_protocol=True))
@@ -173,7 +187,7 @@ async def test_allowlist_rate_limit_and_max_body_are_enforced(testbed: ProxyTest
     for version in ("--http1.1", "--http2"):
         chunked = ("-H", "Transfer-Encoding: chunked", "-H", "Content-Length:", "-H", "Expect:", version)
         response = await testbed.get("https://small.example.com/", *chunked, "-T", str(body))
-        assert response.status != 200
+        assert response.status == 413
 
 
 async def test_custom_error_pages_are_served(testbed: ProxyTestbed) -> None:
@@ -197,7 +211,9 @@ async def test_custom_error_pages_are_served(testbed: ProxyTestbed) -> None:
 
 
 async def test_timeout_exempts_event_streams_and_websockets(testbed: ProxyTestbed) -> None:
-    await testbed.set_services(service("s1", WebRoute(host="shop.example.com", timeout=300_000_000)))
+    await testbed.set_services(
+        service("s1", WebRoute(host="shop.example.com", timeout=300_000_000, max_body=1000, compress=True))
+    )
     assert (await testbed.get(f"{SHOP_URL}slow")).status == 504
     events = await testbed.get(f"{SHOP_URL}events", "-H", "Accept: text/event-stream")
     assert events.body == "data: 0\n\ndata: 1\n\n"
@@ -260,17 +276,19 @@ async def test_tls_passthrough_coexists_with_terminated_routes(testbed: ProxyTes
     await testbed.set_services(
         service("s1", WebRoute(host="own.example.com", tls="passthrough", port=PORT + 3)),
         service("s2", WebRoute(host="shop.example.com")),
+        service("s3", WebRoute(host="*.example.com", tls="passthrough", port=PORT + 3)),
     )
-    client_hello = asyncio.get_running_loop().create_future()
+    client_hellos = asyncio.Queue[bytes]()
 
     async def capture_client_hello(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        client_hello.set_result(await reader.read(1000))
+        client_hellos.put_nowait(await reader.read(1000))
         writer.close()
 
     async with await asyncio.start_server(capture_client_hello, "127.0.1.1", PORT + 3):
-        await testbed.get("https://own.example.com/")
-        assert b"own.example.com" in await client_hello
-    assert (await testbed.get("http://own.example.com/x")).headers["location"] == "https://own.example.com/x"
+        for host in ("own.example.com", "any.example.com"):
+            await testbed.get(f"https://{host}/")
+            assert host.encode() in client_hellos.get_nowait()
+            assert (await testbed.get(f"http://{host}/x")).headers["location"] == f"https://{host}/x"
     received = (await testbed.get(SHOP_URL, outside=True)).echoed["headers"]
     assert (received["x-forwarded-for"], received["x-forwarded-proto"]) == (testbed.host.outside_address, "https")
     assert (await testbed.get(SHOP_URL, "--http2")).status == 200
@@ -289,6 +307,7 @@ async def test_forward_auth_delegates_access_to_login_service(testbed: ProxyTest
     )
     allowed = await testbed.get(f"{SHOP_URL}a?b", "-H", "Cookie: session=tom", "-H", "Remote-User: root")
     assert (allowed.echoed["path"], allowed.echoed["headers"]["remote-user"]) == ("/a?b", "tom")
+    assert allowed.headers["set-cookie"] == "renewed=yes"
     assert (await testbed.get("https://away.example.com/")).status == 503
 
 

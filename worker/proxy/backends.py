@@ -6,23 +6,34 @@ Rules appear in the order in which they apply to a request, so access control re
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, Mapping
-from urllib.parse import urlsplit, urlunsplit
+from urllib.parse import urlsplit
 
 from common.model import WebRoute
 from common.specs.route_checks import MAX_ROUTE_TIMEOUT
-from worker.proxy import quoting
-from worker.proxy.plan import ProxyConfigPlan, basic_auth_userlist_id
+from worker.proxy import access_rules, quoting
+from worker.proxy.cors import cors_header_rules, cors_preflight_rules
+from worker.proxy.frontends import HTTPS_ORIGIN
+from worker.proxy.layout import PAGES_DIR
+from worker.proxy.plan import ProxyConfigPlan
 from worker.proxy.sites import ProxySite, ServiceBackendPool
 from worker.proxy.slots import FREE_SLOT, HAProxyServerSlot
 
-PAGES_DIR, LOGIN_SOCKET = "pages", "login.sock"
 _DISABLED_SERVER = "0.0.0.0:1 disabled"
-_MAX_ARGUMENTS_PER_LINE = 30  # HAProxy allows 64 words per line
+_IS_HTTPS = "{ var(txn.scheme) -m str https }"
+_HSTS_MAX_AGE = 365 * 86400  # seconds
 _COMPRESSIBLE_TYPES = (
     "text/html text/plain text/css text/xml text/javascript application/javascript application/json application/xml "
     "application/manifest+json application/wasm image/svg+xml"
 )
-_RATE_PERIODS = {"s": "1s", "m": "1m", "h": "1h"}
+# Before version 2.8, the compressor holds back the end of each chunk until the next one, so streams have to bypass it. HAProxy decides
+# whether to compress before any http-response rule runs.
+_UNCOMPRESSED_STREAM_RULES = (
+    "  .if version_before(2.8)",
+    "  tcp-response inspect-delay 24d",
+    "  tcp-response content lua.exempt_stream if !{ res.hdr(content-length) -m found } { status 200 }",
+    "  http-response del-header Content-Encoding if { res.hdr(content-encoding) -m str identity }",
+    "  .endif",
+)
 
 
 def render_http_backend(
@@ -33,7 +44,10 @@ def render_http_backend(
         (
             f"backend {site.name}",
             *_https_redirect_rules(route),
-            *_access_rules(plan, route),
+            *cors_header_rules(route),
+            *access_rules.client_rules(plan, route),
+            *cors_preflight_rules(route),
+            *access_rules.request_rules(plan, route),
             *_scale_from_zero_rules(site),
             *_rewrite_rules(route),
             *_response_rules(plan, route),
@@ -51,90 +65,16 @@ def render_passthrough_backend(
         (
             f"backend {site.name}",
             "  mode tcp",
-            *_allowlist_rules(site.route, "tcp-request content reject"),
+            *access_rules.network_rules(site.route, "tcp-request content reject"),
             *_server_lines(plan, site, servers),
             *(f"  {line}" for line in site.route.haproxy_config),
         )
     )
 
 
-def render_userlists(plan: ProxyConfigPlan) -> Iterator[str]:
-    for id, data in plan.userlists.items():
-        lines = data.decode(errors="replace").splitlines()
-        users = {name: secret for name, _, secret in (line.strip().partition(":") for line in lines) if name and secret}
-        user_lines = (
-            f"  user {quoting.quote_haproxy_word(name)} password {quoting.quote_haproxy_word(secret)}"
-            for name, secret in users.items()
-        )
-        yield "\n".join((f"userlist {quoting.sanitize_name(id)}", *user_lines))
-        yield f"backend .{quoting.sanitize_name(id)}\n  stick-table type binary len 32 size 10k expire 10m store gpt0"
-
-
 def _https_redirect_rules(route: WebRoute) -> Iterator[str]:
     if route.tls == "" and not route.redirect:
-        yield "  http-request redirect prefix https://%[var(txn.host)] code 308 unless { var(txn.scheme) -m str https }"
-
-
-def _allowlist_rules(route: WebRoute, action: str) -> Iterator[str]:
-    for first in range(0, len(route.allow), _MAX_ARGUMENTS_PER_LINE):
-        yield (
-            "  acl allowed src "
-            f"{' '.join(quoting.quote_haproxy_word(cidr) for cidr in route.allow[first : first + _MAX_ARGUMENTS_PER_LINE])}"
-        )
-    if route.allow:
-        yield f"  {action} unless allowed"
-
-
-def _access_rules(plan: ProxyConfigPlan, route: WebRoute) -> Iterator[str]:
-    yield from _allowlist_rules(route, "http-request deny deny_status 403")
-    if route.maintenance:
-        yield "  http-request deny deny_status 503"
-    if route.rate:
-        limit, _, period = route.rate.partition("/")
-        span = _RATE_PERIODS.get(period, "1s")
-        yield f"  stick-table type ipv6 size 100k expire {span} store http_req_rate({span})"
-        yield "  http-request track-sc0 src,ipmask(32,64)"
-        yield f"  http-request deny deny_status 429 if {{ sc_http_req_rate(0) gt {limit} }}"
-    yield from _basic_auth_rules(plan, route)
-    if route.login:
-        yield f"  http-request lua.login {' '.join(quoting.quote_haproxy_word(part) for part in _forward_auth_target(plan, route.login))}"
-    if route.max_body:
-        yield f"  http-request use-service lua.too_large if {{ req.body_size gt {route.max_body} }}"
-        yield f"  http-request set-var(txn.most) int({route.max_body})"
-        yield "  filter lua.limit"
-
-
-def _basic_auth_rules(plan: ProxyConfigPlan, route: WebRoute) -> Iterator[str]:
-    """Yield the basic auth rules. Valid credentials are cached in a stick table, so that the hash is not recomputed on each request."""
-    id, userlists = basic_auth_userlist_id(route), plan.userlists
-    if not id:
-        return
-    if id not in userlists:
-        yield "  http-request deny deny_status 503"  # fail closed until the user list is available
-        return
-    name = quoting.sanitize_name(id)
-    valid = f"{{ sc1_get_gpt0 gt 0 }} || {{ http_auth({name}) }}"
-    if needs_lua_password_check(userlists[id]):
-        valid += f" || {{ lua.account({name}) -m bool }}"
-    yield f"  http-request track-sc1 req.hdr(authorization),digest(sha256) table .{name}"
-    yield f"  http-request auth realm {quoting.quote_haproxy_word(route.host)} unless {valid}"
-    yield "  http-request sc-set-gpt0(1) 1"
-
-
-def needs_lua_password_check(userlist: bytes) -> bool:
-    """Return whether the user list has password hashes that crypt(3) does not support."""
-    return b":$apr1$" in userlist or b":{SHA}" in userlist
-
-
-def _forward_auth_target(plan: ProxyConfigPlan, url: str) -> tuple[str, str]:
-    """Return the forward-auth URL and the socket to reach it through, or "-" to connect normally.
-
-    A host that this proxy serves is reached through an internal socket, because its name may not resolve to this node.
-    """
-    parts = urlsplit(url)
-    if any(parts.hostname == site.route.host for site in plan.http_sites):
-        return urlunsplit(parts._replace(scheme="http")), f"unix@/{LOGIN_SOCKET}"
-    return url, "-"
+        yield f"  http-request redirect prefix {HTTPS_ORIGIN} code 308 unless {_IS_HTTPS}"
 
 
 def _scale_from_zero_rules(site: ProxySite) -> Iterator[str]:
@@ -149,13 +89,42 @@ def _scale_from_zero_rules(site: ProxySite) -> Iterator[str]:
 
 
 def _rewrite_rules(route: WebRoute) -> Iterator[str]:
-    if route.strip and route.path:
-        length = len(quoting.percent_encode_path(route.path)) + 1
-        yield f"  http-request set-path /%[var(txn.path),bytes({length})]"
-        yield f"  http-request set-header X-Forwarded-Prefix {quoting.quote_haproxy_log_format(quoting.percent_encode_path(route.path))}"
     if route.redirect:
-        yield f"  http-request redirect prefix {quoting.quote_haproxy_log_format(route.redirect.rstrip('/'))} code 307"
+        yield from _redirect_rules(route)
+    elif route.strip and route.path:
+        yield from _strip_prefix_rules(route)
+        yield f"  http-request set-header X-Forwarded-Prefix {quoting.quote_haproxy_log_format(quoting.percent_encode_path(route.path))}"
     yield from _header_rules("http-request", route.request_headers)
+
+
+def _strip_prefix_rules(route: WebRoute) -> Iterator[str]:
+    """Yield rules that remove the route's path, and keep the rest as the client sent it.
+
+    The normalized path is used instead if the prefix is spelled differently, or if ".." could resolve differently without it.
+    """
+    prefix = quoting.percent_encode_path(route.path)
+    is_verbatim = (
+        f"{{ path -m beg {quoting.quote_haproxy_word(f'{prefix}/')} }} !{{ path -m reg -i '/([.]|%2e){{2}}' }}"
+    )
+    yield f"  http-request set-var(txn.path) path if {{ var(txn.asked) -m found }} {is_verbatim}"
+    rest = f"bytes({len(prefix)}),regsub(^/,)" if route.string_prefix else f"bytes({len(prefix) + 1})"
+    yield f"  http-request set-path /%[var(txn.path),{rest}]"
+
+
+def _redirect_rules(route: WebRoute) -> Iterator[str]:
+    """Yield the redirect. A URL with a path replaces the route's path, and one with a query or fragment is used as it is."""
+    code, url = f"code {308 if route.redirect_permanent else 307}", quoting.quote_haproxy_log_format(route.redirect)
+    if "?" in route.redirect or "#" in route.redirect:
+        yield f"  http-request redirect location {url} {code}"
+        return
+    has_path = urlsplit(route.redirect).path not in (("",) if route.exact else ("", "/"))
+    if has_path and (route.path or route.exact):
+        is_route_path = f"{{ var(txn.path) -m len {len(quoting.percent_encode_path(route.path or '/'))} }}"
+        yield f"  http-request redirect location {url}?%[query] {code} if {is_route_path} {{ query -m found }}"
+        yield f"  http-request redirect location {url} {code} if {is_route_path}"
+    if route.path and (has_path or route.strip):
+        yield from _strip_prefix_rules(route)
+    yield f"  http-request redirect prefix {quoting.quote_haproxy_log_format(route.redirect.rstrip('/'))} {code}"
 
 
 def _header_rules(rule: str, headers: Mapping[str, str]) -> Iterator[str]:
@@ -175,6 +144,8 @@ def _response_rules(plan: ProxyConfigPlan, route: WebRoute) -> Iterator[str]:
             )
             yield f"  http-error {page}"
             yield f"  http-response return {page} if {{ status {status} }}"
+    if route.hsts:
+        yield f"  http-after-response set-header Strict-Transport-Security max-age={_HSTS_MAX_AGE} if {_IS_HTTPS}"
     yield from _header_rules("http-after-response", route.headers)
 
 
@@ -185,10 +156,14 @@ def _transport_rules(route: WebRoute) -> Iterator[str]:
         yield f"  timeout server {max(1, min(route.timeout, MAX_ROUTE_TIMEOUT) // 1_000_000)}ms"
     events, grpc = "{ req.hdr(accept) -m sub text/event-stream }", "{ req.hdr(content-type) -m beg application/grpc }"
     yield f"  http-request set-timeout server 24h if {events} || {grpc}"
+    yield "  .if version_atleast(2.9)"  # earlier versions cannot change the timeout once the response has started
+    yield "  http-response set-timeout server 24h if { res.hdr(content-type) -m beg text/event-stream }"
+    yield "  .endif"
     if route.compress:
         yield "  filter compression"
         yield "  compression algo gzip"
         yield f"  compression type {_COMPRESSIBLE_TYPES}"
+        yield from _UNCOMPRESSED_STREAM_RULES
     if route.sticky:
         secure = " secure" if route.tls == "" else ""
         yield f"  cookie shoal insert indirect nocache httponly{secure} dynamic attr SameSite=Lax"

@@ -1,8 +1,7 @@
 """Renders HAProxy's configuration and the files that it references. The same plan always produces the same output.
 
-One HTTP frontend matches each request to a route, whose settings are in its backend (worker/proxy/backends.py). If any route uses
-TLS passthrough, a TCP frontend ahead of it dispatches on SNI. Descriptors and limits are passed in environment variables, so the
-text does not change when the daemon restarts.
+The sections come from worker/proxy/frontends.py and worker/proxy/backends.py. Descriptors and limits are passed in environment
+variables, so the text does not change when the daemon restarts.
 """
 
 from __future__ import annotations
@@ -15,44 +14,34 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from common.web.service_routes import CLUSTER_PROBE_PATH, acme_hostnames
-from worker.proxy import accesslog, quoting
-from worker.proxy.backends import (
-    LOGIN_SOCKET,
+from common.web.service_routes import acme_hostnames, covers_hostname
+from worker.proxy import quoting
+from worker.proxy.access_rules import needs_lua_password_check, render_userlists
+from worker.proxy.backends import render_http_backend, render_passthrough_backend
+from worker.proxy.frontends import PATH_END, REDIRECT_TO_HTTPS, TLS_TERMINATION_BACKEND, render_frontends
+from worker.proxy.layout import (
+    ACME_HOSTS_MAP,
+    BACKENDS_FILE,
+    CHROOT_DIR,
+    CONFIG_FILE,
+    CRT_LIST_FILE,
+    LUA_SCRIPT,
     PAGES_DIR,
-    needs_lua_password_check,
-    render_http_backend,
-    render_passthrough_backend,
-    render_userlists,
+    PASSTHROUGH_MAP,
+    ROUTES_MAP,
+    TRUSTED_PROXIES_FILE,
+    USERLISTS_DIR,
+    certificate_path,
+    client_ca_path,
 )
-from worker.proxy.plan import ProxyConfigPlan
+from worker.proxy.plan import ProxyConfigPlan, tls_hostnames
 from worker.proxy.sites import ProxySite
 from worker.proxy.slots import HAProxyServerSlot
 from worker.proxy.spare_backends import DEFAULT_SITE, route_has_default_settings
 
-CONFIG_FILE, CHROOT_DIR = "haproxy.cfg", "jail"
-_TLS_SOCKET, _CLEARTEXT_SOCKET = "inner.sock", "clear.sock"  # frontend sockets with and without TLS
-# Sockets in CHROOT_DIR through which HAProxy connects to itself or to its successor, keyed by environment variable.
-INTERNAL_SOCKETS = {"INNER": _TLS_SOCKET, "CLEAR": _CLEARTEXT_SOCKET, "LOGIN": LOGIN_SOCKET}
-ROUTES_MAP, ACME_HOSTS_MAP = "routes", "proved"
-PASSTHROUGH_MAP, TRUSTED_PROXIES_FILE, BACKENDS_FILE = "through", "trusted", "backends"
-RAW_ERRORS_FILE, DISABLED_ROUTES_FILE = "refused", "disabled"
-CERTIFICATES_DIR, LUA_SCRIPT, _USERLISTS_DIR = "certificates", "shoal.lua", "accounts"
-CRT_LIST_FILE = f"{CERTIFICATES_DIR}/list"
-_PATH_END = "/?"  # cannot occur in a path, because "?" starts the query
-_MIN_BUFFER_SIZE, _BUFFER_HEADROOM = 16384, 4096  # bytes; headroom is needed on top of an error page
-_TLS_BIND_OPTIONS = f" ssl strict-sni alpn h2,http/1.1 crt-list {CRT_LIST_FILE}"
-_FORWARDED_HEADERS = {
-    "X-Forwarded-For": "src",
-    "X-Real-IP": "src",
-    "X-Forwarded-Proto": "var(txn.scheme)",
-    "X-Forwarded-Host": "req.hdr(host)",
-}
-_SET_HOST_RULE = "http-request set-var(txn.host) req.hdr(host),field(1,:),lower,rtrim(.)"
-_URI_NORMALIZERS = (
-    *("fragment-strip", "percent-to-uppercase", "path-merge-slashes"),
-    *("path-strip-dot", "path-strip-dotdot full"),
-)
+_MIN_BUFFER_SIZE = 16384  # bytes; HTTP/2 requires this much
+_HEADER_HEADROOM, _PAGE_HEADROOM = 1024, 4096  # bytes that a buffer needs in addition to the headers or an error page
+_MAX_HEADER_COUNT = 1000
 _CIPHERS = ":".join(
     f"ECDHE-{key}-{cipher}"
     for cipher in ("AES128-GCM-SHA256", "AES256-GCM-SHA384", "CHACHA20-POLY1305")
@@ -93,7 +82,7 @@ def render_haproxy_maps(plan: ProxyConfigPlan) -> dict[str, bytes]:
     hosts = plan.certified_hostnames
     maps = {
         ROUTES_MAP: _join_lines(f"{key} {target}" for key, target in _route_map(plan).items()),
-        CRT_LIST_FILE: _join_lines(f"{certificate_path(host)} {host}" for host in hosts),
+        CRT_LIST_FILE: _join_lines(_crt_list_line(plan, host) for host in hosts),
     }
     if plan.settings.thumbprint:  # HAProxy loads a map only if a rule references it
         maps[ACME_HOSTS_MAP] = _join_lines(f"{host} yes" for host in acme_hostnames(site.route for site in plan.sites))
@@ -101,21 +90,35 @@ def render_haproxy_maps(plan: ProxyConfigPlan) -> dict[str, bytes]:
     return {name: text.encode() for name, text in maps.items()} | {BACKENDS_FILE: backends}
 
 
-def certificate_path(host: str) -> str:
-    return f"{CERTIFICATES_DIR}/{quoting.unique_host_name(host)}.pem"
+def _crt_list_line(plan: ProxyConfigPlan, host: str) -> str:
+    """Return the hostname's TLS settings. A client certificate is optional in the handshake, because other paths may be public."""
+    ca = plan.client_ca_by_host.get(host)
+    options = f" [ca-file {client_ca_path(ca)} verify optional]" if ca else ""
+    return f"{certificate_path(host)}{options} {host}"
+
+
+def _passthrough_map(plan: ProxyConfigPlan) -> dict[str, str]:
+    """Map TLS server names to backends. A hostname with its own route takes precedence over a passthrough wildcard."""
+    backends = {site.route.host: site.name for site in plan.passthrough_sites}
+    covered = (host for host in tls_hostnames(plan.sites) if covers_hostname(backends, host))
+    return dict.fromkeys(covered, TLS_TERMINATION_BACKEND) | backends
 
 
 def _static_files(plan: ProxyConfigPlan) -> dict[str, bytes]:
     files = {
-        PASSTHROUGH_MAP: _join_lines(f"{site.route.host} {site.name}" for site in plan.passthrough_sites).encode(),
+        PASSTHROUGH_MAP: _join_lines(f"{host} {backend}" for host, backend in _passthrough_map(plan).items()).encode(),
         TRUSTED_PROXIES_FILE: _join_lines(_valid_cidrs(plan.settings.trusted)).encode(),
     }
     files |= {f"{PAGES_DIR}/{quoting.sanitize_name(id)}": page for id, page in plan.pages.items()}
+    files |= {client_ca_path(id): plan.client_cas[id] for id in plan.client_ca_by_host.values()}
     return files | (_lua_files(plan) if _needs_lua(plan) else {})
 
 
 def _needs_lua(plan: ProxyConfigPlan) -> bool:
-    needed = any(site.wakes_on_request or site.route.login or site.route.max_body for site in plan.http_sites)
+    needed = any(
+        site.wakes_on_request or site.route.login or site.route.max_body or site.route.compress
+        for site in plan.http_sites
+    )
     return needed or any(map(needs_lua_password_check, plan.userlists.values()))
 
 
@@ -125,14 +128,14 @@ def _lua_files(plan: ProxyConfigPlan) -> dict[str, bytes]:
         quoting.sanitize_name(id): data for id, data in plan.userlists.items() if needs_lua_password_check(data)
     }
     files = {
-        f"{_USERLISTS_DIR}/list": _join_lines(userlists).encode(),
+        f"{USERLISTS_DIR}/list": _join_lines(userlists).encode(),
         LUA_SCRIPT: Path(__file__).with_name(LUA_SCRIPT).read_bytes(),
     }
-    return files | {f"{_USERLISTS_DIR}/{id}": data for id, data in userlists.items()}
+    return files | {f"{USERLISTS_DIR}/{id}": data for id, data in userlists.items()}
 
 
 def _route_map(plan: ProxyConfigPlan) -> dict[str, str]:
-    """Map each prefix of the lookup key (host + path + `_PATH_END`) to a backend name or a redirect URL."""
+    """Map each prefix of the lookup key (host + path + `PATH_END`) to a backend name or a redirect URL."""
     return {f"{host}/": target for host, target in _redirect_hosts(plan).items()} | {
         _route_key(site): site.name for site in plan.http_sites
     }
@@ -140,7 +143,9 @@ def _route_map(plan: ProxyConfigPlan) -> dict[str, str]:
 
 def _route_key(site: ProxySite) -> str:
     host, path = site.route.host, quoting.percent_encode_path(site.route.path)
-    return f"{host}{path or '/'}{_PATH_END}" if site.route.exact else f"{host}{path}/"
+    if site.route.exact:
+        return f"{host}{path or '/'}{PATH_END}"
+    return f"{host}{path}" if site.route.string_prefix and path else f"{host}{path}/"
 
 
 def _join_lines(lines: Iterable[str]) -> str:
@@ -157,7 +162,7 @@ def _valid_cidrs(texts: Iterable[str]) -> Iterator[str]:
 
 def _redirect_hosts(plan: ProxyConfigPlan) -> dict[str, str]:
     """Return the hosts that always redirect: alias hostnames, and plain HTTP requests for TLS passthrough hosts."""
-    redirects = {site.route.host: f"https://{site.route.host}" for site in plan.passthrough_sites}
+    redirects = {site.route.host: REDIRECT_TO_HTTPS for site in plan.passthrough_sites}
     for site in plan.sites:
         scheme = "http" if site.route.tls == "off" else "https"
         redirects |= dict.fromkeys(site.route.redirect_from, f"{scheme}://{site.route.host}")
@@ -175,13 +180,7 @@ def _sections(
 ) -> Iterator[str]:
     yield _global_section(plan)
     yield _DEFAULTS
-    if passthrough := [*plan.passthrough_sites]:
-        yield _sni_frontend(plan)
-    yield _http_frontend(plan, inner=bool(passthrough))
-    if any(site.route.login for site in plan.http_sites):
-        yield _forward_auth_frontend()
-    yield _default_backend()
-    yield _successor_backend()
+    yield from render_frontends(plan)
     yield from render_userlists(plan)
     for site in sites:
         render = render_passthrough_backend if site.route.tls == "passthrough" else render_http_backend
@@ -190,7 +189,10 @@ def _sections(
 
 def _global_section(plan: ProxyConfigPlan) -> str:
     longest = max(map(len, plan.pages.values()), default=0)
-    buffer = max(_MIN_BUFFER_SIZE, 1 << (longest + _BUFFER_HEADROOM - 1).bit_length())
+    page_buffer = 1 << (longest + _PAGE_HEADROOM - 1).bit_length()
+    buffer = max(_MIN_BUFFER_SIZE, plan.max_header_size + _HEADER_HEADROOM, page_buffer)
+    # HAProxy resumes a TLS session under any hostname, which would carry a client certificate over to a host with another CA.
+    sessions = "  tune.ssl.cachesize 0\n" if plan.client_ca_by_host else ""
     lua = f"  lua-load {LUA_SCRIPT}\n" if _needs_lua(plan) else ""
     return f"""global
   expose-experimental-directives
@@ -199,13 +201,15 @@ def _global_section(plan: ProxyConfigPlan) -> str:
   uid 65534
   gid 65534
   maxconn "${{CONNECTIONS}}"
-{lua}  tune.bufsize {buffer}
+{lua}{sessions}  tune.bufsize {buffer}
+  tune.http.maxhdr {_MAX_HEADER_COUNT}
   ssl-default-bind-options prefer-client-ciphers ssl-min-ver TLSv1.2 no-tls-tickets
   ssl-default-bind-ciphers {_CIPHERS}"""
 
 
 _DEFAULTS = """defaults
   mode http
+  option abortonclose
   option idle-close-on-response
   option redispatch 1
   option clitcpka
@@ -219,173 +223,3 @@ _DEFAULTS = """defaults
   timeout queue 10s
   timeout server 5m
   timeout tunnel 24d"""
-
-
-def _bind_line(variable: str, count: int, *internal: str, options: str = "") -> Iterator[str]:
-    """Yield a single bind line for all sockets, because each line loads its own copy of every certificate."""
-    if variables := [*(f"{variable}{number}" for number in range(count)), *internal]:
-        addresses = ",".join(f"fd@${{{name}}}" for name in variables)
-        yield f'  bind "{addresses}"{options}'
-
-
-def _sni_frontend(plan: ProxyConfigPlan) -> str:
-    """Render the TCP frontend that dispatches TLS connections by SNI before they are decrypted."""
-    return "\n".join(
-        (
-            "frontend names",
-            "  mode tcp",
-            *_bind_line("SECURE", plan.tls_sockets),
-            *_proxy_protocol_rules(plan),
-            "  tcp-request inspect-delay 10s",
-            "  tcp-request content set-var(sess.name) req.ssl_sni,lower",
-            "  tcp-request content reject if { var(sess.name) -m end .localhost } !{ src 127.0.0.0/8 ::1 }",
-            "  tcp-request content accept if { req.ssl_hello_type 1 }",
-            f"  use_backend %[var(sess.name),map_str({PASSTHROUGH_MAP})] if {{ var(sess.name),map_str({PASSTHROUGH_MAP}) -m found }}",
-            "  default_backend .inner",
-            "",
-            "backend .inner",
-            "  mode tcp",
-            f"  server inner unix@/{_TLS_SOCKET} send-proxy-v2",
-        )
-    )
-
-
-def _proxy_protocol_rules(plan: ProxyConfigPlan) -> Iterator[str]:
-    if plan.settings.proxy_protocol:
-        yield f"  tcp-request connection expect-proxy layer4 if {{ src -f {TRUSTED_PROXIES_FILE} }}"
-
-
-def _http_frontend(plan: ProxyConfigPlan, *, inner: bool) -> str:
-    """Render the main frontend. Connections on internal sockets have no source address and start with a PROXY protocol header."""
-    return "\n".join(
-        (
-            "frontend web",
-            *_bind_line("PLAIN", plan.http_sockets, "CLEAR"),
-            *_bind_line("SECURE", 0 if inner else plan.tls_sockets, "INNER", options=_TLS_BIND_OPTIONS),
-            "  tcp-request connection expect-proxy layer4 unless { src -m found }",
-            *_proxy_protocol_rules(plan),
-            *_handoff_rules(),
-            *_client_identity_rules(plan),
-            f"  {_SET_HOST_RULE}",
-            *(accesslog.haproxy_log_directives() if plan.access_log else ()),
-            *_challenge_rules(plan),
-            *_localhost_rules(),
-            *_routing_rules(),
-        )
-    )
-
-
-def _handoff_rules() -> Iterator[str]:
-    """Yield rules that make a replaced process forward requests unchanged to its successor.
-
-    A replaced process accepts one more request on each keep-alive connection. Its runtime API is closed, so its task list may be
-    stale.
-    """
-    yield "  http-request set-var(txn.late) bool(1) if { stopping }"
-    yield "  http-request allow if { var(txn.late) -m found }"
-    yield "  use_backend .successor if { var(txn.late) -m found }"
-
-
-def _successor_backend() -> str:
-    """Render the backend that forwards to the successor, keeping TLS and the HTTP version. The successor handles timeouts and logs."""
-    clear = f"unix@/{_CLEARTEXT_SOCKET} send-proxy-v2 weight 0"
-    secure = f"unix@/{_TLS_SOCKET} send-proxy-v2 weight 0 ssl verify none no-ssl-reuse sni ssl_fc_sni"
-    return "\n".join(
-        (
-            "backend .successor",
-            "  http-request set-log-level silent",
-            "  http-request disable-l7-retry unless { method GET HEAD OPTIONS }",
-            "  http-reuse never",
-            "  no option redispatch",
-            "  timeout server 24d",
-            "  use-server %[ssl_fc,iif(secure,clear)]%[fc_http_major] if TRUE",
-            f"  server clear1 {clear}",
-            f"  server clear2 {clear} proto h2",
-            f"  server secure1 {secure}",
-            f"  server secure2 {secure} alpn h2,http/1.1",
-        )
-    )
-
-
-def _forward_auth_frontend() -> str:
-    """Render the frontend for the forward-auth requests that the proxy sends to itself."""
-    return "\n".join(
-        (
-            "frontend own",
-            '  bind "fd@${LOGIN}"',
-            "  http-request set-var(txn.scheme) str(https)",
-            f"  {_SET_HOST_RULE}",
-            *_routing_rules(),
-        )
-    )
-
-
-def _client_identity_rules(plan: ProxyConfigPlan) -> Iterator[str]:
-    """Yield rules that determine the client's IP and scheme. X-Forwarded-* counts only from trusted proxies, for up to four hops."""
-    yield "  http-request set-var(txn.scheme) ssl_fc,iif(https,http)"
-    strip_rule = "  http-request del-header X-Forwarded- -m beg"
-    if not plan.settings.trusted:
-        yield strip_rule
-    else:
-        yield f"  acl trusted src -f {TRUSTED_PROXIES_FILE}"
-        yield f"{strip_rule} if !trusted"
-        yield "  http-request set-var(txn.scheme) str(https) if trusted { req.hdr(x-forwarded-proto) -m str -i https }"
-        for hop in range(1, 5):
-            yield f"  http-request set-src req.hdr_ip(x-forwarded-for,-{hop}) if trusted"
-    for name, value in _FORWARDED_HEADERS.items():
-        yield f"  http-request set-header {name} %[{value}]"
-    yield "  http-request del-header Forwarded"
-    yield "  http-request del-header Proxy"
-
-
-def _challenge_rules(plan: ProxyConfigPlan) -> Iterator[str]:
-    """Yield rules that serve the `shoal doctor` cluster marker and ACME HTTP-01 challenges (RFC 8555, 8.3) on every node."""
-    if plan.settings.probe_token:
-        body = quoting.quote_haproxy_word(plan.settings.probe_token)
-        yield f"  http-request return status 200 content-type text/plain string {body} if {{ path {CLUSTER_PROBE_PATH} }}"
-    if plan.settings.thumbprint:
-        body = quoting.quote_haproxy_word(
-            f"%[path,field(-1,/)].{quoting.sanitize_name(plan.settings.thumbprint).replace('.', '_')}"
-        )
-        condition = (
-            f"{{ path -m reg ^/[.]well-known/acme-challenge/[A-Za-z0-9_-]+$ }} "
-            f"{{ var(txn.host),map_str({ACME_HOSTS_MAP}) -m found }}"
-        )
-        yield f"  http-request return status 200 content-type text/plain lf-string {body} if {condition}"
-
-
-def _localhost_rules() -> Iterator[str]:
-    """Yield rules that restrict `localhost` names to loopback clients. The regex comes last, so that few requests evaluate it."""
-    yield "  acl near src 127.0.0.0/8 ::1"
-    local = "{ var(txn.host) -m end localhost } !near { var(txn.host) -m reg (^|[.])localhost$ }"
-    yield f"  {_not_found_rule('This hostname is reachable only from the node itself.')} if {local}"
-
-
-def _routing_rules() -> Iterator[str]:
-    """Yield rules that match a route on the normalized path. The task still receives the original path."""
-    if_unnormalized, lookup = "if { var(txn.asked) -m found }", f"concat(,txn.path,{_PATH_END}),map_beg({ROUTES_MAP})"
-    yield "  http-request set-var(txn.asked) pathq if { path -m reg '[%#]|//|/[.]' }"
-    yield "  http-request normalize-uri percent-decode-unreserved"  # HAProxy 2.6 skips this rule if it has a condition
-    for step in _URI_NORMALIZERS:
-        yield f"  http-request normalize-uri {step} {if_unnormalized}"
-    yield "  http-request set-var(txn.path) path"
-    yield f"  http-request set-pathq %[var(txn.asked)] {if_unnormalized}"
-    yield f"  http-request set-var(txn.to) var(txn.host),{lookup}"
-    yield f"  http-request set-var(txn.to) var(txn.host),regsub(^[^.]+,*),{lookup} unless {{ var(txn.to) -m found }}"
-    yield "  use_backend %[var(txn.to)]"
-    yield "  default_backend .elsewhere"
-
-
-def _default_backend() -> str:
-    """Render the default backend, which redirects or returns 404. `use_backend` falls through to it for unknown backend names."""
-    return "\n".join(
-        (
-            "backend .elsewhere",
-            "  http-request redirect prefix %[var(txn.to)] code 308 if { var(txn.to) -m found }",
-            f"  {_not_found_rule('No service has this address.')}",
-        )
-    )
-
-
-def _not_found_rule(text: str) -> str:
-    return f"http-request return status 404 content-type text/plain string {quoting.quote_haproxy_word(text)}"

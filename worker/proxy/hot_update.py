@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from common.errors import Unavailable
-from worker.proxy.configuration import BACKENDS_FILE, CRT_LIST_FILE, certificate_path
+from worker.proxy.layout import BACKENDS_FILE, CRT_LIST_FILE, certificate_path
 from worker.proxy.process import HAProxyProcesses
 
 MapFiles = Mapping[str, bytes]

@@ -8,9 +8,11 @@ from functools import cached_property
 
 import msgspec
 
-from common.limits import MAX_ERROR_PAGE_SIZE
+from common.limits import MAX_ERROR_PAGE_SIZE, InputLimits
 from common.model import Certificate, WebRoute
+from common.model.web import ProxyListenConfig
 from common.protocol.wire import WebSettings
+from worker.proxy.secret_files import normalize_ca_bundle, parse_htpasswd
 from worker.proxy.sites import ProxySite
 
 
@@ -31,6 +33,7 @@ class ProxyConfigPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     * `sources` are this host's source addresses for connections to tasks.
     * `http_sockets` and `tls_sockets` are the numbers of listening sockets.
     * `uncertified` are the hostnames for which no certificate could be created.
+    * `max_header_size` is in bytes.
     """
 
     sites: tuple[ProxySite, ...]
@@ -42,6 +45,8 @@ class ProxyConfigPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     tls_sockets: int = 0
     access_log: bool = False
     uncertified: frozenset[str] = frozenset()
+    listen: ProxyListenConfig = ProxyListenConfig()
+    max_header_size: int = InputLimits().web_headers << 10
 
     @property
     def certified_hostnames(self) -> list[str]:
@@ -62,11 +67,27 @@ class ProxyConfigPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         secrets, routes = self.settings.accounts, (site.route for site in self.sites)
         return {
             basic_auth_userlist_id(route): b"\n".join(
-                (secrets.get(route.basic_auth_secret, b""), *map(str.encode, route.users))
+                (*parse_htpasswd(secrets.get(route.basic_auth_secret, b"")), *map(str.encode, route.users))
             )
             for route in routes
             if (route.basic_auth_secret in secrets if route.basic_auth_secret else route.users)
         }
+
+    @cached_property
+    def client_cas(self) -> dict[str, bytes]:
+        """Return the valid client CA bundles by secret ID."""
+        return {id: pem for id, data in self.settings.client_cas.items() if (pem := normalize_ca_bundle(data))}
+
+    @cached_property
+    def client_ca_by_host(self) -> dict[str, str]:
+        """Return the ID of each hostname's client CA. The handshake precedes the path, so the host's first route selects it."""
+        routes = (site.route for site in reversed(self.sites) if site.route.tls in ("", "both"))
+        return {route.host: route.client_ca for route in routes if route.client_ca in self.client_cas}
+
+    def has_client_ca(self, host: str, secret_id: str) -> bool:
+        """Return whether handshakes for the host verify clients against the certificates in this secret."""
+        active = self.client_ca_by_host.get(host)
+        return active is not None and self.client_cas[active] == self.client_cas.get(secret_id)
 
     @property
     def passthrough_sites(self) -> Iterator[ProxySite]:

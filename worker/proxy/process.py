@@ -21,12 +21,12 @@ from pathlib import Path
 from common.errors import Unavailable
 from common.fs.durable import ensure_private_dir
 from worker.host.host import memory_bytes
-from worker.proxy.configuration import CHROOT_DIR, CONFIG_FILE, INTERNAL_SOCKETS
+from worker.proxy.layout import CHROOT_DIR, CONFIG_FILE, INTERNAL_SOCKETS
 from worker.proxy.runtime_api import RESPONSE_TIMEOUT, HAProxyClient
+from worker.proxy.version import PROGRAM
 from worker.runtime.process import on_process_exit
 from worker.runtime.syscalls import MNT_DETACH, MS_NODEV, MS_NOEXEC, MS_NOSUID, mount, unmount
 
-PROGRAM = "haproxy"
 START_TIMEOUT = 120.0  # seconds; loading a thousand certificates is slow
 _POLL_INTERVAL = 0.005
 _PENDING_SOCKET = "next.sock"

@@ -6,7 +6,6 @@ Tasks, routes and certificates are updated in the running process, and other cha
 from __future__ import annotations
 
 import asyncio
-import shutil
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, suppress
 from functools import cached_property, partial
@@ -21,6 +20,7 @@ from msgspec.structs import replace
 from common.aio.supervise import describe_failure, run_with_restarts
 from common.aio.timeouts import wait_event
 from common.errors import Unavailable
+from common.limits import current_limits
 from common.model import Certificate, NodeDescription
 from common.protocol.wire import Assignments, ServiceEndpoint, WebSettings
 from worker.network.services.balance import IngressMesh
@@ -29,23 +29,20 @@ from worker.proxy import isolation
 from worker.proxy.accesslog import LOG_FD_VARIABLE, AccessLog
 from worker.proxy.backends import haproxy_add_server_commands
 from worker.proxy.configuration import (
-    BACKENDS_FILE,
-    CONFIG_FILE,
-    DISABLED_ROUTES_FILE,
-    RAW_ERRORS_FILE,
-    certificate_path,
     config_fingerprint,
     read_config_fingerprint,
     render_haproxy_files,
     render_haproxy_maps,
 )
 from worker.proxy.hot_update import apply_hot_update
+from worker.proxy.layout import BACKENDS_FILE, CONFIG_FILE, DISABLED_ROUTES_FILE, RAW_ERRORS_FILE, certificate_path
 from worker.proxy.plan import ProxyConfigPlan, ProxyInputs, is_localhost_only, tls_hostnames
-from worker.proxy.process import PROGRAM, HAProxyProcesses
+from worker.proxy.process import HAProxyProcesses
 from worker.proxy.runtime_api import BACKEND_STATS
 from worker.proxy.sites import ProxySite, TaskWeights
 from worker.proxy.slots import ServerSlots, assign_server_slots, removed_route_slots, server_slot_update_commands
 from worker.proxy.spare_backends import HAProxyBackendAllocator
+from worker.proxy.version import FULL_SUPPORT_VERSION, check_haproxy_version
 
 if TYPE_CHECKING:
     from worker.proxy.local_ca import LocalCA
@@ -121,6 +118,7 @@ class WebProxy:
         self._site_errors: dict[str, str] = {}  # by route; found while computing sites and task weights
         self._plan_errors: dict[str, str] = {}  # by route; found before HAProxy reads the configuration
         self._disabled_routes: dict[str, str] = {}  # the error of each route that HAProxy rejected
+        self._haproxy_version = FULL_SUPPORT_VERSION  # checked before each update
         self._passed_generation = 0  # generation of the sockets passed to the active process
         self._reconcile_delay = _RENEWAL_CHECK_INTERVAL
         self._active_certificates: dict[str, bytes] = {}  # by hostname
@@ -158,6 +156,7 @@ class WebProxy:
         return replace(
             node,
             proxy_error=self.error,
+            proxy_listen=self._sockets.config,
             raw_config_errors=isolation.truncate_errors(self.raw_config_errors),
             route_errors=isolation.truncate_errors(self._site_errors | self._plan_errors | self._disabled_routes),
         )
@@ -266,17 +265,17 @@ class WebProxy:
         if not desired.sites:
             if desired.inputs is not None or not self.processes.pid:
                 self._tear_down()
-        elif shutil.which(PROGRAM) is None:
-            self._set_error(f"{PROGRAM} is not installed: run `shoald setup` to install it")
         else:
             try:
+                if (version := await check_haproxy_version()) != self._haproxy_version:
+                    self._haproxy_version, self._applied = version, None
                 self._sockets.open(self._describe_port_owner, loopback_only=is_localhost_only(desired.sites))
                 await self._sync_servers_and_routes(desired)
-                if self._sockets.conflicts:
+                if self._sockets.conflicts or self._sockets.missing_addresses:
                     self._reconcile_delay = PORT_RETRY_INTERVAL
                 elif self._applied or desired.inputs is None:
                     self._reconcile_delay = _RENEWAL_CHECK_INTERVAL
-                self._set_error(", ".join(self._describe_port_conflicts()), warn=not is_localhost_only(desired.sites))
+                self._set_error(", ".join(self._describe_listen_errors()), warn=not is_localhost_only(desired.sites))
             except (Unavailable, OSError) as error:
                 self._set_error(str(error))
 
@@ -311,10 +310,11 @@ class WebProxy:
         plan = self._build_plan(desired, inputs)
         if in_sync and (plan, inputs.certificates) == self._applied:
             return
-        usable, errors = isolation.disable_unrenderable_routes(plan)
+        usable, version_errors = isolation.disable_unsupported_routes(plan, self._haproxy_version)
+        usable, errors = isolation.disable_unrenderable_routes(usable)
         pems, certificate_errors = self._select_certificates(plan.sites, inputs)
         usable = replace(usable, uncertified=frozenset(tls_hostnames(plan.sites).keys() - pems.keys()))
-        self._set_plan_errors(dict(isolation.find_oversized_pages(plan)) | certificate_errors | errors)
+        self._set_plan_errors(dict(isolation.find_unusable_files(plan)) | certificate_errors | version_errors | errors)
         pems = {name: pems[name] for name in usable.certified_hostnames}
         if not (in_sync and await self._try_hot_update(usable, pems)):
             await self._reload(usable, {certificate_path(name): pem for name, pem in pems.items()})
@@ -352,6 +352,8 @@ class WebProxy:
             http_sockets=self._sockets.count("PLAIN"),
             tls_sockets=self._sockets.count("SECURE"),
             access_log=self._access_log is not None,
+            listen=self._sockets.config,
+            max_header_size=current_limits().web_headers << 10,
         )
 
     @cached_property
@@ -429,11 +431,11 @@ class WebProxy:
             pipe = {LOG_FD_VARIABLE: stack.enter_context(self._access_log.open_pipe())} if self._access_log else {}
             await self.processes.start_and_drain_previous({**self._sockets.fds_by_variable(), **pipe})
 
-    def _describe_port_conflicts(self) -> Iterator[str]:
-        return (
-            f"port {port} is in use by {self._describe_port_owner(port) or 'another process'}"
-            for port in sorted(self._sockets.conflicts)
-        )
+    def _describe_listen_errors(self) -> Iterator[str]:
+        for port in sorted(self._sockets.conflicts):
+            yield f"port {port} is in use by {self._describe_port_owner(port) or 'another process'}"
+        for address in sorted(self._sockets.missing_addresses):
+            yield f"the node does not have the address {address} from --web-addresses"
 
     def _set_error(self, error: str, *, warn: bool = True) -> None:
         if warn and error and error != self.error:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Iterator, Sequence
 from urllib.parse import quote
 
 _SAFE_WORD = re.compile(r"[A-Za-z0-9_./:@%+,=^~*-]+")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 _INVALID_NAME_CHARACTER = re.compile(r"[^A-Za-z0-9.-]")
+_MAX_VALUES_PER_LINE = 30  # HAProxy allows 64 words per line
 _MAX_NAME_LENGTH = 200  # file names are limited to 255 bytes
 
 
@@ -21,6 +23,12 @@ def quote_haproxy_word(text: str) -> str:
 def quote_haproxy_log_format(text: str) -> str:
     """Quote the text for a log-format argument (section 8.2.4), in which % starts a variable."""
     return quote_haproxy_word(text.replace("%", "%%"))
+
+
+def acl_lines(definition: str, values: Sequence[str]) -> Iterator[str]:
+    """Yield the lines of an ACL that matches any of the values. `definition` is its name, criterion and flags."""
+    for first in range(0, len(values), _MAX_VALUES_PER_LINE):
+        yield f"  acl {definition} -- {' '.join(map(quote_haproxy_word, values[first : first + _MAX_VALUES_PER_LINE]))}"
 
 
 def percent_encode_path(text: str) -> str:

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from common.errors import Unavailable
-from worker.proxy.configuration import CRT_LIST_FILE
+from worker.proxy.layout import CRT_LIST_FILE
 from worker.proxy.slots import FREE_SLOT, HAProxyServerSlot, ServerSlots
 
 RESPONSE_TIMEOUT = 5.0  # seconds

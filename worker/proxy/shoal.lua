@@ -49,7 +49,7 @@ local userlists = {}
 local function load_userlist(id)
   local hashes = {}
   for line in io.lines("accounts/" .. id) do
-    local name, hash = line:match("^([^:]*):(%S*)") -- the file may have Windows line endings
+    local name, hash = line:match("^([^:]*):(%S*)")
     if name then hashes[name] = hash end
   end
   userlists[id] = hashes
@@ -112,6 +112,10 @@ core.register_action("login", { "http-req" }, function(txn, url, socket)
         for _, value in pairs(values) do txn.http:req_add_header(name, value) end
       end
     end
+    if response.headers["set-cookie"] then
+      txn:set_priv(response.headers["set-cookie"])
+      txn:set_var("txn.has_login_cookies", true)
+    end
     return
   end
   local reply = txn:reply()
@@ -125,6 +129,11 @@ core.register_action("login", { "http-req" }, function(txn, url, socket)
   txn:done(reply)
 end, 2)
 
+-- Adds the cookies with which the authentication service renewed the session to the task's response.
+core.register_action("login_cookies", { "http-res" }, function(txn)
+  for _, cookie in pairs(txn:get_priv()) do txn.http:res_add_header("set-cookie", cookie) end
+end)
+
 -- Holds a request for up to a minute until the backend has a task. Meanwhile the managers are notified and start one.
 core.register_action("wait", { "http-req" }, function(txn, backend)
   for _ = 1, 600 do
@@ -132,6 +141,15 @@ core.register_action("wait", { "http-req" }, function(txn, backend)
     core.msleep(100)
   end
 end, 1)
+
+-- Exempts a response from compression if it neither ends nor fills the buffer within 100 ms.
+core.register_action("exempt_stream", { "tcp-res" }, function(txn)
+  for _ = 1, 20 do
+    if txn.http_res:eom() or txn.http_res:is_full() then return end
+    core.msleep(5)
+  end
+  if txn.sf:res_hdr("content-encoding") == "" then txn.http:res_add_header("content-encoding", "identity") end
+end)
 
 -- Drain the body before responding with 413, because HTTP/2 clients miss an earlier response. Read at most this many bytes.
 local MAX_DRAIN_BYTES = 16 << 20
@@ -151,22 +169,36 @@ core.register_service("too_large", "http", function(applet)
   applet:send(text)
 end)
 
--- Aborts a request without Content-Length once its body exceeds txn.most bytes.
+-- HAProxy 2.4 has no Lua filters. The daemon disables the routes that need one.
+if not filter then return end
+
+-- Rejects a request without Content-Length once its body exceeds txn.most bytes.
 local Limit = { id = "limit", flags = filter.FLT_CFG_FL_HTX }
 Limit.__index = Limit
 
 function Limit:new()
-  return setmetatable({ length = 0 }, Limit)
+  return setmetatable({ length = 0, held = 0 }, Limit)
 end
 
+-- A WebSocket handshake has no body. Filtering it would keep the route's timeout in effect after the upgrade.
 function Limit:start_analyze(txn, channel)
-  local has_no_length = txn.sf:req_hdr("content-length") == ""
-  if has_no_length and not channel:is_resp() then filter.register_data_filter(self, channel) end
+  if channel:is_resp() or txn.sf:req_hdr("content-length") ~= "" then return end
+  local is_handshake = txn.sf:req_hdr("upgrade") ~= "" and txn.sf:req_hdr("transfer-encoding") == ""
+  if not is_handshake then filter.register_data_filter(self, channel) end
 end
 
+-- Discards the excess like too_large does. One byte is held back, so that the task never sees the end of the request.
 function Limit:http_payload(txn, message)
-  self.length = self.length + message:input()
-  if self.length > txn:get_var("txn.most") then error("too large") end -- a return value cannot reject the request
+  local available, limit = message:input(), txn:get_var("txn.most")
+  self.length = self.length + available - self.held
+  if self.length <= limit then return end
+  if message:eom() or self.length > limit + MAX_DRAIN_BYTES then
+    txn:set_var("txn.too_large", true)
+    error("too large") -- a return value cannot reject the request
+  end
+  if available > 1 then message:remove(1, available - 1) end
+  self.held = 1
+  return 0
 end
 
 core.register_filter("limit", Limit, function(class) return class end)

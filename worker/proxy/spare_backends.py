@@ -22,7 +22,17 @@ DEFAULT_SITE = ProxySite("any", (ServiceBackendPool("", WebRoute()),))
 def route_has_default_settings(route: WebRoute) -> bool:
     """Return whether the route has no custom settings and can therefore use a spare backend."""
     return (
-        replace(route, host="", path="", port=0, certificate="", exact=False, weight=0, redirect_from=[])
+        replace(
+            route,
+            host="",
+            path="",
+            port=0,
+            certificate="",
+            exact=False,
+            string_prefix=False,
+            weight=0,
+            redirect_from=[],
+        )
         == DEFAULT_SITE.route
     )
 

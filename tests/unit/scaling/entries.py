@@ -69,6 +69,7 @@ _ENTRIES: dict[str, Callable[[int], Any]] = {
     "WebRoute.redirect_from": lambda n: f"v{n}.example.com",
     "WebRoute.users": lambda n: f"v{n}:$2y$05${'a' * 53}",
     "WebRoute.allow": subnet,
+    "WebRoute.deny": subnet,
     "WebRoute.cors_origins": lambda n: f"https://v{n}.example.com",
     "IPAM.config": lambda n: {"Subnet": subnet(n) if n else "172.17.0.0/16"},
     "IPAMPool.auxiliary_addresses": lambda n: (f"v{n}", ip(n).replace(".16.", ".17.", 1)),

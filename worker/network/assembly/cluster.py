@@ -26,7 +26,6 @@ from worker.network.services import balance
 from worker.network.services.balance import Backends, IngressMesh, LoadBalancerFrontend
 from worker.network.services.healthports import HealthPortServer
 from worker.network.services.ingress import IngressPorts
-from worker.network.services.proxy_sockets import PROXY_PORTS
 from worker.network.services.relays import PortRelaySupervisor
 from worker.network.services.service_ports import backend_addresses, plan_published_ports
 from worker.network.services.vips import VipBalancer
@@ -48,6 +47,7 @@ class ClusterNetworkManager:
     on_mesh_changed: Callable[[], None]
     health_ports: HealthPortServer
     local_node: Callable[[], LocalNodeInfo]
+    proxy_ports: tuple[int, ...]
 
     def __post_init__(self) -> None:
         self._endpoints: Sequence[ServiceEndpoint] | None = None
@@ -132,7 +132,7 @@ class ClusterNetworkManager:
         mesh = self._build_mesh(network, endpoints)
         plan = plan_published_ports(endpoints, mesh)
         await self.ingress.set_ports(plan.frontends, mesh)
-        web = set(PROXY_PORTS.values()) if any(endpoint.web for endpoint in endpoints) else set()
+        web = set(self.proxy_ports) if any(endpoint.web for endpoint in endpoints) else set()
         self.firewall.set_listening_ports(plan.relays.keys() | plan.health.keys() | web)
         if mesh != self.mesh:
             self.mesh = mesh

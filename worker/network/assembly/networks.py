@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import AsyncExitStack
 from datetime import UTC, datetime
 from functools import partial
+from ipaddress import ip_address
 
 import msgspec
 import structlog
@@ -21,6 +22,7 @@ from common.errors import Conflict, Forbidden, InvalidArgument, NotFound
 from common.ids import random_hex_id
 from common.model import IPAM, Network, NetworkInspect, NetworkSpec, WireGuard
 from common.model.container import EndpointSettings
+from common.model.web import ProxyListenConfig
 from common.net.mtu import MTU_OPTION
 from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import Peer, ServiceEndpoint
@@ -108,7 +110,12 @@ class LocalNetworkManager:
         self._ingress = IngressPorts(f"{settings.nft_table}_svc", self._ports, self._threads)
         self._relays = PortRelaySupervisor(settings.state / "network")
         self.ingress_changed = asyncio.Event()  # set when `ingress_mesh` changes or `proxy_sockets` gives up a port
-        self.proxy_sockets = ProxySockets(self.ingress_changed.set)
+        listen = ProxyListenConfig(
+            addresses=[str(ip_address(address)) for address in settings.web_addresses],
+            http_port=settings.web_http_port,
+            https_port=settings.web_https_port,
+        )
+        self.proxy_sockets = ProxySockets(listen, self.ingress_changed.set)
         self._health_ports = HealthPortServer()
         self._lifecycle = NetworkLifecycle(self._records, self._catalog, self._bridges, self._firewall)
         self._cluster = ClusterNetworkManager(
@@ -124,6 +131,7 @@ class LocalNetworkManager:
             self.ingress_changed.set,
             self._health_ports,
             plane.local_node,
+            listen.ports,
         )
         self._attachments = ClusterNetworkAttachments(plane, self._catalog, self._cluster)
         self._rule_checks = NftRuleChecks(

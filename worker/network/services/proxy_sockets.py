@@ -1,4 +1,4 @@
-"""Owns the listening sockets for ports 80 and 443, which the daemon passes to HAProxy.
+"""Owns the listening HTTP and HTTPS sockets, which the daemon passes to HAProxy.
 
 HAProxy therefore needs no privileges to bind, and no connection is refused during a reload. A new daemon recovers the sockets
 from the running process.
@@ -13,35 +13,41 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from common.model.web import ProxyListenConfig
 from worker.runtime.syscalls import dup_from_process
 
-PROXY_PORTS = {"PLAIN": 80, "SECURE": 443}  # keyed by environment variable prefix
 _LOOPBACK_ADDRESSES, _WILDCARD_ADDRESSES = ("127.0.0.1", "::1"), ("0.0.0.0", "::")
 _BACKLOG = 4096
 
 
 class ProxySockets:
-    """Holds the listening sockets. `conflicts` lists the ports in use elsewhere, and `generation` increases on each change.
+    """Holds the listening sockets. `generation` increases on each change.
 
+    `conflicts` lists the ports in use elsewhere, and `missing_addresses` the configured addresses that the host does not have.
     `on_yield` is called after a port was released to a container or service.
     """
 
-    def __init__(self, on_yield: Callable[[], None]) -> None:
+    def __init__(self, config: ProxyListenConfig, on_yield: Callable[[], None]) -> None:
+        self.config = config
+        self._ports = {"PLAIN": config.http_port, "SECURE": config.https_port}  # keyed by environment variable prefix
+        self._loopback_only = not config.addresses  # until `open` is called, for adopted sockets
         self._on_yield = on_yield
-        self._listeners: dict[str, list[socket.socket]] = {kind: [] for kind in PROXY_PORTS}
+        self._listeners: dict[str, list[socket.socket]] = {kind: [] for kind in self._ports}
         self.conflicts: set[int] = set()
+        self.missing_addresses: set[str] = set()
         self.generation = 0
 
     def open(self, published: Callable[[int], str], *, loopback_only: bool) -> None:
-        """Listen on loopback or on all addresses. Ports that are in use are retried on the next call.
+        """Listen on loopback or on the configured addresses. Unavailable ports and addresses are retried on the next call.
 
         `published(port)` returns the container or service that publishes the port, or "". Published ports are skipped even if they
         could be bound, because the firewall forwards them elsewhere.
         """
-        addresses = _LOOPBACK_ADDRESSES if loopback_only else _WILDCARD_ADDRESSES
-        self.conflicts = set()
-        for kind, port in PROXY_PORTS.items():
-            if published(port) or {bound_address(sock) for sock in self._listeners[kind]} - {*addresses}:
+        addresses = _LOOPBACK_ADDRESSES if loopback_only else tuple(self.config.addresses) or _WILDCARD_ADDRESSES
+        self.conflicts, self.missing_addresses, self._loopback_only = set(), set(), loopback_only
+        for kind, port in self._ports.items():
+            bound = {sock.getsockname()[:2] for sock in self._listeners[kind]}
+            if published(port) or bound - {(address, port) for address in addresses}:
                 self._shut_down_port(kind)
             if published(port):
                 self.conflicts.add(port)
@@ -57,14 +63,17 @@ class ProxySockets:
     def _listen(self, kind: str, port: int, addresses: tuple[str, ...]) -> None:
         for address in addresses:
             if address not in {bound_address(sock) for sock in self._listeners[kind]}:
-                with suppress(_AddressUnavailable):
+                try:
                     self._listeners[kind].append(_open_listener(address, port))
                     self.generation += 1
+                except _AddressUnavailable:
+                    self.missing_addresses |= {address} & {*self.config.addresses}
 
     def yield_port(self, port: int) -> bool:
         """Release a loopback-only port by shutting down its sockets in every process. Return False for any other port."""
-        kind = next((kind for kind, number in PROXY_PORTS.items() if number == port), "")
-        if not self._listeners.get(kind) or bound_address(self._listeners[kind][0]) not in _LOOPBACK_ADDRESSES:
+        kind = next((kind for kind, number in self._ports.items() if number == port), "")
+        listeners = self._listeners.get(kind)
+        if not (self._loopback_only and listeners and bound_address(listeners[0]) in _LOOPBACK_ADDRESSES):
             return False
         self._shut_down_port(kind)
         self._on_yield()
@@ -82,17 +91,17 @@ class ProxySockets:
         """Close only the daemon's descriptors. HAProxy keeps listening."""
         for sock in (sock for socks in self._listeners.values() for sock in socks):
             sock.close()
-        self._listeners = {kind: [] for kind in PROXY_PORTS}
+        self._listeners = {kind: [] for kind in self._ports}
 
     def shut_down(self) -> None:
-        for kind in PROXY_PORTS:
+        for kind in self._ports:
             self._shut_down_port(kind)
 
     def count(self, kind: str) -> int:
         return len(self._listeners[kind])
 
     def is_listening_on(self, port: int) -> bool:
-        return any(self._listeners[kind] for kind, number in PROXY_PORTS.items() if number == port)
+        return any(self._listeners[kind] for kind, number in self._ports.items() if number == port)
 
     def fds_by_variable(self) -> dict[str, int]:
         """Return the descriptors, keyed by the environment variables that the configuration references."""
@@ -105,7 +114,7 @@ class ProxySockets:
         """Duplicate the listening sockets that were passed to a running HAProxy. Raises OSError."""
         for name, fd in sorted(_read_environment(pid).items()):
             kind = name.rstrip("0123456789")
-            if kind in PROXY_PORTS:
+            if kind in self._ports:
                 sock = socket.socket(fileno=dup_from_process(pid, int(fd)))
                 if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
                     self._listeners[kind].append(sock)

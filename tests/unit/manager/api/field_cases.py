@@ -151,6 +151,8 @@ VALUES: dict[str, Any] = {
     "redirect_from": ["www.shop.internal"],
     "users": [f"ann:{{SHA}}{SECRET}"],
     "allow": ["10.0.0.0/8"],
+    "deny": ["10.0.0.0/8"],
+    "client_ca": "shop_key",
     "cors_origins": ["https://app.example"],
     "web.rate": "2/s",
     "cron": "0 4 1 1 *",

@@ -12,7 +12,8 @@ from common.protocol.wire import Backend, ServiceEndpoint, WebSettings
 from tests.harness.haproxy import haproxy_config_errors
 from worker.proxy import isolation, sites
 from worker.proxy.certificates import normalize_pem, select_certificates
-from worker.proxy.configuration import CONFIG_FILE, render_haproxy_files
+from worker.proxy.configuration import render_haproxy_files
+from worker.proxy.layout import CONFIG_FILE
 from worker.proxy.local_ca import LocalCA, make_placeholder_certificate
 from worker.proxy.plan import ProxyConfigPlan
 from worker.proxy.sites import ProxySite, ServiceBackendPool
@@ -87,12 +88,12 @@ def test_stored_timeout_beyond_the_maximum_is_clamped(tmp_path: Path) -> None:
     assert haproxy_config_errors(ProxyConfigPlan(sites=(slow,)), {}, tmp_path) == ""
 
 
-@pytest.mark.parametrize(("size", "buffer"), [(MAX_ERROR_PAGE_SIZE, 65536), (MAX_ERROR_PAGE_SIZE + 1, 16384)])
+@pytest.mark.parametrize(("size", "buffer"), [(MAX_ERROR_PAGE_SIZE, 65536), (MAX_ERROR_PAGE_SIZE + 1, 32768)])
 def test_oversized_error_page_is_reported_and_does_not_grow_buffers(size: int, buffer: int, tmp_path: Path) -> None:
     site = make_site("sorry", WebRoute(host="sorry.example.com", errors={"503": "p1"}))
     plan = ProxyConfigPlan(sites=(SHOP, site), settings=WebSettings(pages={"p1": b"x" * size}))
     assert f"tune.bufsize {buffer}\n".encode() in render_haproxy_files(plan, {})[CONFIG_FILE]
-    assert [*dict(isolation.find_oversized_pages(plan))] == ["sorry.example.com"] * (size > MAX_ERROR_PAGE_SIZE)
+    assert [*dict(isolation.find_unusable_files(plan))] == ["sorry.example.com"] * (size > MAX_ERROR_PAGE_SIZE)
     assert haproxy_config_errors(plan, {}, tmp_path) == ""
 
 

@@ -1,0 +1,245 @@
+"""Renders the frontends, which accept connections and match requests to routes. It performs no I/O.
+
+One HTTP frontend matches each request to a route, whose settings are in its backend (worker/proxy/backends.py). If any route uses
+TLS passthrough, a TCP frontend ahead of it dispatches on SNI. Every request evaluates these rules, so they are kept few.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from common.model.web import HTTP_PORT, HTTPS_PORT
+from common.web.service_routes import CLUSTER_PROBE_PATH
+from worker.proxy import accesslog, quoting
+from worker.proxy.layout import (
+    ACME_HOSTS_MAP,
+    CLEARTEXT_SOCKET,
+    CRT_LIST_FILE,
+    PASSTHROUGH_MAP,
+    ROUTES_MAP,
+    TLS_SOCKET,
+    TRUSTED_PROXIES_FILE,
+)
+from worker.proxy.plan import ProxyConfigPlan
+
+PATH_END = "/?"  # ends the key of a route lookup; it cannot occur in a path, because "?" starts the query
+REDIRECT_TO_HTTPS = "https://"  # the value in ROUTES_MAP that redirects to the requested host
+TLS_TERMINATION_BACKEND = ".inner"
+HTTPS_ORIGIN = "https://%[var(txn.host)]%[var(txn.https_port)]"  # of the current request
+_TLS_BIND_OPTIONS = f" ssl strict-sni alpn h2,http/1.1 crt-list {CRT_LIST_FILE}"
+_SET_HOST_RULE = "http-request set-var(txn.host) req.hdr(host),field(1,:),lower,rtrim(.)"
+_TO_WILDCARD = "regsub(^[^.]+,*)"  # converts shop.example.com to *.example.com
+_URI_NORMALIZERS = (
+    *("fragment-strip", "percent-to-uppercase", "path-merge-slashes"),
+    *("path-strip-dot", "path-strip-dotdot full"),
+)
+
+
+def render_frontends(plan: ProxyConfigPlan) -> Iterator[str]:
+    """Yield the frontends, and the backends that belong to no route."""
+    if has_passthrough := any(plan.passthrough_sites):
+        yield _sni_frontend(plan)
+    yield _http_frontend(plan, inner=has_passthrough)
+    if any(site.route.login for site in plan.http_sites):
+        yield _forward_auth_frontend()
+    yield _default_backend()
+    yield _successor_backend()
+
+
+def _bind_line(variable: str, count: int, *internal: str, options: str = "") -> Iterator[str]:
+    """Yield a single bind line for all sockets, because each line loads its own copy of every certificate."""
+    if variables := [*(f"{variable}{number}" for number in range(count)), *internal]:
+        addresses = ",".join(f"fd@${{{name}}}" for name in variables)
+        yield f'  bind "{addresses}"{options}'
+
+
+def _sni_frontend(plan: ProxyConfigPlan) -> str:
+    """Render the TCP frontend that dispatches TLS connections by SNI before they are decrypted."""
+    lookups = (f"var(sess.name),{wildcard}map_str({PASSTHROUGH_MAP})" for wildcard in ("", f"{_TO_WILDCARD},"))
+    return "\n".join(
+        (
+            "frontend names",
+            "  mode tcp",
+            *_bind_line("SECURE", plan.tls_sockets),
+            *_proxy_protocol_rules(plan),
+            "  tcp-request inspect-delay 10s",
+            "  tcp-request content set-var(sess.name) req.ssl_sni,lower",
+            "  tcp-request content reject if { var(sess.name) -m end .localhost } !{ src 127.0.0.0/8 ::1 }",
+            "  tcp-request content accept if { req.ssl_hello_type 1 }",
+            *(f"  use_backend %[{lookup}] if {{ {lookup} -m found }}" for lookup in lookups),
+            f"  default_backend {TLS_TERMINATION_BACKEND}",
+            "",
+            f"backend {TLS_TERMINATION_BACKEND}",
+            "  mode tcp",
+            f"  server inner unix@/{TLS_SOCKET} send-proxy-v2",
+        )
+    )
+
+
+def _proxy_protocol_rules(plan: ProxyConfigPlan) -> Iterator[str]:
+    if plan.settings.proxy_protocol:
+        yield f"  tcp-request connection expect-proxy layer4 if {{ src -f {TRUSTED_PROXIES_FILE} }}"
+
+
+def _http_frontend(plan: ProxyConfigPlan, *, inner: bool) -> str:
+    """Render the main frontend. Connections on internal sockets have no source address and start with a PROXY protocol header."""
+    return "\n".join(
+        (
+            "frontend web",
+            *_bind_line("PLAIN", plan.http_sockets, "CLEAR"),
+            *_bind_line("SECURE", 0 if inner else plan.tls_sockets, "INNER", options=_TLS_BIND_OPTIONS),
+            "  tcp-request connection expect-proxy layer4 unless { src -m found }",
+            *_proxy_protocol_rules(plan),
+            *_handoff_rules(),
+            *_client_identity_rules(plan),
+            *_redirect_port_rules(plan),
+            f"  {_SET_HOST_RULE}",
+            *(accesslog.haproxy_log_directives() if plan.access_log else ()),
+            *_challenge_rules(plan),
+            *_localhost_rules(),
+            *_routing_rules(),
+        )
+    )
+
+
+def _handoff_rules() -> Iterator[str]:
+    """Yield rules that make a replaced process forward requests unchanged to its successor.
+
+    A replaced process accepts one more request on each keep-alive connection. Its runtime API is closed, so its task list may be
+    stale. It still serves requests with a client certificate, which the successor could not verify.
+    """
+    yield "  http-request set-var(txn.late) bool(1) if { stopping } !{ ssl_c_used }"
+    yield "  http-request allow if { var(txn.late) -m found }"
+    yield "  use_backend .successor if { var(txn.late) -m found }"
+
+
+def _successor_backend() -> str:
+    """Render the backend that forwards to the successor, keeping TLS and the HTTP version. The successor handles timeouts and logs."""
+    clear = f"unix@/{CLEARTEXT_SOCKET} send-proxy-v2 weight 0"
+    secure = f"unix@/{TLS_SOCKET} send-proxy-v2 weight 0 ssl verify none no-ssl-reuse sni ssl_fc_sni"
+    return "\n".join(
+        (
+            "backend .successor",
+            "  http-request set-log-level silent",
+            "  http-request disable-l7-retry unless { method GET HEAD OPTIONS }",
+            "  http-reuse never",
+            "  no option redispatch",
+            "  timeout server 24d",
+            "  use-server %[ssl_fc,iif(secure,clear)]%[fc_http_major] if TRUE",
+            f"  server clear1 {clear}",
+            f"  server clear2 {clear} proto h2",
+            f"  server secure1 {secure}",
+            f"  server secure2 {secure} alpn h2,http/1.1",
+        )
+    )
+
+
+def _forward_auth_frontend() -> str:
+    """Render the frontend for the forward-auth requests that the proxy sends to itself."""
+    return "\n".join(
+        (
+            "frontend own",
+            '  bind "fd@${LOGIN}"',
+            "  http-request set-var(txn.scheme) str(https)",
+            f"  {_SET_HOST_RULE}",
+            *_routing_rules(),
+        )
+    )
+
+
+def _client_identity_rules(plan: ProxyConfigPlan) -> Iterator[str]:
+    """Yield rules that report the client's IP, scheme, host and port. X-Forwarded-* counts only from up to four trusted proxies."""
+    yield "  http-request set-var(txn.scheme) ssl_fc,iif(https,http)"
+    strip_rule = "  http-request del-header X-Forwarded- -m beg"
+    port_rule = f"  http-request add-header X-Forwarded-Port %[ssl_fc,iif({HTTPS_PORT},{HTTP_PORT})]"
+    # The Host header has the port that the client used, which a router may have translated since.
+    has_port = "{ req.hdr(host) -m sub : } { req.hdr(host) -m reg ^[^:]+:[0-9]{1,5}$ }"
+    explicit_port_rule = f"  http-request set-header X-Forwarded-Port %[req.hdr(host),field(2,:)] if {has_port}"
+    if not plan.settings.trusted:
+        yield from (strip_rule, port_rule, explicit_port_rule)
+    else:
+        yield f"  acl trusted src -f {TRUSTED_PROXIES_FILE}"
+        yield f"{strip_rule} if !trusted"
+        yield "  http-request set-var(txn.scheme) str(https) if trusted { req.hdr(x-forwarded-proto) -m str -i https }"
+        yield "  acl port_reported req.hdr(x-forwarded-port) -m found"
+        yield f"{explicit_port_rule} !port_reported"
+        yield f"  http-request add-header X-Forwarded-Port {HTTPS_PORT} if !port_reported {{ var(txn.scheme) -m str https }}"
+        yield f"{port_rule} if !port_reported"
+        for hop in range(1, 5):
+            yield f"  http-request set-src req.hdr_ip(x-forwarded-for,-{hop}) if trusted"
+    action = "set-header" if plan.settings.trusted else "add-header"  # adding skips the search for old values
+    for name, value in {"For": "src", "Proto": "var(txn.scheme)", "Host": "req.hdr(host)"}.items():
+        yield f"  http-request {action} X-Forwarded-{name} %[{value}]"
+    yield "  http-request set-header X-Real-IP %[src]"
+    yield "  http-request del-header Forwarded"
+    yield "  http-request del-header Proxy"
+
+
+def _redirect_port_rules(plan: ProxyConfigPlan) -> Iterator[str]:
+    """Yield rules that set the port suffixes for redirects, if the proxy listens on other ports than 80 and 443.
+
+    A client that did not request one of these ports came through a router or front proxy, which serves the standard ports.
+    """
+    if plan.listen.ports != (HTTP_PORT, HTTPS_PORT):
+        is_direct = f"{{ req.hdr(x-forwarded-port) -m str {plan.listen.http_port} {plan.listen.https_port} }}"
+        if plan.listen.http_port != HTTP_PORT:
+            yield f"  http-request set-var(txn.http_port) str(:{plan.listen.http_port}) if {is_direct}"
+        if plan.listen.https_port != HTTPS_PORT:
+            yield f"  http-request set-var(txn.https_port) str(:{plan.listen.https_port}) if {is_direct}"
+
+
+def _challenge_rules(plan: ProxyConfigPlan) -> Iterator[str]:
+    """Yield rules that serve the `shoal doctor` cluster marker and ACME HTTP-01 challenges (RFC 8555, 8.3) on every node."""
+    if plan.settings.probe_token:
+        body = quoting.quote_haproxy_word(plan.settings.probe_token)
+        yield f"  http-request return status 200 content-type text/plain string {body} if {{ path {CLUSTER_PROBE_PATH} }}"
+    if plan.settings.thumbprint:
+        body = quoting.quote_haproxy_word(
+            f"%[path,field(-1,/)].{quoting.sanitize_name(plan.settings.thumbprint).replace('.', '_')}"
+        )
+        condition = (
+            f"{{ path -m reg ^/[.]well-known/acme-challenge/[A-Za-z0-9_-]+$ }} "
+            f"{{ var(txn.host),map_str({ACME_HOSTS_MAP}) -m found }}"
+        )
+        yield f"  http-request return status 200 content-type text/plain lf-string {body} if {condition}"
+
+
+def _localhost_rules() -> Iterator[str]:
+    """Yield rules that restrict `localhost` names to loopback clients. The regex comes last, so that few requests evaluate it."""
+    yield "  acl near src 127.0.0.0/8 ::1"
+    local = "{ var(txn.host) -m end localhost } !near { var(txn.host) -m reg (^|[.])localhost$ }"
+    yield f"  {_not_found_rule('This hostname is reachable only from the node itself.')} if {local}"
+
+
+def _routing_rules() -> Iterator[str]:
+    """Yield rules that match a route on the normalized path. The task still receives the original path and query."""
+    if_unnormalized, lookup = "if { var(txn.asked) -m found }", f"concat(,txn.path,{PATH_END}),map_beg({ROUTES_MAP})"
+    yield "  http-request set-var(txn.asked) pathq if { pathq -m reg '[%#]|//|/[.]' }"
+    yield "  http-request normalize-uri percent-decode-unreserved"  # HAProxy 2.6 skips this rule if it has a condition
+    for step in _URI_NORMALIZERS:
+        yield f"  http-request normalize-uri {step} {if_unnormalized}"
+    yield "  http-request set-var(txn.path) path"
+    yield f"  http-request set-pathq %[var(txn.asked)] {if_unnormalized}"
+    yield f"  http-request set-var(txn.to) var(txn.host),{lookup}"
+    yield f"  http-request set-var(txn.to) var(txn.host),{_TO_WILDCARD},{lookup} unless {{ var(txn.to) -m found }}"
+    yield "  use_backend %[var(txn.to)]"
+    yield "  default_backend .elsewhere"
+
+
+def _default_backend() -> str:
+    """Render the default backend, which redirects or returns 404. `use_backend` falls through to it for unknown backend names."""
+    return "\n".join(
+        (
+            "backend .elsewhere",
+            f"  http-request redirect prefix {HTTPS_ORIGIN} code 308 if {{ var(txn.to) -m str {REDIRECT_TO_HTTPS} }}",
+            *(
+                f"  http-request redirect prefix %[var(txn.to)]%[var(txn.{scheme}_port)] code 308 if {{ var(txn.to) -m beg {scheme}:// }}"
+                for scheme in ("https", "http")
+            ),
+            f"  {_not_found_rule('No service has this address.')}",
+        )
+    )
+
+
+def _not_found_rule(text: str) -> str:
+    return f"http-request return status 404 content-type text/plain string {quoting.quote_haproxy_word(text)}"

@@ -1,0 +1,25 @@
+"""Names the files and sockets in HAProxy's working directory."""
+
+from __future__ import annotations
+
+from worker.proxy import quoting
+
+CONFIG_FILE, CHROOT_DIR = "haproxy.cfg", "jail"
+TLS_SOCKET, CLEARTEXT_SOCKET = "inner.sock", "clear.sock"  # frontend sockets with and without TLS
+LOGIN_SOCKET = "login.sock"
+# Sockets in CHROOT_DIR through which HAProxy connects to itself or to its successor, keyed by environment variable.
+INTERNAL_SOCKETS = {"INNER": TLS_SOCKET, "CLEAR": CLEARTEXT_SOCKET, "LOGIN": LOGIN_SOCKET}
+ROUTES_MAP, ACME_HOSTS_MAP = "routes", "proved"
+PASSTHROUGH_MAP, TRUSTED_PROXIES_FILE, BACKENDS_FILE = "through", "trusted", "backends"
+RAW_ERRORS_FILE, DISABLED_ROUTES_FILE = "refused", "disabled"
+CERTIFICATES_DIR, LUA_SCRIPT, USERLISTS_DIR = "certificates", "shoal.lua", "accounts"
+PAGES_DIR, CLIENT_CAS_DIR = "pages", "client-cas"
+CRT_LIST_FILE = f"{CERTIFICATES_DIR}/list"
+
+
+def certificate_path(host: str) -> str:
+    return f"{CERTIFICATES_DIR}/{quoting.unique_host_name(host)}.pem"
+
+
+def client_ca_path(secret_id: str) -> str:
+    return f"{CLIENT_CAS_DIR}/{quoting.sanitize_name(secret_id)}.pem"
