@@ -114,16 +114,15 @@ async def test_compression_does_not_hold_back_a_streamed_chunk(testbed: ProxyTes
         assert response.headers.get("Content-Encoding") != "identity"
 
 
-@pytest.mark.parametrize("chunks", [1, 1000])
-async def test_chunked_page_is_compressed(testbed: ProxyTestbed, chunks: int) -> None:
+async def test_chunked_page_is_compressed(testbed: ProxyTestbed) -> None:
     async def send_page(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        writer.write(CHUNKED_HEAD % b"text/html" + b"100\r\n%s\r\n" % (b"x" * 256) * chunks + b"0\r\n\r\n")
+        writer.write(CHUNKED_HEAD % b"text/html" + b"100\r\n%s\r\n" % (b"x" * 256) * 1000 + b"0\r\n\r\n")
         await reader.read()
 
     await testbed.set_services(service("s1", WebRoute(host=HOST, port=RAW_PORT, compress=True)))
     async with raw_task(send_page):
         response = await testbed.get(SHOP_URL, "--compressed")
-    assert (response.headers["content-encoding"], response.body) == ("gzip", "x" * 256 * chunks)
+    assert (response.headers["content-encoding"], response.body) == ("gzip", "x" * 256 * 1000)
 
 
 async def test_proxy_listens_on_the_configured_address_and_ports(testbed: ProxyTestbed) -> None:

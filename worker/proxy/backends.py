@@ -25,12 +25,12 @@ _COMPRESSIBLE_TYPES = (
     "text/html text/plain text/css text/xml text/javascript application/javascript application/json application/xml "
     "application/manifest+json application/wasm image/svg+xml"
 )
-# Before version 2.8, the compressor holds back the end of each chunk until the next one, so streams have to bypass it. HAProxy decides
-# whether to compress before any http-response rule runs.
+# Before version 2.8, the compressor holds back the end of each chunk until the next one, so streams have to bypass it. A response
+# without a length that starts with a small chunk counts as one. An http-response rule would run too late to prevent compression.
 _UNCOMPRESSED_STREAM_RULES = (
     "  .if version_before(2.8)",
     "  tcp-response inspect-delay 24d",
-    "  tcp-response content lua.exempt_stream if !{ res.hdr(content-length) -m found } { status 200 }",
+    "  tcp-response content lua.skip_compression if { status 200 } !{ res.hdr(content-length) -m found } { res.body_len lt 1024 }",
     "  http-response del-header Content-Encoding if { res.hdr(content-encoding) -m str identity }",
     "  .endif",
 )

@@ -27,6 +27,12 @@ REDIRECT_TO_HTTPS = "https://"  # the value in ROUTES_MAP that redirects to the 
 TLS_TERMINATION_BACKEND = ".inner"
 HTTPS_ORIGIN = "https://%[var(txn.host)]%[var(txn.https_port)]"  # of the current request
 _TLS_BIND_OPTIONS = f" ssl strict-sni alpn h2,http/1.1 crt-list {CRT_LIST_FILE}"
+_FORWARDED_HEADERS = {
+    "X-Forwarded-For": "src",
+    "X-Real-IP": "src",
+    "X-Forwarded-Proto": "var(txn.scheme)",
+    "X-Forwarded-Host": "req.hdr(host)",
+}
 _SET_HOST_RULE = "http-request set-var(txn.host) req.hdr(host),field(1,:),lower,rtrim(.)"
 _TO_WILDCARD = "regsub(^[^.]+,*)"  # converts shop.example.com to *.example.com
 _URI_NORMALIZERS = (
@@ -167,10 +173,9 @@ def _client_identity_rules(plan: ProxyConfigPlan) -> Iterator[str]:
         yield f"{port_rule} if !port_reported"
         for hop in range(1, 5):
             yield f"  http-request set-src req.hdr_ip(x-forwarded-for,-{hop}) if trusted"
-    action = "set-header" if plan.settings.trusted else "add-header"  # adding skips the search for old values
-    for name, value in {"For": "src", "Proto": "var(txn.scheme)", "Host": "req.hdr(host)"}.items():
-        yield f"  http-request {action} X-Forwarded-{name} %[{value}]"
-    yield "  http-request set-header X-Real-IP %[src]"
+    for name, value in _FORWARDED_HEADERS.items():
+        is_stripped = name.startswith("X-Forwarded-") and not plan.settings.trusted  # adding is faster than replacing
+        yield f"  http-request {'add' if is_stripped else 'set'}-header {name} %[{value}]"
     yield "  http-request del-header Forwarded"
     yield "  http-request del-header Proxy"
 

@@ -142,12 +142,8 @@ core.register_action("wait", { "http-req" }, function(txn, backend)
   end
 end, 1)
 
--- Exempts a response from compression if it neither ends nor fills the buffer within 100 ms.
-core.register_action("exempt_stream", { "tcp-res" }, function(txn)
-  for _ = 1, 20 do
-    if txn.http_res:eom() or txn.http_res:is_full() then return end
-    core.msleep(5)
-  end
+-- Keeps HAProxy from compressing the response. The backend removes the header again.
+core.register_action("skip_compression", { "tcp-res" }, function(txn)
   if txn.sf:res_hdr("content-encoding") == "" then txn.http:res_add_header("content-encoding", "identity") end
 end)
 
