@@ -9,7 +9,7 @@ from cli.flags.shared import list_format_option, name_argument, quiet_option
 from cli.session import CliSession
 from cli.show.files import read_input_text
 from cli.show.listing import Columns, print_list
-from common.notation.pairs import parse_key_value, read_non_comment_lines
+from common.notation.pairs import read_provider_settings
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -111,7 +111,7 @@ def update(
 ) -> None:
     """Without options, shows the current settings. An empty value clears a setting."""
     with grammar.as_usage_error():
-        dns_settings = dict(map(parse_key_value, read_non_comment_lines(dns_file))) if dns_file else None
+        dns_settings = read_provider_settings(dns_file) if dns_file else None
     changes = {
         "Directory": directory,
         "Roots": read_input_text(roots, "the ACME root certificates") if roots else roots,

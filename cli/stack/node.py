@@ -35,6 +35,12 @@ class DeployTargetNode:
         return ((self._info.get("Swarm") or {}).get("Nodes") or 1) <= 1
 
     @property
+    def is_standalone(self) -> bool:
+        """Whether the node has neither created nor joined a cluster. Only then does its own cluster have no CA."""
+        cluster = (self._info.get("Swarm") or {}).get("Cluster")
+        return cluster is not None and not (cluster.get("TLSInfo") or {}).get("TrustRoot")
+
+    @property
     def local_node(self) -> LocalNode | None:
         """The node's ID and name if it runs on this machine, otherwise None."""
         return LocalNode(self._info["Swarm"]["NodeID"], self._info["Name"]) if self.client.is_local else None

@@ -26,6 +26,10 @@ _SYNTAX_HINT = "expected a target and options, such as `offsite every=6h daily=7
 
 def format_backup_label(value: Mapping[str, Any] | str) -> str:
     """Convert the compose value to the label's syntax. Raises ValueError."""
+    if value is False or value == "off":
+        raise ValueError(
+            "backup cannot be set to off: remove the key to disable backups, or use {to: off} for a target with that name"
+        )
     if isinstance(value, str):
         text = value
     elif not isinstance(value, dict):

@@ -59,6 +59,18 @@ def collect_credentials(files: Iterable[str], flags: Iterable[str]) -> list[str]
     return collect_environment((), [*settings, *flags])
 
 
+def read_provider_settings(path: str) -> dict[str, str]:
+    """Read NAME=VALUE lines. `export`, and whitespace and quotes around a value, are dropped. Raises ValueError."""
+    settings = {}
+    for line in read_non_comment_lines(path):
+        name, equals, value = (part.strip() for part in _parse_export(line, path).partition("="))
+        if not (name and equals):  # the line is not quoted in the message, because it may be a secret
+            raise ValueError(f"invalid line in {path}: expected NAME=VALUE")
+        is_quoted = len(value) > 1 and value[0] == value[-1] and value[0] in "'\""
+        settings[name] = value[1:-1] if is_quoted else value
+    return settings
+
+
 def _parse_export(line: str, path: str) -> str:
     import shlex
 

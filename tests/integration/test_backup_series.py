@@ -1,11 +1,15 @@
-"""A volume that is recreated empty starts a new backup series, which must not displace the earlier one."""
+"""Tests backup series, keys and test restores with the real restic. A recreated volume must not displace the earlier series."""
 
+import os
+import socket
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from common.errors import Conflict, ShoalError, Unavailable
 from common.model import Target
 from common.settings import DaemonSettings
 from tests.harness.storage import create_backup_operations
@@ -89,3 +93,45 @@ async def test_restored_volume_continues_the_series_of_its_snapshot(node: Node) 
     await node.restore()
     newest = await node.back_up()
     assert await node.keep_last() == [newest]
+
+
+async def test_ambiguous_restore_is_decided_by_snapshot_id(node: Node) -> None:
+    good = await node.back_up()
+    identity = node.volumes.ensure_identity("data")
+    await node.recreate_volume()
+    (node.directory / "rows").write_text("initialized")
+    await node.back_up()
+    with pytest.raises(Conflict, match=f"--snapshot {good}"):
+        await node.restore()
+    await node.restore(f"snapshot:{good}")
+    assert (node.directory / "rows").read_text() == "precious"
+    assert node.volumes.ensure_identity("data") == (identity.lineage, identity.epoch + 1)
+
+
+async def test_restore_check_detects_corrupt_data_and_leaves_no_files(node: Node) -> None:
+    async def check() -> list[str]:
+        messages = [message async for message in node.backups.check_repository("disk", restore=True)]
+        return [id[:8] for id in messages[-1]["aux"]["Restored"]]
+
+    (node.directory / "large").write_bytes(os.urandom(100_000))
+    assert [await node.back_up()] == await check()
+    pack = max(Path(node.target.repository).glob("data/*/*"), key=lambda file: file.stat().st_size)
+    pack.write_bytes(bytes(pack.stat().st_size))
+    with pytest.raises(ShoalError, match="1 of 1 backups could not be restored"):
+        await check()
+    assert os.listdir(node.directory.parents[1]) == ["data"]
+
+
+async def test_whitespace_is_part_of_a_key_only_if_the_repository_requires_it(node: Node) -> None:
+    assert await node.backups.normalize_key(node.target, "secret ") == "secret"
+    await node.backups.ensure_repository(replace(node.target, key="secret "))
+    assert await node.backups.normalize_key(node.target, "secret ") == "secret "
+
+
+async def test_unreachable_server_is_not_reported_as_a_missing_repository(node: Node) -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        url = f"rest:http://me:hush@127.0.0.1:{closed.getsockname()[1]}/"
+        with pytest.raises(Unavailable, match="connection refused") as raised:
+            await node.backups.ensure_repository(replace(node.target, repository=url, initialized=True))
+    assert "hush" not in raised.value.message

@@ -424,7 +424,9 @@ async def test_scheduled_backup_runs_on_replica_node(testbed: ReplicationTestbed
     (data / "file").write_bytes(b"new")
     await node_a.replicator.run_final_sync("data", "b")
     assert not await backs_up_on_primary()
-    assert [snapshot.node for snapshot in await node_a.backups.list_snapshots(target)] == ["a"] * 4
+    snapshots = await node_a.backups.list_snapshots(target)
+    assert [snapshot.node for snapshot in snapshots] == ["a"] * 4
+    assert snapshots[-1].time == node_b.replicator.volume_states()["data"].taken_at
     assert [message async for message in node_b.backups.restore("data", target, to="restored")]
     assert (Path(node_b.volumes.get("restored").mountpoint) / "file").read_bytes() == b"new"
 

@@ -5,11 +5,14 @@ Everything here blocks, so call it in a thread.
 
 from __future__ import annotations
 
+import base64
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from ipaddress import ip_address
 
+from common.errors import InvalidArgument
 from common.net.error_messages import describe_request_error
 from manager.controllers.certificates.account import AcmeError, TxtRecord
 
@@ -17,8 +20,39 @@ DEFAULT_PROPAGATION_DELAY = 30.0  # seconds for a record to reach all of a provi
 EXEC_TIMEOUT = 120  # seconds
 DNS_UPDATE_TIMEOUT = 10  # seconds
 TTL = 60
+MAX_PROPAGATION_DELAY = 3600  # seconds
+_RFC_2136_REQUIRED_SETTINGS = ("server", "zone", "key", "secret")
 RFC_2136 = "rfc2136"
 RecordUpdater = Callable[[str, TxtRecord], None]  # the action is "add" or "remove"
+
+
+def validate_dns_settings(dns: str, settings: Mapping[str, str]) -> None:
+    """Raise InvalidArgument for settings with which no challenge could succeed."""
+    if any(not name or "=" in name or "\0" in name + value for name, value in settings.items()):
+        raise InvalidArgument(
+            "invalid DNS setting: a name must not be empty or contain '=', and NUL bytes are not allowed"
+        )
+    _require_number(settings, "wait", float, 0, MAX_PROPAGATION_DELAY)
+    if dns != RFC_2136:
+        return
+    if missing := [name for name in _RFC_2136_REQUIRED_SETTINGS if not settings.get(name)]:
+        raise InvalidArgument(f"DNS provider {RFC_2136} requires these settings in --dns-file: {', '.join(missing)}")
+    _require_number(settings, "port", int, 1, 65535)
+    try:
+        ip_address(settings["server"])
+    except ValueError:
+        raise InvalidArgument(f"invalid DNS setting server={settings['server']!r}: expected an IP address") from None
+    try:
+        base64.b64decode(settings["secret"], validate=True)
+    except ValueError:
+        raise InvalidArgument("invalid DNS setting secret: expected the TSIG key in base64") from None
+
+
+def _require_number(settings: Mapping[str, str], name: str, parse: Callable[[str], float], low: int, high: int) -> None:
+    with suppress(ValueError):
+        if name not in settings or low <= parse(settings[name]) <= high:
+            return
+    raise InvalidArgument(f"invalid DNS setting {name}={settings[name]!r}: expected a number from {low} to {high}")
 
 
 @contextmanager

@@ -108,6 +108,10 @@ def _apply_settings(config: WebConfig, request: WebSettingsRequest, vault: Vault
         raise InvalidArgument("an external account binding key requires its key ID: pass --eab-key-id")
     if request.dns_settings and not dns:
         raise InvalidArgument("DNS settings require a DNS provider: pass --dns PROVIDER")
+    if request.dns_settings:
+        from manager.controllers.certificates.dns01 import validate_dns_settings  # imported lazily to save memory
+
+        validate_dns_settings(dns, request.dns_settings)
     if request.binding is not None or request.binding_key:
         fields["sealed_binding_key"] = vault.seal(BINDING_KEY_SEAL_ID, request.binding_key.encode()) if binding else b""
     if request.dns is not None or request.dns_settings:

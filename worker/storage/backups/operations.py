@@ -262,8 +262,12 @@ class BackupOperations:
                 yield message
 
     def _complete_query(self, name: str, query: SnapshotQuery) -> SnapshotQuery:
+        return query._replace(lineage=self.volume_lineage(name), origins=(self.node_id(), self.cluster_tag))
+
+    def volume_lineage(self, name: str) -> str:
+        """Return the lineage of a local volume, or "" if it has none yet or does not exist."""
         record = self.volumes.epoch_records().get(name)
-        return query._replace(lineage=record.lineage if record else "", origins=(self.node_id(), self.cluster_tag))
+        return record.lineage if record else ""
 
     async def restore_snapshot(
         self,

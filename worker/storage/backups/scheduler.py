@@ -87,10 +87,11 @@ class BackupScheduler:
         return plans
 
     def _ensure_status(self, name: str, plan: BackupSchedule) -> BackupStatus:
-        status = self._statuses.get(name)
-        if status is None or status.target != plan.to:
-            status = self._statuses[name] = BackupStatus(target=plan.to, since=self._clock())
-        return status
+        status, lineage = self._statuses.get(name), self.backups.volume_lineage(name)
+        if status is None or status.target != plan.to or status.lineage not in ("", lineage):
+            status = BackupStatus(target=plan.to, since=self._clock())
+        self._statuses[name] = replace(status, lineage=lineage)
+        return self._statuses[name]
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as group:
@@ -135,8 +136,12 @@ class BackupScheduler:
     async def _fetch_last_backup_time(self, name: str, plan: BackupSchedule) -> float:
         """Return the time of the volume's last scheduled backup on any node, or 0 if there is none."""
         await self.backups.ensure_repository(self._resolve_target(plan))
-        snapshots = await self.backups.list_snapshots(plan.to, name)
-        return max((item.time.timestamp() for item in snapshots if self.backups.cluster_tag in item.tags), default=0.0)
+        snapshots, lineage = await self.backups.list_snapshots(plan.to, name), self.backups.volume_lineage(name)
+        scheduled = (item for item in snapshots if self.backups.cluster_tag in item.tags)
+        # A snapshot without an epoch is from an earlier release, which did not record the lineage.
+        return max(
+            (item.time.timestamp() for item in scheduled if item.lineage == lineage or item.epoch is None), default=0.0
+        )
 
     async def _back_up(self, name: str, plan: BackupSchedule, before: BackupStatus) -> BackupStatus:
         self._resolve_target(plan)

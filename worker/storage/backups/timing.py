@@ -18,11 +18,13 @@ PRUNE_INTERVAL = DEFAULT_INTERVAL
 class BackupStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Records the outcome of a volume's scheduled backups.
     `since` is when this node took over the schedule. `last_success_at` (0 if none) and `last_attempt_at` are start times. `seconds`
-    and `size` (in bytes) describe the last successful backup, and `error` is the last backup or retention error.
+    and `size` (in bytes) describe the last successful backup, and `error` is the last backup or retention error. `lineage`
+    identifies the data that the record is about, and is empty if an earlier release wrote it.
     """
 
     target: str
     since: float
+    lineage: str = ""
     last_success_at: float = msgspec.field(name="began", default=0.0)
     seconds: float = 0.0
     size: int = 0

@@ -39,6 +39,10 @@ class FakeRepository:
         self.lock_conflicts = 0
         self.on_backup: Callable[[], None] = lambda: None
         self.clock = clock
+        self.lineage = "a"  # of all volumes; earlier backups have the lineage "a"
+
+    def volume_lineage(self, name: str) -> str:
+        return self.lineage
 
     async def ensure_repository(self, target: Target) -> None:
         assert target.key
@@ -51,6 +55,8 @@ class FakeRepository:
                 node="old",
                 time=datetime.fromtimestamp(START + hour * HOUR, UTC),
                 tags=[self.cluster_tag],
+                lineage="a",
+                epoch=1,
             )
             for volume, hour in self.backups
             if volume == name
@@ -171,6 +177,19 @@ def test_volume_moved_from_another_node_keeps_its_backup_schedule(tmp_path: Path
         await hours(10)
         assert len(repository.backups) == 1
         await hours(30)
+        assert len(repository.backups) == 2
+
+    run_scenario(tmp_path, scenario)
+
+
+def test_recreated_volume_does_not_count_backups_of_its_predecessor(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
+    ) -> None:
+        start().set_desired({"data": make_placement("data", hours=24)}, OFFSITE)
+        await hours(1)
+        repository.lineage = "b"
+        await hours(1)
         assert len(repository.backups) == 2
 
     run_scenario(tmp_path, scenario)

@@ -1,0 +1,62 @@
+"""Warns before a deployment about backup schedules, in the cases that only a node can detect."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from typing import Any
+
+from cli.api.client import DaemonClient
+from cli.api.errors import ApiError
+from cli.escape import escape_control_chars
+from cli.stack.node import DeployTargetNode
+from common.notation.backups import format_backup_label
+
+_VOLUMES_PATH = "/shoal/v1/volumes"
+
+
+def find_backup_notes(node: DeployTargetNode, volumes: Mapping[str, Any]) -> list[str]:
+    """Return the notes for a normalized project's volumes. Users who are not allowed to read backups get none."""
+    with suppress(ApiError):
+        if targets := dict(_scheduled_targets(volumes)):
+            return [*map(escape_control_chars, _check_schedules(node, targets))]
+    return []
+
+
+def _scheduled_targets(volumes: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield the name and the target of each volume with a backup schedule."""
+    for volume in volumes.values():
+        with suppress(KeyError, TypeError, ValueError):  # no schedule, or an invalid one that the managers report
+            yield volume["name"], format_backup_label(volume["x-shoal"]["backup"]).partition(" ")[0]
+
+
+def _check_schedules(node: DeployTargetNode, targets: Mapping[str, str]) -> Iterator[str]:
+    client = node.client
+    known = {target[field] for target in client.get(f"{_VOLUMES_PATH}/targets") for field in ("Name", "Repository")}
+    existing = {volume["Name"] for volume in client.get("/shoal/v1/cluster/volumes")}
+    existing |= {volume["Name"] for volume in client.get("/volumes")["Volumes"] or ()}  # the cluster's list lags behind
+    for target in dict.fromkeys(targets.values()):
+        if target in known:
+            if new := [name for name in targets if targets[name] == target and name not in existing]:
+                yield from _describe_earlier_backups(client, target, new)
+        elif node.is_standalone:  # in a cluster, the managers report this
+            yield (
+                f"backup target {target} does not exist, so no backups are made: check `shoal volume target ls`, "
+                f"or run `shoal volume target add {target} REPOSITORY`"
+            )
+
+
+def _describe_earlier_backups(client: DaemonClient, target: str, new_volumes: list[str]) -> Iterator[str]:
+    try:
+        snapshots = client.post(f"{_VOLUMES_PATH}/snapshots", {"Target": target})
+    except ApiError as error:
+        yield f"failed to check backup target {target} for earlier backups: {error}"
+        return
+    newest = {snapshot["Volume"]: snapshot for snapshot in snapshots if "empty" not in snapshot["Tags"]}
+    for name in new_volumes:
+        if name in newest:
+            yield (
+                f"volume {name} is new and starts empty, but target {target} has a backup of it from {newest[name]['Time'][:19]}Z. "
+                f"To use that data, stop its services and run `shoal volume restore {name} --from {shlex.quote(target)} --rename-existing`"
+            )
