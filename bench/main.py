@@ -35,6 +35,7 @@ BENCHMARKS = (
     "stall",
     "failover",
     "move",
+    "data_loss",
     "pull",
     "serve",
     "fanout",

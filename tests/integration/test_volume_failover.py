@@ -115,6 +115,15 @@ def test_a_service_goes_on_from_a_copy_when_its_node_is_lost(cluster_lab: Cluste
         lambda: shop_volumes(first) == ["shop_data.before-2", "shop_dumps.before-2"], "both volumes are set aside"
     )
 
+    manager = cluster_lab.managers[0]
+    assert f"later writes are on {first.name} in volume shop_data.before-2" in manager.shoal("service", "ps", "shop_db")
+    lost_run = recorded_runs(primary_host(cluster_lab))[-1]
+    cluster_lab.cluster.until(lambda: volume_status(cluster_lab, "shop_dumps")["Aside"], "the managers know of both")
+    assert f"shop_data is on {first.name}" in manager.shoal("volume", "revert", "shop_data")
+    cluster_lab.cluster.until(lambda: len(recorded_runs(first)) == 2, "the service resumes with the set-aside data")
+    assert lost_run not in recorded_runs(first)
+    assert [volume_status(cluster_lab, name)["Losses"] for name in ("shop_data", "shop_dumps")] == [[], []]
+
 
 @pytest.mark.usefixtures("shop")
 def test_a_volume_moves_with_its_service(cluster_lab: ClusterLab) -> None:

@@ -115,7 +115,7 @@ def _volume_notes(volume: dict[str, Any]) -> Iterator[str]:
     if volume.get("RevertTo"):
         yield f"reverting to {volume['RevertTo']}"
     elif volume.get("Moving"):
-        yield f"moving to {volume['Moving']}"
+        yield f"moves to {volume['Moving']}"
     yield from (
         f"data from a former primary is kept on {stale['Node']} as {stale['Name']}"
         for stale in volume.get("Aside") or ()

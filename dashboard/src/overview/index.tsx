@@ -11,6 +11,8 @@ import { now } from "../ui/time";
 import { formatCount } from "../ui/units";
 import type { Route } from "../domains/routes";
 import { useRoutes } from "../domains/use-routes";
+import type { Volume } from "../volumes/cluster";
+import { useVolumesWithLosses } from "../volumes/use-volumes";
 import { NodeCard } from "./node-card";
 import "./overview.css";
 import { groupTasksByNode } from "./task-groups";
@@ -19,6 +21,7 @@ import { findProblems } from "./problems";
 const COLLAPSED_PROBLEM_COUNT = 8; // problems shown until the user expands the list
 
 const routes = signal<readonly Route[]>([]);
+const volumesWithLosses = signal<readonly Volume[]>([]);
 const problems = computed(() =>
   findProblems(
     nodes.value.values(),
@@ -27,6 +30,7 @@ const problems = computed(() =>
     tasksByService.value,
     now.value,
     routes.value,
+    volumesWithLosses.value,
   ),
 );
 const nodeCards = computed(() => groupTasksByNode(nodes.value, services.value, currentTasksByService.value));
@@ -35,6 +39,8 @@ function ProblemList() {
   const [expanded, setExpanded] = useState(false);
   const loaded = useRoutes();
   useEffect(() => void (routes.value = loaded.routes ?? []), [loaded.routes]);
+  const volumes = useVolumesWithLosses();
+  useEffect(() => void (volumesWithLosses.value = volumes ?? []), [volumes]);
   const list = problems.value;
   const title = list.length
     ? `${formatCount(list.length, "problem needs", "problems need")} attention`

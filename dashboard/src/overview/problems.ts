@@ -6,6 +6,7 @@ import type { Tone } from "../ui/status";
 import { compareNames } from "../ui/order";
 import { formatCount } from "../ui/units";
 import { type Route, routeHealth, nodeRoutingErrors } from "../domains/routes";
+import type { Volume } from "../volumes/cluster";
 
 export interface Problem {
   key: string;
@@ -81,6 +82,14 @@ function* routeProblems(
   }
 }
 
+function* lossProblems(volumes: readonly Volume[]): Generator<RankedProblem> {
+  for (const { Name, Losses } of volumes) {
+    const reason = Losses?.at(-1)?.Message;
+    const href = pageUrl("volumes", Name);
+    if (reason) yield { key: `loss ${Name}`, tone: "bad", title: `Volume ${Name} lost data`, reason, href, rank: 1 };
+  }
+}
+
 /** Lists the cluster's problems. `now` is in Unix seconds and is used to ignore old failures. */
 export function findProblems(
   nodes: Iterable<Node>,
@@ -89,9 +98,14 @@ export function findProblems(
   tasks: ReadonlyMap<string, readonly Task[]>,
   now: number,
   routes: readonly Route[] = [],
+  volumes: readonly Volume[] = [],
 ): Problem[] {
   const allNodes = [...nodes];
-  const problems: (RankedProblem | undefined)[] = [...quorumProblems(allNodes), ...routeProblems(routes, health)];
+  const problems: (RankedProblem | undefined)[] = [
+    ...quorumProblems(allNodes),
+    ...routeProblems(routes, health),
+    ...lossProblems(volumes),
+  ];
   for (const node of allNodes) problems.push(nodeProblem(node));
   for (const service of services) {
     const state = health.get(service.id);

@@ -28,6 +28,8 @@ test("the most important condition determines the status", () => {
   expect(describeHealth({ Trouble, Moving: "db2", Closed: true })).toBe(
     "busy moving to db2: services are stopped for the final sync",
   );
+  const Losses = [{ At: "2026-01-01T00:02:00Z", Message: "resumed from a replica", Next: "" }];
+  expect(describeHealth({ Trouble, Losses })).toBe("bad data lost: resumed from a replica");
   expect(describeHealth({ Trouble, Nodes })).toBe("bad unavailable: primary node db1 is down");
 });
 

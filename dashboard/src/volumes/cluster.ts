@@ -8,6 +8,13 @@ export interface Replica {
   Taken: string | null; // null while the first snapshot is being replicated
 }
 
+/** Writes that the volume continued without. The managers report a loss until a user acknowledges it. */
+export interface Loss {
+  At: string;
+  Message: string;
+  Next: string; // suggested remedy
+}
+
 /** The fields after `Services` are present only for cluster-managed volumes, which have a primary (`Home`). */
 export interface Volume {
   Name: string;
@@ -19,6 +26,8 @@ export interface Volume {
   Wanted?: number; // desired number of replicas
   Copies?: Replica[];
   Aside?: { Node: string; Name: string }[];
+  Losses?: Loss[]; // oldest first
+  RevertTo?: string; // set-aside volume that is replacing the current data
   Moving?: string;
   Closed?: boolean;
   Note?: string;
@@ -62,6 +71,9 @@ export function volumeHealth(volume: Volume): VolumeHealth {
   const readyReplicas = Copies.filter(({ Taken }) => Taken).length;
   if (primary && primary.State !== "ready")
     return { tone: "bad", label: "unavailable", reason: `primary node ${Home} is ${primary.State}` };
+  if (volume.RevertTo) return { tone: "busy", label: "reverting", reason: `switching to ${volume.RevertTo}` };
+  const loss = volume.Losses?.at(-1);
+  if (loss) return { tone: "bad", label: "data lost", reason: loss.Message };
   if (Moving) {
     const reason = Closed
       ? "services are stopped for the final sync"

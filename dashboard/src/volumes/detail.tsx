@@ -34,7 +34,20 @@ async function remove({ Name, Home, Nodes }: Volume): Promise<boolean> {
 export function VolumeDetail({ volume, consumers, reload }: Props) {
   const [open, setOpen] = useState<"move" | "backup" | "">("");
   const { tone, label, reason } = volumeHealth(volume);
-  const { Name, Home, HomeID, Nodes, Size, Wanted, Copies = [], BackedUp, Target, Moving, Closed } = volume;
+  const {
+    Name,
+    Home,
+    HomeID,
+    Nodes,
+    Size,
+    Wanted,
+    Copies = [],
+    BackedUp,
+    Target,
+    Moving,
+    Closed,
+    Losses = [],
+  } = volume;
   const isPrimaryReady = Nodes.some((node) => node.Name === Home && node.State === "ready");
   const close = (): void => {
     setOpen("");
@@ -44,6 +57,11 @@ export function VolumeDetail({ volume, consumers, reload }: Props) {
     runWithToast(
       () => sendJson("POST", `${VOLUMES_PATH}/${encodeURIComponent(Name)}/move`, { Node: HomeID }),
       `Move canceled. ${Name} stays on ${Home}.`,
+    );
+  const acknowledge = (): Promise<boolean> =>
+    runWithToast(
+      () => sendJson("POST", `${VOLUMES_PATH}/${encodeURIComponent(Name)}/ack`),
+      `Acknowledged the loss in ${Name}.`,
     );
   const removeAll = async (): Promise<void> => {
     if (await remove(volume)) navigate(pageUrl("volumes"));
@@ -55,6 +73,9 @@ export function VolumeDetail({ volume, consumers, reload }: Props) {
         breadcrumbs={[{ title: "Volumes", href: pageUrl("volumes") }]}
         note={<Status tone={tone}>{label}</Status>}
       >
+        {Losses.length > 0 && canCall(`POST ${VOLUMES_PATH}/{name}/ack`) && (
+          <button onClick={() => void acknowledge().then(reload)}>Acknowledge loss</button>
+        )}
         {isPrimaryReady && canCall(`POST ${VOLUMES_PATH}/{name}/move`) && (
           <button onClick={() => (Moving ? void cancelMove().then(reload) : setOpen("move"))}>
             {Moving ? "Cancel move" : "Move"}
@@ -65,7 +86,12 @@ export function VolumeDetail({ volume, consumers, reload }: Props) {
           <button onClick={() => void removeAll()}>Remove</button>
         )}
       </PageHeader>
-      {reason && <Notice tone={tone}>{reason}</Notice>}
+      {reason && reason !== Losses.at(-1)?.Message && <Notice tone={tone}>{reason}</Notice>}
+      {Losses.map(({ At, Message, Next }) => (
+        <Notice key={At} tone="bad" fix={Next}>
+          {Message}
+        </Notice>
+      ))}
       <PropertyList
         items={[
           ["Primary node", Home],
@@ -117,11 +143,18 @@ function ReplicaTable({ replicas, desired }: { replicas: readonly Replica[]; des
 }
 
 /** Lists data left on former primaries, which is never removed automatically. */
-function FormerPrimaryData({ volume: { Aside = [] }, reload }: Pick<Props, "volume" | "reload">) {
+function FormerPrimaryData({ volume: { Name: volumeName, Aside = [] }, reload }: Pick<Props, "volume" | "reload">) {
   const discard = async (name: string, node: string): Promise<void> => {
     const text = `This is the data that ${node} held when the volume failed over. It may contain writes that were never replicated.`;
     if (!(await askConfirmation({ title: `Remove ${name}?`, text, action: "Remove", danger: true }))) return;
     await runWithToast(() => sendJson("DELETE", `${VOLUMES_PATH}/${encodeURIComponent(name)}`), `Removed ${name}.`);
+    await reload();
+  };
+  const revert = async (To: string, Node: string): Promise<void> => {
+    const text = `The services restart on ${Node} with this data. The current data is set aside, not merged.`;
+    if (!(await askConfirmation({ title: `Switch back to ${To}?`, text, action: "Switch back" }))) return;
+    const path = `${VOLUMES_PATH}/${encodeURIComponent(volumeName)}/revert`;
+    await runWithToast(() => sendJson("POST", path, { To, Node }), `Switching to ${To}.`);
     await reload();
   };
   if (!Aside.length) return null;
@@ -135,8 +168,19 @@ function FormerPrimaryData({ volume: { Aside = [] }, reload }: Pick<Props, "volu
         rows={Aside}
         rowKey={({ Name, Node }) => `${Name} ${Node}`}
         columns={[
-          { title: "Volume", width: "40%", cell: ({ Name }) => <a href={pageUrl("volumes", Name)}>{Name}</a> },
+          { title: "Volume", cell: ({ Name }) => <a href={pageUrl("volumes", Name)}>{Name}</a> },
           { title: "Node", cell: ({ Node }) => Node },
+          {
+            title: " ",
+            width: "88px",
+            numeric: true,
+            cell: ({ Name, Node }) =>
+              canCall(`POST ${VOLUMES_PATH}/{name}/revert`) && (
+                <button class="small" aria-label={`Revert to ${Name}`} onClick={() => void revert(Name, Node)}>
+                  Revert
+                </button>
+              ),
+          },
           {
             title: "",
             width: "104px",
