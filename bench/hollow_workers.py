@@ -19,6 +19,7 @@ from bench.bare_session import BareSession
 from bench.static_membership import StaticMembership
 from common.errors import NotFound
 from common.model import Network, Task, WireGuard
+from common.net.tcp_sockets import TcpSocket
 from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import Assignments, Complete, FromManager, Peer, ServiceEndpoint
 from common.settings import DaemonSettings
@@ -65,6 +66,9 @@ class HollowHost:
     async def start(self, task_id: str) -> ObservedContainer:
         self._progress.started += 1
         return self._update_container(task_id, phase=ContainerPhase.RUNNING, pid=1)
+
+    async def list_tcp_sockets(self, task_id: str, *, listening: bool) -> list[TcpSocket]:
+        return []
 
     async def refresh_secrets_and_configs(self, task: Task, assignments: Assignments) -> ObservedContainer:
         return self._containers[task.id]

@@ -10,7 +10,8 @@ from cli.api.errors import CliError
 from cli.service.progress import current_tasks
 
 Service = dict[str, Any]
-_HEALTH_KEYS = ("State", "Why", "Wanted", "Ready", "Done", "Running", "Started", "Unapproved")  # in field order
+# in ServiceHealth's field order
+_HEALTH_KEYS = ("State", "Why", "Wanted", "Ready", "Done", "Running", "Started", "Outdated", "Unapproved")
 DEFAULT_MONITOR_PERIOD = 5.0  # seconds that all tasks must stay up
 
 
@@ -19,6 +20,7 @@ class ServiceHealth(NamedTuple):
 
     `state` is "well" (healthy), "changing", "troubled" (degraded), "failing" or "failed". `desired` is the target number of tasks.
     `ready` counts the tasks in their desired state, including the `completed` ones, which have exited successfully.
+    `outdated` counts the healthy tasks that an update has yet to replace.
 
     `running` counts running tasks, healthy or not. `started` is true once all containers have started. Managers of the previous
     release do not report these two fields.
@@ -33,6 +35,7 @@ class ServiceHealth(NamedTuple):
     completed: int
     running: int = 1
     started: bool = True
+    outdated: int = 0
     awaits_approval: bool = False
 
     @property
@@ -56,7 +59,10 @@ class ServiceHealth(NamedTuple):
     @property
     def summary(self) -> str:
         word = "complete" if self.completed and self.completed == self.ready else "running"
-        return f"{self.ready}/{self.desired} {word}" + (f": {self.reason}" if self.reason else "")
+        counts = f"{self.ready}/{self.desired} {word}"
+        if self.outdated:
+            counts = f"{min(self.ready + self.outdated, self.desired)}/{self.desired} running, {self.ready} updated"
+        return counts + (f": {self.reason}" if self.reason else "")
 
 
 def fetch_service_health(client: DaemonClient, **filters: list[str]) -> list[tuple[Service, ServiceHealth]]:

@@ -492,12 +492,19 @@ class ScalingStatus(Spec, frozen=True, kw_only=True):
     error: str = field(name="Trouble", default="")
 
 
+class TargetPorts(Spec, frozen=True, kw_only=True):
+    """Records the ports on which the tasks of one spec version receive traffic."""
+
+    routes: dict[str, int] = {}  # by host and path; 0 stands for the image's only exposed port
+    published: dict[str, int] = {}  # by ingress port, such as "8080/tcp"
+
+
 class Service(Object, frozen=True, kw_only=True):
     """Stores a service.
 
     `spec_version` identifies the task template, including host-mode ports. It changes when a new template requires new tasks, and
     a rollback restores the old number. Tasks reference it instead of copying the spec, and `past_templates` keeps the templates
-    that tasks may still run. Only manager/state/specs.py reads and writes these two fields.
+    that tasks may still run. `past_ports` keeps their target ports. Only manager/state/specs.py writes these three fields.
 
     - `respecified_at`: the object version on which the last change to `spec` was based. A client with a later version has seen
       that change.
@@ -517,6 +524,7 @@ class Service(Object, frozen=True, kw_only=True):
     job_status: JobStatus | None = None
     spec_version: Version = Version()
     past_templates: dict[int, TaskSpec] = field(default_factory=dict)
+    past_ports: dict[int, TargetPorts] = field(default_factory=dict)
     respecified_at: int = 0
     scaled_at: int = 0
     scaling: ScalingStatus | None = None

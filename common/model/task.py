@@ -55,6 +55,7 @@ class PortStatus(Spec, frozen=True, kw_only=True):
 
 UNKNOWN_EXIT_CODE = 255  # for an exit that was not observed, as after a reboot
 UNHEALTHY_ERROR = "unhealthy container"  # in `err` of an unhealthy task, whether it was stopped or keeps running
+PORT_WAIT_MESSAGE = "waiting for port"  # start of `message` while a route's port does not accept connections yet
 RESTARTING_MESSAGE = "starting again"  # `message` of a task that is restarting in place and not yet healthy
 
 
@@ -68,6 +69,7 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     healthy: bool = True  # extension: False until the health check passes, and while it fails
     up_since: datetime | None = None  # extension: when the task became RUNNING
     web_port: int = 0  # extension: the image's only exposed TCP port, or 0 if it has none or several
+    stateless: bool = False  # extension: the container has no writable mount; reported only for tasks with a route
 
 
 class NetworkAttachment(Spec, frozen=True, kw_only=True):
@@ -93,6 +95,7 @@ class Task(Object, frozen=True, kw_only=True):
     - `has_credentials`: the assignments include registry credentials for the image.
     - `confined`: a user with the deploy role configured the service.
     - `fresh`: the container inherits nothing from its predecessor, as in scheduled runs.
+    - `route_ports`: the ports on which the proxy sends it requests. 0 stands for the image's only exposed port.
 
     These fields are the managers' bookkeeping:
     - `restarts`: the slot's restart times that count against the restart policy, adjusted to exclude time when no task ran.
@@ -116,6 +119,7 @@ class Task(Object, frozen=True, kw_only=True):
     has_credentials: bool = msgspec.field(name="HasAccount", default=False)
     confined: bool = False
     fresh: bool = False
+    route_ports: tuple[int, ...] = ()
     job_iteration: Version | None = None
     restarts: tuple[datetime, ...] = ()
     consecutive_restarts: int = msgspec.field(name="Tries", default=0)

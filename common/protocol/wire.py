@@ -35,6 +35,7 @@ from common.model import (
     WebRoute,
     WireGuard,
 )
+from common.model.service import TargetPorts
 from common.protocol.checkup import DoctorFinding
 from common.protocol.doctor import NetworkDifference
 
@@ -51,7 +52,8 @@ class Backend(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Describes one task of a service on one network.
 
     `ready` means running, healthy and not stopping, so it receives new connections. `started` means that its container runs,
-    regardless of health; managers of earlier releases do not set it. `web_port` is from its TaskStatus.
+    regardless of health; managers of earlier releases do not set it. `web_port` is from its TaskStatus. `target_ports` overrides the
+    endpoint's ports for a task of an earlier spec version.
     """
 
     task_id: str
@@ -64,13 +66,15 @@ class Backend(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     ready: bool = True
     started: bool = False
     web_port: int = 0
+    target_ports: TargetPorts | None = None
 
 
 class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Describes a service on one network: its names, VIP (empty for dnsrr) and backends.
 
     On the ingress network, `ports` are its published ports and `web` its routes. On other networks, `exposed` lists the known ports of
-    its tasks. With `scales_from_zero`, a request to a route starts a task and waits for it.
+    its tasks. With `scales_from_zero`, a request to a route starts a task and waits for it. `awaits_replacement` means that no
+    task is ready because one is being replaced, so requests wait as well.
     """
 
     service_id: str
@@ -82,6 +86,7 @@ class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=T
     exposed: list[PortConfig] = []
     web: list[WebRoute] = []
     scales_from_zero: bool = msgspec.field(name="wakes", default=False)
+    awaits_replacement: bool = False
     backends: list[Backend] = []
 
     @property

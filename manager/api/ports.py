@@ -10,11 +10,11 @@ from aiohttp import web
 
 from common.auth import caller
 from common.auth.caller import DEPLOY
+from common.net.tcp_sockets import read_tcp_sockets
 from common.protocol import used_ports
 from manager.state.port_conflicts import UNKNOWN_HOLDER
 
 REDACTED_PORT_OWNER = "container of another user"  # shown to deploy users instead of the container's name
-_TCP_LISTEN = "0A"  # socket state in /proc/net/tcp
 _PROC_NET_DIR = Path("/proc/self/net")
 
 
@@ -31,13 +31,8 @@ async def local_port_owners(request: web.Request) -> dict[str, str]:
 
 
 def listening_tcp_ports(tables: Path) -> Iterator[str]:
-    """Yield the listening TCP ports.
+    """Return the listening TCP ports.
 
     UDP is omitted because its table cannot tell other listeners from the sockets that reserve service ports.
     """
-    for name in ("tcp", "tcp6"):
-        table = tables / name
-        for line in table.read_text().splitlines()[1:] if table.exists() else ():
-            _, local, _, state, *_ = line.split()
-            if state == _TCP_LISTEN:
-                yield f"{int(local.rpartition(':')[2], 16)}/tcp"
+    return (f"{listener.local_port}/tcp" for listener in read_tcp_sockets(tables, listening=True))

@@ -14,6 +14,7 @@ from common.notation.rollouts import ROLLOUT_DEFAULTS
 from manager.api.task_messages import task_status_message
 from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.state.specs import with_spec_and_networks
+from manager.state.update_order import update_order
 from manager.store.base import StoreView
 
 Json = dict[str, Any]
@@ -48,6 +49,7 @@ _INTERNAL_SERVICE_FIELDS = (
     *(
         "spec_version",
         "past_templates",
+        "past_ports",
         "respecified_at",
         "scaled_at",
         "unblocked_generation",
@@ -64,8 +66,8 @@ def service_spec_json(spec: ServiceSpec, *, defaults: bool = False) -> Json:
     raw.setdefault("Mode", {"Replicated": {"Replicas": 1}})
     if defaults:
         update = {**ROLLOUT_DEFAULTS, "MaxFailureRatio": 0}
-        raw.setdefault("UpdateConfig", update)
-        raw.setdefault("RollbackConfig", update)
+        raw.setdefault("UpdateConfig", update | {"Order": update_order(spec)})
+        raw.setdefault("RollbackConfig", update | {"Order": update_order(spec, rollback=True)})
         raw.setdefault("EndpointSpec", {}).setdefault("Mode", "vip")
     elif "EndpointSpec" in raw:
         raw["EndpointSpec"].setdefault("Mode", "vip")

@@ -15,7 +15,8 @@ from common.protocol.wire import Backend, ServiceEndpoint
 from common.web.route_support import disable_route, has_gated_access_control
 from common.web.service_routes import all_web_routes
 from manager.state.scale import wakes_on_request
-from manager.state.slots import is_on_lost_node
+from manager.state.slots import group_by_slot, is_on_lost_node, should_task_run
+from manager.state.specs import target_port_overrides
 from manager.store.base import StoreView
 
 
@@ -39,6 +40,8 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
     web = [*all_web_routes(service.spec)] if network.spec.ingress else []
     if network.spec.ingress and not (ports or web):
         return None
+    backends = list(_backends(view, service, network_id, is_ingress=network.spec.ingress))
+    is_unavailable = bool(web) and not any(backend.ready for backend in backends)
     return ServiceEndpoint(
         service_id=service.id,
         service_name=service.spec.name,
@@ -49,7 +52,8 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
         exposed=[] if network.spec.ingress else list(service.endpoint.ports),
         web=web,
         scales_from_zero=bool(web) and wakes_on_request(service.spec) and not service.stopped,
-        backends=list(_backends(view, service, network_id)),
+        awaits_replacement=is_unavailable and _is_replacing_task(view, service),
+        backends=backends,
     )
 
 
@@ -84,7 +88,10 @@ def endpoints_affected_by_task(before: Task | None, after: Task | None) -> Itera
     task = after or before
     attachments = [a for t in (before, after) if t is not None for a in t.networks_attachments]
     for network_id in dict.fromkeys(a.network_id for a in attachments):
-        if task is not None and build_task_backend(before, network_id) != build_task_backend(after, network_id):
+        if task is not None and (
+            build_task_backend(before, network_id) != build_task_backend(after, network_id)
+            or _has_error(before) != _has_error(after)
+        ):
             yield endpoint_id(task.service_id, network_id)
 
 
@@ -95,17 +102,37 @@ def endpoints_affected_by_node(view: StoreView, before: Node | None, after: Node
     return dict.fromkeys(key for task in view.find(Task, "node", after.id) for key in task_endpoint_ids(task))
 
 
-def _backends(view: StoreView, service: Service, network_id: str) -> Iterable[Backend]:
+def _backends(view: StoreView, service: Service, network_id: str, *, is_ingress: bool) -> Iterable[Backend]:
     """Yield the service's backends. If none is healthy and the service keeps unhealthy tasks running, all started tasks count as ready."""
     tasks = view.find(Task, "service", service.id)
     started = {task.id: task for task in tasks if _is_started(task) and not is_on_lost_node(view, task)}
     ready = {id for id, task in started.items() if _is_ready(task)}
     if not ready and keeps_running_unhealthy(service.spec.labels, service.spec.task_template):
         ready = {*started}
+    overrides = {version: target_port_overrides(service, version) for version in service.past_ports if is_ingress}
     for task in tasks:
         if (backend := build_task_backend(task, network_id)) is not None:
             aliases = _compose_container_names(service, task.slot)
-            yield replace(backend, ready=task.id in ready, started=task.id in started, aliases=aliases)
+            ports = overrides.get(task.spec_version.index)
+            yield replace(
+                backend, ready=task.id in ready, started=task.id in started, aliases=aliases, target_ports=ports
+            )
+
+
+def _is_replacing_task(view: StoreView, service: Service) -> bool:
+    """Return whether a task is starting in place of one that the cluster stopped, as in a stop-first update or a drain.
+
+    After a crash, requests fail immediately instead, because the next task is likely to crash too.
+    """
+    for *earlier, newest in group_by_slot(view.find(Task, "service", service.id)).values():
+        is_starting = should_task_run(newest) and newest.status.state.order < TaskState.RUNNING.order
+        if earlier and is_starting and not (_has_error(newest) or newest.consecutive_restarts):
+            return True
+    return False
+
+
+def _has_error(task: Task | None) -> bool:
+    return task is not None and bool(task.status.err)
 
 
 def _is_ready(task: Task) -> bool:

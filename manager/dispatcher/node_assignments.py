@@ -29,11 +29,12 @@ from common.model import (
     VolumePlacement,
     WebCertificate,
 )
-from common.model.feature_gates import ROUTE_OPTIONS, SUPPORTED_FEATURES
+from common.model.feature_gates import ROUTE_OPTIONS, ROUTE_PORTS, SUPPORTED_FEATURES
 from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_digest
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
 from manager.dispatcher.subscriptions import SubscriptionIndex
-from manager.state.specs import with_spec_and_networks
+from manager.state.slots import is_job
+from manager.state.specs import task_route_ports, with_spec_and_networks
 from manager.store.base import StoreView
 from manager.store.indices import referenced_config_ids, referenced_secret_ids
 
@@ -234,12 +235,20 @@ class NodeAssignments:
         )
         if service is not None:
             flags = {"confined": service.spec.confined, "fresh": service.spec.schedule is not None}
+            resolved = replace(resolved, route_ports=self._route_ports(view, service, task))
             resolved = replace(resolved, has_credentials=registry_auth.has_registry_credentials(view, service), **flags)
         sent = self._sent["tasks"].get(id)
         if resolved.spec is None and sent is not None:
             # The service was deleted, so keep the spec that was last sent.
             resolved = replace(resolved, spec=sent.spec)
         return resolved
+
+    def _route_ports(self, view: StoreView, service: Service, task: Task) -> tuple[int, ...]:
+        """Return the ports that the worker waits for when the task starts and stops. A stopped service does not wait."""
+        if is_job(service) or service.stopped or not (ports := task_route_ports(service, task)):
+            return ()
+        node = view.get(Node, self.node_id)
+        return ports if node and ROUTE_PORTS in node.description.features else ()
 
     def _update_ref_counts(self, id: str, task: Task | None) -> None:
         old, new = self._task_dependencies.pop(id, frozenset()), _dependencies_of(task)

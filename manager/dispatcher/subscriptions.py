@@ -29,7 +29,7 @@ from common.model import (
 )
 from common.protocol.wire import Peer, ServiceEndpoint, WebSettings
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
-from manager.state.specs import only_secrets_or_configs_differ
+from manager.state.specs import only_secrets_or_configs_differ, route_ports
 from manager.store.base import ObjectChange, StoreView
 from manager.store.indices import networks_of_service
 
@@ -156,7 +156,7 @@ class SubscriptionIndex:
         self.mark_endpoints_dirty(endpoints.endpoint_id(change.object.id, network_id) for network_id in networks)
         if len({service.credentials for service in services}) > 1:
             self._mark_credentials(view, change.object.id)
-        if len(services) > 1 and _spec_changed_in_place(*services):
+        if len(services) > 1 and (_spec_changed_in_place(*services) or _route_ports_changed(*services)):
             for task in view.find(Task, "service", change.object.id):
                 if task.node_id in self._nodes:
                     self._nodes[task.node_id].mark_dirty("tasks", task.id)
@@ -243,6 +243,13 @@ def _only_status_changed(before: Task | None, after: Task | None) -> bool:
     if before.status.state.terminal != after.status.state.terminal:
         return False
     return replace(before, status=after.status, version=after.version, updated_at=after.updated_at) == after
+
+
+def _route_ports_changed(before: Service, after: Service) -> bool:
+    """Return whether `Task.route_ports` may have changed for the service's existing tasks."""
+    if before.spec is after.spec and before.stopped == after.stopped and before.past_ports is after.past_ports:
+        return False
+    return bool(route_ports(before.spec) or route_ports(after.spec))
 
 
 def _spec_changed_in_place(before: Service, after: Service) -> bool:

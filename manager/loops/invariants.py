@@ -50,7 +50,7 @@ def find_transition_violations(change: ObjectChange) -> list[str]:
 
 
 def _check_slots(view: StoreView) -> Iterator[str]:
-    """Check that a slot has one live task, or two during a start-first update or a rebalancing move."""
+    """Check that a slot has one live task, or two during a start-first update, a drain or a rebalancing move."""
     for service in view.all(Service):
         for slot, tasks in group_by_slot(view.find(Task, "service", service.id)).items():
             alive = [task for task in tasks if should_task_run(task)]

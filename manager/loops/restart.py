@@ -3,11 +3,14 @@
 The successor has desired state READY, so that it can prepare. It starts once its predecessors have stopped and the restart delay
 (manager/loops/restart_backoff.py) has expired. If the predecessor failed during preparation, the successor is not even scheduled until
 then.
+
+On a drained node, a task of a start-first service instead keeps running until its successor is healthy.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from datetime import timedelta
 
 from msgspec.structs import replace
 
@@ -16,6 +19,8 @@ from common.model.service import JobRun
 from manager.loops.base import Requeue, TaskCreatingLoop
 from manager.loops.ordered import can_evict, task_became_healthy
 from manager.loops.restart_backoff import is_task_start_held, next_restart_count, restart_due_at
+from manager.state.canary import is_update_paused
+from manager.state.disruption import is_running_healthy
 from manager.state.runs import active_job_runs
 from manager.state.slots import (
     EXITED_STATES,
@@ -36,9 +41,12 @@ from manager.state.slots import (
     task_lifecycle_changed,
     task_waits_for_down_node,
 )
+from manager.state.update_order import starts_replacement_first
 from manager.state.volumes import awaits_volume_move
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 from manager.store.indices import slot_key
+
+DRAIN_POLL_INTERVAL = timedelta(seconds=1)  # while a task on a drained node waits for its replacement
 
 
 class TaskRestartLoop(TaskCreatingLoop):
@@ -86,13 +94,25 @@ class TaskRestartLoop(TaskCreatingLoop):
         if service is None or service.pending_delete:
             return
         to_replace = [task for task in tasks if should_task_run(task) and _needs_replacement(view, service, task)]
-        yield from map(shut_down_task, to_replace)
         alive = [task for task in tasks if should_task_run(task) and task not in to_replace]
+        if len(to_replace) == 1 and _serves_until_replaced(view, service, to_replace[0], tasks):
+            draining = to_replace.pop()
+            yield Requeue(f"slot:{slot}", view.now + DRAIN_POLL_INTERVAL)
+            if not alive:
+                yield PutObject(self._create_overlapping_successor(service, draining))
+        yield from map(shut_down_task, to_replace)
         if to_replace and not alive and (successor := self._create_successor(view, service, to_replace[-1])):
             yield PutObject(successor)
         for task in alive:
             if is_task_start_held(task):
                 yield from _start_when_due(view, service, tasks, task)
+
+    def _create_overlapping_successor(self, service: Service, task: Task) -> Task:
+        """Create a task that starts while `task` still runs. A paused update's version has failed, so it is not used."""
+        keeps_version = is_update_paused(service) and not service.canary_state
+        version = task.spec_version if keeps_version else _successor_version(service, task)
+        successor = new_task(service, self._new_id(), slot=task.slot, version=version)
+        return replace(successor, replaces=task.id, restarts=task.restarts)
 
     def _create_successor(self, view: StoreView, service: Service, task: Task) -> Task | None:
         if task.slot == 0 and not can_keep_tasks(view.get(Node, task.node_id)):
@@ -108,6 +128,24 @@ class TaskRestartLoop(TaskCreatingLoop):
             service, self._new_id(), slot=task.slot, node_id=node_id, ready=True, version=version, run=run
         )
         return _inherit_restart_history(service, task, successor) if exited else successor
+
+
+def _serves_until_replaced(view: StoreView, service: Service, task: Task, slot_tasks: list[Task]) -> bool:
+    """Return whether a task on a drained node keeps running, because its replacement starts first and is not ready yet.
+
+    If the replacement fails or fits on no node, the task is evicted anyway, so that the drain completes.
+    """
+    if not task.slot or is_job(service) or service.spec.one_by_one or is_on_lost_node(view, task):
+        return False
+    if not is_running_healthy(task) or not starts_replacement_first(view, service, task):
+        return False
+    successors = (
+        other for other in slot_tasks if other is not task and (should_task_run(other) or other.replaces == task.id)
+    )
+    return all(
+        should_task_run(other) and other.status.state.order < TaskState.RUNNING.order and not other.status.err
+        for other in successors
+    )
 
 
 def _successor_version(service: Service, task: Task) -> Version | None:

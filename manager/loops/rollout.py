@@ -29,6 +29,7 @@ from manager.state.slots import (
     timedelta_from_ns,
 )
 from manager.state.specs import is_version_outdated
+from manager.state.update_order import STOP_FIRST, update_order
 from manager.store.base import StoreView
 
 # After this time, an unschedulable task no longer counts toward the batch. If the slot's old task is still serving, the timeout is at
@@ -63,7 +64,7 @@ class SlotUpdateProgress(msgspec.Struct, frozen=True):
     @property
     def serving_task(self) -> Task:
         """The old task that keeps serving while its successor starts."""
-        return next(filter(_is_running, reversed(self.old)), self.old[-1])
+        return max(reversed(self.old), key=lambda task: (_is_running(task), _is_running(task) and task.status.healthy))
 
     @property
     def failure_count(self) -> int:
@@ -288,10 +289,12 @@ class Rollout:
     def _is_serving(self, task: Task) -> bool:
         """Return whether the task is running and healthy enough for the update to proceed.
 
-        Outside a canary phase, an unhealthy task also qualifies if `update_config` is unset or the failure action is "continue".
+        Outside a canary phase, an unhealthy task also qualifies if the failure action is "continue", or if `update_config` is unset
+        and the default order is stop-first, as in Docker Compose.
         """
-        explicit = self._service.spec.update_config
-        tolerant = self._canary_state is None and (explicit is None or self.config.failure_action == "continue")
+        spec = self._service.spec
+        like_compose = _is_unhealthy(task) and spec.update_config is None and update_order(spec) == STOP_FIRST
+        tolerant = self._canary_state is None and (like_compose or self.config.failure_action == "continue")
         return _is_running(task) and (task.status.healthy or (tolerant and _is_unhealthy(task)))
 
     def _is_done(self, task: Task) -> bool:

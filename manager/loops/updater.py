@@ -36,7 +36,7 @@ from manager.state.slots import (
     shut_down_task,
     timedelta_from_ns,
 )
-from manager.state.volumes import single_writer_volume
+from manager.state.update_order import starts_replacement_first
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 from manager.validation.admission import admit_automatic_rollback
 
@@ -114,18 +114,17 @@ class RollingUpdateLoop(TaskCreatingLoop):
         )
         idle = [slot for slot in ready if not slot.is_assigned]
         serving = replaceable_slots(view, service, [slot for slot in ready if slot.is_assigned])
-        start_first = rollout.config.order == "start-first" and not single_writer_volume(view, service)
         for slot in (*idle, *serving[: max(free, 0)])[:MAX_TASKS_PER_RECONCILE]:
-            yield from self._replace_slot(view, service, slot, start_first=start_first)
+            yield from self._replace_slot(view, service, slot)
         deadline = rollout.next_scheduling_deadline
         wakeups = [*retries, *(cooldowns if len(serving) > free else ()), *([deadline] if deadline else ())]
         if wakeups:
             yield Requeue(service.id, min(wakeups))
 
-    def _replace_slot(
-        self, view: StoreView, service: Service, slot: SlotUpdateProgress, *, start_first: bool
-    ) -> Iterator[Change]:
-        start_first = start_first and slot.failure_count < MAX_START_FIRST_ATTEMPTS
+    def _replace_slot(self, view: StoreView, service: Service, slot: SlotUpdateProgress) -> Iterator[Change]:
+        start_first = slot.failure_count < MAX_START_FIRST_ATTEMPTS and starts_replacement_first(
+            view, service, slot.serving_task, rollback=_is_rolling_back(service)
+        )
         serving = (
             slot.serving_task
             if start_first and slot.is_assigned and not is_on_lost_node(view, slot.serving_task)

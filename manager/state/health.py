@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from common.model import EPOCH, Service, Task, TaskState
 from common.model.service import Dependency
-from common.model.task import RESTARTING_MESSAGE, UNHEALTHY_ERROR
+from common.model.task import PORT_WAIT_MESSAGE, RESTARTING_MESSAGE, UNHEALTHY_ERROR
 from common.text.update_failure import summarize_update_failure
 from manager.state.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
 from manager.state.dependencies import (
@@ -67,6 +67,7 @@ class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
     ready: int
     done: int
     started: bool = False
+    outdated: int = 0
     awaits_approval: bool = msgspec.field(name="unapproved", default=False)
 
 
@@ -90,7 +91,14 @@ def assess_health(view: StoreView, service: Service) -> ServiceHealth:
             unreachable, nowhere = check_port_reachability(view, service)
             reason, state = unreachable or reason, FAILING if nowhere else state
     health = ServiceHealth(
-        state, reason, counts.desired, counts.running, counts.ready, counts.done, has_service_started(view, service)
+        state,
+        reason,
+        counts.desired,
+        counts.running,
+        counts.ready,
+        counts.done,
+        has_service_started(view, service),
+        counts.outdated,
     )
     return replace(health, state=CONVERGING, awaits_approval=True) if state == _AWAITING_APPROVAL else health
 
@@ -191,16 +199,16 @@ def _assess_cycle(view: StoreView, service: Service) -> Assessment | None:
 
 def _assess_task_errors(view: StoreView, service: Service) -> Assessment | None:
     """Report errors from a task that is blocked, unhealthy or only recently restarted."""
-    for phase in ("late", "again", "unhealthy"):
+    for phase in ("delayed", "restarted", "unhealthy"):
         task = next(tasks_in_phase(view, service, phase), None)
-        if task is None or (phase == "again" and view.now - (task.status.up_since or EPOCH) >= STABLE_UPTIME):
+        if task is None or (phase == "restarted" and view.now - (task.status.up_since or EPOCH) >= STABLE_UPTIME):
             continue
         if task.status.message == RESTARTING_MESSAGE:
             return CONVERGING, "a process is restarting in its container"
         reason = task.status.err or (
             previous_task_error(view, task) if task.consecutive_restarts else "health check is failing"
         )
-        if phase == "again" and task.consecutive_restarts == 1 and not reason:
+        if phase == "restarted" and task.consecutive_restarts == 1 and not reason:
             continue  # the previous task exited successfully
         if UNHEALTHY_ERROR in reason and phase == "unhealthy":
             return FAILED, reason  # it will not be restarted
@@ -217,10 +225,12 @@ def _assess_progress(view: StoreView, service: Service, counts: TaskCounts) -> A
     if service.update_status and awaits_approval(service) and (error := _stable_version_error(view, service)):
         return FAILING, f"tasks of the previous version cannot run: {error}; {service.update_status.message}"
     if counts.pending:
-        task = next(tasks_in_phase(view, service, "coming"), None)
+        task = next(tasks_in_phase(view, service, "pending"), None)
         return CONVERGING, _PROGRESS_MESSAGES.get(task.status.state, "") if task else ""
     if counts.starting:
-        return CONVERGING, "waiting for health check"
+        task = next(tasks_in_phase(view, service, "starting"), None)
+        message = task.status.message if task else ""
+        return CONVERGING, message if message.startswith(PORT_WAIT_MESSAGE) else "waiting for health check"
     if service.update_status and is_canary_awaiting_promotion(service):
         if not awaits_approval(service) and not counts.ready and total_completions(service.spec.mode) is None:
             return DEGRADED, f"the canary cannot start: {_NO_ELIGIBLE_NODE}"

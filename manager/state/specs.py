@@ -1,6 +1,6 @@
 """Versions a service's task template, and looks up the spec of a task by its version.
 
-This module owns `Service.spec_version` and `Service.past_templates`. The API and the dispatcher fill in the rest of a task.
+This module owns `Service.spec_version`, `past_templates` and `past_ports`. The API and the dispatcher fill in the rest of a task.
 """
 
 from __future__ import annotations
@@ -28,13 +28,15 @@ from common.model.service import (
     Privileges,
     Reservation,
     ResourceRequirements,
+    TargetPorts,
     TaskRestartPolicy,
 )
 from common.model.shared import EMPTY_LABEL, EXTERNAL_LABEL, BindOptions, HealthConfig, Mount, VolumeOptions
 from common.specs.volume_labels import PLACEMENT_LABELS
-from common.web.service_routes import all_web_routes
+from common.web.service_routes import all_web_routes, explicit_web_routes
 from manager.state.scale import preserve_autoscaled_replicas
 from manager.store.base import StoreView
+from manager.store.indices import port_key
 
 
 def task_spec(view: StoreView, task: Task) -> TaskSpec | None:
@@ -90,6 +92,56 @@ def uses_ingress(spec: ServiceSpec) -> bool:
     """Return whether the service has an ingress port or a route, which puts its tasks on the ingress network."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
     return any(port.publish_mode == "ingress" for port in ports) or bool(all_web_routes(spec))
+
+
+def route_ports(spec: ServiceSpec) -> dict[str, int]:
+    """Return the task port of each configured route that forwards requests, by host and path."""
+    routes = explicit_web_routes(spec)
+    return {route.host_path: route.port for route in routes if not (route.redirect or route.maintenance)}
+
+
+def _target_ports(spec: ServiceSpec) -> TargetPorts:
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
+    return TargetPorts(
+        routes={route.host_path: route.port for route in all_web_routes(spec) if not route.redirect},
+        published={port_key(p): p.target_port for p in ports if p.published_port and p.publish_mode == "ingress"},
+    )
+
+
+def target_port_overrides(service: Service, version: int) -> TargetPorts | None:
+    """Return the target ports in which tasks of `version` differ from the current spec, or None if there are none.
+
+    A port change that does not replace the tasks applies to them immediately.
+    """
+    past = service.past_ports.get(version)
+    if past is None or not _is_replaced_version(service, version):
+        return None
+    current = _target_ports(service.spec)
+    overrides = TargetPorts(
+        routes={key: port for key, port in past.routes.items() if current.routes.get(key, port) != port},
+        published={key: port for key, port in past.published.items() if current.published.get(key, port) != port},
+    )
+    return overrides if overrides.routes or overrides.published else None
+
+
+def task_route_ports(service: Service, task: Task) -> tuple[int, ...]:
+    """Return the ports on which the task serves configured routes. Routes added after its version do not count."""
+    ports, version = route_ports(service.spec), task.spec_version.index
+    if ports and version in service.past_ports and _is_replaced_version(service, version):
+        ports = {key: port for key, port in service.past_ports[version].routes.items() if key in ports}
+    return tuple(sorted({*ports.values()}))
+
+
+def _is_replaced_version(service: Service, version: int) -> bool:
+    return version != service.spec_version.index and is_version_outdated(service, version)
+
+
+def _record_target_ports(service: Service) -> dict[int, TargetPorts]:
+    """Return `past_ports` with an entry for each version that uses the current spec's ports, before the spec is replaced."""
+    if (ports := _target_ports(service.spec)) == TargetPorts() and not service.past_ports:
+        return {}
+    versions = (service.spec_version.index, *service.past_templates)
+    return service.past_ports | {version: ports for version in versions if not _is_replaced_version(service, version)}
 
 
 def is_same_task_template(first: TaskSpec, second: TaskSpec) -> bool:
@@ -194,12 +246,15 @@ def _normalize_template(spec: TaskSpec) -> TaskSpec:
 def prune_past_task_templates(service: Service, used: set[int]) -> Service:
     """Return `service` without the past templates that no task runs or will run."""
     used = used | ({service.canary_state.previous_spec_version} if service.canary_state else set())
-    return replace(service, past_templates={n: spec for n, spec in service.past_templates.items() if n in used})
+    templates = {version: spec for version, spec in service.past_templates.items() if version in used}
+    ports = {version: ports for version, ports in service.past_ports.items() if version in templates}
+    return replace(service, past_templates=templates, past_ports=ports)
 
 
 def force_new_version(service: Service) -> Service:
     """Return `service` with the same spec under a new version, so that all tasks are replaced."""
     past = {**service.past_templates, service.spec_version.index: service.spec.task_template}
+    service = replace(service, past_ports=_record_target_ports(service))
     return replace(service, spec_version=Version(index=max(past) + 1), past_templates=past, canary_state=None)
 
 
@@ -229,4 +284,5 @@ def apply_service_spec(service: Service, spec: ServiceSpec, *, in_place: bool = 
             (index for index, old in past.items() if is_same_task_template(old, spec.task_template)), default=version
         )
     past.pop(version, None)
+    service = replace(service, past_ports={n: ports for n, ports in _record_target_ports(service).items() if n in past})
     return replace(service, spec=spec, spec_version=Version(index=version), past_templates=past, canary_state=None)

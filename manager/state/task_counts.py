@@ -31,6 +31,7 @@ class TaskCounts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     * `running`: running at any version. `healthy` counts those whose health check is not failing.
     * `done`: completed successfully and will not restart.
     * `ready`: healthy at the desired version, or done.
+    * `outdated`: healthy, but due to be replaced by an update.
     """
 
     desired: int
@@ -40,6 +41,7 @@ class TaskCounts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     healthy: int
     done: int
     ready: int
+    outdated: int
 
 
 def count_service_tasks(view: StoreView, service: Service) -> TaskCounts:
@@ -55,7 +57,7 @@ def count_service_tasks(view: StoreView, service: Service) -> TaskCounts:
         return sum(view.size(Task, "phase", key) - lost[key] for key in keys)
 
     pending, starting, healthy, unhealthy = (
-        count(phase, current, *past) for phase in ("coming", "starting", "running", "unhealthy")
+        count(phase, current, *past) for phase in ("pending", "starting", "running", "unhealthy")
     )
     done = count("complete", current) if job else len([*permanently_finished_tasks(view, service, "complete")])
     if total is None:
@@ -76,6 +78,7 @@ def count_service_tasks(view: StoreView, service: Service) -> TaskCounts:
         healthy=healthy,
         done=done,
         ready=ready + done,
+        outdated=0 if job else healthy - ready,
     )
 
 

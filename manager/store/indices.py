@@ -88,9 +88,9 @@ def _optional_key(key: str) -> Iterable[str]:
 def task_phases(task: Task) -> Iterable[str]:
     """Return the phases that a task counts toward in its service's status.
 
-    The main phase is "coming" (not started yet, or exited and awaiting a restart decision), "starting" (health not known yet),
-    "running", "unhealthy", "complete" or "failed". A task that replaces a failed task is also "late" until it runs, and "again" from
-    then on. A task that is blocked by an error is "late" too.
+    The main phase is "pending" (not started yet, or exited and awaiting a restart decision), "starting" (health not known yet),
+    "running", "unhealthy", "complete" or "failed". A task that replaces a failed task is also "delayed" until it runs, and "restarted" from
+    then on. A task that is blocked by an error is "delayed" too.
     """
     state, desired = task.status.state, task.desired_state
     should_run = desired.order <= TaskState.COMPLETE.order
@@ -99,7 +99,7 @@ def task_phases(task: Task) -> Iterable[str]:
         return (
             _TERMINAL_PHASES.get(state, ())
             if finished and desired is not TaskState.REMOVE
-            else ("coming",)
+            else ("pending",)
             if should_run
             else ()
         )
@@ -107,9 +107,9 @@ def task_phases(task: Task) -> Iterable[str]:
         return ()
     if state is TaskState.RUNNING:
         phase = "running" if task.status.healthy else "unhealthy"
-        return (phase, "again") if task.consecutive_restarts else (phase,)
-    phase = "starting" if state is TaskState.STARTING and not task.status.healthy else "coming"
-    return (phase, "late") if task.status.err or task.consecutive_restarts else (phase,)
+        return (phase, "restarted") if task.consecutive_restarts else (phase,)
+    phase = "starting" if state is TaskState.STARTING and not task.status.healthy else "pending"
+    return (phase, "delayed") if task.status.err or task.consecutive_restarts else (phase,)
 
 
 _TERMINAL_PHASES = {TaskState.COMPLETE: ("complete",), TaskState.FAILED: ("failed",), TaskState.REJECTED: ("failed",)}

@@ -20,6 +20,7 @@ from common.model import (
     TaskState,
     TaskStatus,
 )
+from common.net.tcp_sockets import TcpSocket
 from common.protocol.wire import Assignments
 from common.protocol.wire import MembershipUpdate as MembershipMessage
 from worker.agent.base import ContainerPhase, ObservedContainer
@@ -107,6 +108,9 @@ class FakeHost:
     async def start(self, task_id: str) -> ObservedContainer:
         await self._record_call("start", task_id)
         return self._update_container(task_id, phase=ContainerPhase.RUNNING, pid=4711)
+
+    async def list_tcp_sockets(self, task_id: str, *, listening: bool) -> list[TcpSocket]:
+        return []
 
     async def refresh_secrets_and_configs(self, task: Task, assignments: Assignments) -> ObservedContainer:
         await self._record_call("renew", task.id)

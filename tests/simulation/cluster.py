@@ -57,6 +57,7 @@ class Simulation:
         self._lost: dict[str, datetime] = {}  # time of each lost node's last heartbeat
         self.fails: Callable[[Task], bool] = lambda task: False
         self.rejects: Callable[[Task], bool] = lambda task: False  # true if preparing the task fails
+        self.is_stateless = True  # false if images declare volumes
         self.interrupt: Callable[[], None] = lambda: None  # simulates a concurrent commit during a reconcile
         self.commit(
             PutObject(Cluster(id="cluster")),
@@ -152,7 +153,8 @@ class Simulation:
 
     def report(self, task: Task, state: TaskState) -> None:
         since = self.now if state == TaskState.RUNNING else task.status.up_since
-        self.commit(PutObject(replace(task, status=TaskStatus(state=state, timestamp=self.now, up_since=since))))
+        status = TaskStatus(state=state, timestamp=self.now, up_since=since, stateless=self.is_stateless)
+        self.commit(PutObject(replace(task, status=status)))
 
     def add_node(self, id: str, cpus: int = 4, labels: dict[str, str] | None = None) -> None:
         resources = NodeResources(nano_cpus=cpus * 10**9, memory_bytes=8 << 30)

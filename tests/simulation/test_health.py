@@ -82,7 +82,7 @@ def cluster() -> Simulation:
             "",
             ServiceHealth("troubled", "no suitable node", desired=2, running=0, ready=0, done=0),
         ),
-        (spec(), "runs updated", ServiceHealth("changing", "", desired=2, running=2, ready=0, done=0)),
+        (spec(), "runs updated", ServiceHealth("changing", "", desired=2, running=2, ready=0, done=0, outdated=2)),
         (spec(), "runs moved", ServiceHealth("well", "", desired=2, running=2, ready=2, done=0)),
         (spec(), "runs fails", ServiceHealth("troubled", "exit 1", desired=2, running=1, ready=1, done=0)),
         (

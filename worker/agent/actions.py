@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from enum import StrEnum
 
 import msgspec
 
 from common.model import Task
+from common.net.tcp_sockets import TcpSocket
 from worker.agent.base import ObservedContainer
 
 
@@ -14,16 +16,22 @@ class TaskActionKind(StrEnum):
     PREPARE = "prepare"
     START = "start"
     RENEW = "renew"
+    CHECK_PORTS = "check ports"
     STOP = "stop"
     REMOVE = "remove"
 
 
 class TaskAction(msgspec.Struct, frozen=True):
-    """Describes one operation on a task's container. `task` is set only for PREPARE and RENEW; the others need only the ID."""
+    """Describes one operation on a task's container. `task` is set only for PREPARE and RENEW; the others need only the ID.
+
+    STOP first waits for the requests on `ports`. CHECK_PORTS first waits `delay` seconds.
+    """
 
     kind: TaskActionKind
     task_id: str
     task: Task | None = None
+    ports: tuple[int, ...] = ()
+    delay: float = 0.0
 
 
 class TaskActionResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -32,3 +40,4 @@ class TaskActionResult(msgspec.Struct, frozen=True, kw_only=True):
     action: TaskAction
     observed: ObservedContainer | None = None
     error: str = ""
+    listeners: Sequence[TcpSocket] = ()  # from CHECK_PORTS

@@ -14,6 +14,7 @@ import msgspec
 
 from common.model import NodeDescription, PortConfig, Task
 from common.model.node import TLSInfo
+from common.net.tcp_sockets import TcpSocket
 from common.protocol.wire import Assignments, MembershipUpdate
 from worker.runtime.base import LogReader
 
@@ -35,6 +36,7 @@ class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     oom_killed: bool = False
     ports: tuple[PortConfig, ...] = ()  # bound host-mode ports
     web_port: int = 0  # the exposed TCP port, if there is exactly one
+    stateless: bool = False  # no volume or bind mount is writable
     exit_message: str = ""  # final output of a failed container
     fencing_reason: str = ""  # set if this node stopped the container to fence it
     failure: str = ""  # fails the task, regardless of phase or exit code
@@ -53,6 +55,9 @@ class TaskContainerHost(Protocol):
 
     async def stop(self, task_id: str) -> ObservedContainer | None:
         """Stop the container with its own signal and grace period. Return None if it no longer exists."""
+
+    async def list_tcp_sockets(self, task_id: str, *, listening: bool) -> Sequence[TcpSocket]:
+        """Return the container's listening sockets or its connections. The result is empty unless it is running."""
 
     async def remove(self, task_id: str) -> None:
         """Remove the container and its files, even if the task was never prepared."""

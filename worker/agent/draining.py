@@ -1,22 +1,52 @@
-"""Delays a task's stop until no node in the cluster routes new connections to the task.
+"""Delays a task's stop until no node in the cluster routes new connections to the task, and its requests have finished.
 
 This node already knows that the task is leaving its services: either the endpoint update arrived together with the stop, or the node
 itself reported a restart. It asks the manager (wire.Drain) whether all other nodes have caught up. If there is no manager, or no
 response within DRAIN_TIMEOUT, the task is stopped anyway.
+
+Requests in progress are counted in the task's own network namespace, which covers the proxies of all nodes, including replaced
+HAProxy processes. The proxies close their idle connections to the task (worker/proxy/servers.py).
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
+from ipaddress import ip_interface
 
 from common.aio.singleflight import Singleflight
+from common.model import SECOND, Task
+from common.net.tcp_sockets import ESTABLISHED, FIN_WAIT1, SYN_RECEIVED, TcpSocket
 from common.protocol import wire
+from worker.engine.lifecycle.stopping import DEFAULT_STOP_TIMEOUT
 
 DRAIN_TIMEOUT = 6.0  # seconds; longer than managers take to respond
+REQUEST_POLL_INTERVAL = 0.1  # seconds
+_ACTIVE_STATES = (SYN_RECEIVED, ESTABLISHED, FIN_WAIT1)  # in FIN_WAIT1, the end of a response may still be unsent
 
 Send = Callable[[wire.Message], Awaitable[None]]
+
+
+async def wait_for_requests(
+    task: Task, ports: Collection[int], list_connections: Callable[[], Awaitable[Sequence[TcpSocket]]]
+) -> None:
+    """Wait until the task has no connections to `ports` from the ingress network, for at most its stop grace period.
+
+    Connections from other services do not count, because their pools would stay open until the task stops.
+    """
+    ingress = (a for a in task.networks_attachments if a.network and a.network.spec.ingress)
+    addresses = {ip_interface(address).ip for attachment in ingress for address in attachment.addresses}
+
+    def is_request(connection: TcpSocket) -> bool:
+        is_routed = connection.local_port in ports and connection.local_address in addresses
+        return is_routed and connection.state in _ACTIVE_STATES and connection.remote_address not in addresses
+
+    grace = task.spec.container_spec.stop_grace_period if task.spec and task.spec.container_spec else None
+    with suppress(TimeoutError):
+        async with asyncio.timeout(DEFAULT_STOP_TIMEOUT if grace is None or grace < 0 else grace / SECOND):
+            while any(map(is_request, await list_connections())):  # noqa: ASYNC110 (there is no event to wait for)
+                await asyncio.sleep(REQUEST_POLL_INTERVAL)
 
 
 class ConnectionDrainer:

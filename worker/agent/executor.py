@@ -9,17 +9,20 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 import structlog
 from structlog.contextvars import bound_contextvars
 
 from common.aio.backoff import Backoff
 from common.aio.supervise import describe_failure
+from common.net.tcp_sockets import TcpSocket
 from common.protocol.wire import Assignments
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ObservedContainer, TaskContainerHost
+from worker.agent.draining import wait_for_requests
 from worker.agent.metrics import SessionMetrics
 
 STARTS_PER_CPU = 4
@@ -54,8 +57,14 @@ class TaskActionExecutor:
             await self._execute_and_report(action)
 
     async def _execute_and_report(self, action: TaskAction) -> None:
+        if action.kind is TaskActionKind.STOP:
+            await self._drain(action)
         if action.kind in (TaskActionKind.STOP, TaskActionKind.REMOVE):
             self.report(TaskActionResult(action=action, observed=await self._retry_until_done(action)))
+            return
+        if action.kind is TaskActionKind.CHECK_PORTS:
+            await asyncio.sleep(action.delay)
+            self.report(TaskActionResult(action=action, listeners=await self._list_sockets(action, listening=True)))
             return
         try:
             async with self._start_slots:
@@ -66,6 +75,19 @@ class TaskActionExecutor:
             self.report(TaskActionResult(action=action, error=reason))
         else:
             self.report(TaskActionResult(action=action, observed=observed))
+
+    async def _drain(self, action: TaskAction) -> None:
+        """Wait until the task receives no new connections and has responded to the requests in progress."""
+        await self.wait_drained()
+        if action.ports and (task := self.assignments().tasks.get(action.task_id)):
+            await wait_for_requests(task, action.ports, partial(self._list_sockets, action, listening=False))
+
+    async def _list_sockets(self, action: TaskAction, *, listening: bool) -> Sequence[TcpSocket]:
+        try:
+            return await self.host.list_tcp_sockets(action.task_id, listening=listening)
+        except OSError as error:
+            log.warning("failed to read the task's sockets", error=str(error))
+            return ()
 
     async def _retry_until_done(self, action: TaskAction) -> ObservedContainer | None:
         backoff = Backoff(*RETRY_BACKOFF)
@@ -100,8 +122,8 @@ class TaskActionExecutor:
                     assigned.tasks.get(action.task_id, action.task), assigned
                 )
             case TaskActionKind.STOP:
-                await self.wait_drained()
                 return await self.host.stop(action.task_id)
-            case TaskActionKind.REMOVE:
+            case _:
+                assert action.kind is TaskActionKind.REMOVE
                 await self.host.remove(action.task_id)
                 return None

@@ -12,6 +12,7 @@ import msgspec
 
 from common.errors import Conflict, NotFound
 from common.model import PortConfig, Task
+from common.net.tcp_sockets import TcpSocket, process_net_dir, read_tcp_sockets
 from common.protocol.wire import Assignments
 from common.settings import DaemonSettings
 from worker.agent import translate
@@ -141,6 +142,15 @@ class EngineTaskHost:
         except NotFound:
             return None
 
+    async def list_tcp_sockets(self, task_id: str, *, listening: bool) -> list[TcpSocket]:
+        try:
+            container = self.containers.get(self._container_id(task_id))
+        except NotFound:
+            return []
+        if not container.running:
+            return []
+        return await asyncio.to_thread(read_tcp_sockets, process_net_dir(container.state.pid), listening=listening)
+
     async def remove(self, task_id: str) -> None:
         if (id := self._container_ids.get(task_id)) is not None:
             with suppress(NotFound):
@@ -221,6 +231,7 @@ class EngineTaskHost:
             oom_killed=state.oom_killed,
             ports=self._host_ports(id),
             web_port=_sole_tcp_port(container.config.exposed_ports),
+            stateless=not any(point.rw and point.type in ("volume", "bind") for point in container.record.mounts),
             failure=self.hooks.get_failure(container),
             fencing_reason=self.lease.fencing_reason(container),
         )

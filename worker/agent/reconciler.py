@@ -18,9 +18,11 @@ from common.model import Task, TaskState, TaskStatus
 from common.protocol.wire import Assignments
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase, ObservedContainer
+from worker.agent.readiness import PortReadiness
 from worker.agent.rules import (
     TrackedTask,
     are_dependencies_assigned,
+    build_action,
     build_task_status,
     next_action,
     next_status,
@@ -90,6 +92,7 @@ class TaskReconciler:
         if tracked.pending_action is None or tracked.pending_action.kind in (
             TaskActionKind.START,
             TaskActionKind.RENEW,
+            TaskActionKind.CHECK_PORTS,
             TaskActionKind.STOP,
         ):
             tracked.observed = observed
@@ -108,6 +111,9 @@ class TaskReconciler:
         tracked.pending_action = None
         if result.error:
             self._fail_task(tracked, result, now)
+        elif result.action.kind is TaskActionKind.CHECK_PORTS:
+            if ports := tracked.awaited_ports:
+                tracked.readiness.record_check(ports, result.listeners, now)
         elif result.action.kind is TaskActionKind.REMOVE and tracked.task is None:
             del self._tasks[task_id]
             return []
@@ -165,14 +171,14 @@ class TaskReconciler:
             while (status := next_status(tracked, now)) is not None:
                 self._set_status(task_id, tracked, status)
             if tracked.pending_action is None and (kind := next_action(tracked)) is not None:
-                tracked.pending_action = TaskAction(
-                    kind, task_id, tracked.task if kind in (TaskActionKind.PREPARE, TaskActionKind.RENEW) else None
-                )
+                tracked.pending_action = build_action(kind, task_id, tracked)
                 actions.append(tracked.pending_action)
         return actions
 
     def _set_status(self, task_id: str, tracked: TrackedTask, status: TaskStatus) -> None:
         tracked.status = status
+        if status.state is TaskState.RUNNING and status.healthy:
+            tracked.readiness = PortReadiness()  # for a restart of the container
         self._status_changes[task_id] = status
 
     def check_invariants(self) -> None:

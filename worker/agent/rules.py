@@ -6,7 +6,7 @@ is stopped.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 
 from common.compose.unhealthy import keeps_running_unhealthy
@@ -15,6 +15,7 @@ from common.model.task import RESTARTING_MESSAGE, UNHEALTHY_ERROR, PortStatus
 from common.protocol.wire import Assignments
 from worker.agent.actions import TaskAction, TaskActionKind
 from worker.agent.base import ContainerPhase, ObservedContainer
+from worker.agent.readiness import PortReadiness
 
 
 @dataclass
@@ -29,6 +30,37 @@ class TrackedTask:
     unhealthy: bool = False
     networks: tuple[str, ...] = ()
     files: tuple[str, ...] | None = None  # IDs of the container's secrets and configs; None if unknown
+    readiness: PortReadiness = field(default_factory=PortReadiness)
+
+    @property
+    def route_ports(self) -> tuple[int, ...]:
+        if self.task is None or not self.task.route_ports or self.observed is None:
+            return ()
+        return tuple(filter(None, (port or self.observed.web_port for port in self.task.route_ports)))
+
+    @property
+    def awaited_ports(self) -> tuple[int, ...]:
+        """Return the ports that must accept connections before the task is ready. A health check takes their place."""
+        observed, is_ready = self.observed, self.status.state is TaskState.RUNNING and self.status.healthy
+        if is_ready or observed is None or observed.health or observed.phase is ContainerPhase.CREATED:
+            return ()
+        spec = self.task.spec.container_spec if self.task and self.task.spec else None
+        # A sandboxing runtime such as gVisor has its own network stack, whose sockets the kernel does not list.
+        return () if spec and spec.runtime not in ("", "runc", "crun") else self.route_ports
+
+    @property
+    def health(self) -> str:
+        """Return the result of the health check or of the port check, or "" if the task has neither."""
+        if ports := self.awaited_ports:
+            return self.readiness.health(ports)
+        return self.observed.health if self.observed else ""
+
+    @property
+    def failure_details(self) -> str:
+        """Return the reason for a port timeout, or else the container's last output."""
+        if self.awaited_ports and self.health == "unhealthy":
+            return self.readiness.describe_timeout(self.awaited_ports)
+        return self.observed.exit_message if self.observed else ""
 
     @property
     def should_stop(self) -> bool:
@@ -131,20 +163,25 @@ def _advance_running(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     assert tracked.observed is not None
     if tracked.observed.failure:
         return build_task_status(tracked, TaskState.FAILED, "failed", now, tracked.observed.failure)
-    healthy, err = tracked.observed.health in ("", "healthy"), ""
-    if tracked.observed.health == "unhealthy" and tracked.tolerates_unhealthy:
-        err = ": ".join(filter(None, (UNHEALTHY_ERROR, tracked.observed.exit_message)))
-    elif tracked.observed.health == "unhealthy":
+    health = tracked.health
+    healthy, err = health in ("", "healthy"), ""
+    if health == "unhealthy" and tracked.tolerates_unhealthy:
+        err = ": ".join(filter(None, (UNHEALTHY_ERROR, tracked.failure_details)))
+    elif health == "unhealthy":
         tracked.unhealthy = True
     if tracked.status.state is not TaskState.RUNNING:
         if (healthy or err) and not tracked.should_stop:
             return build_task_status(tracked, TaskState.RUNNING, "started", now, err)
         if tracked.status.state.order < TaskState.STARTING.order:
             return build_task_status(tracked, TaskState.STARTING, "starting", now)
+        if tracked.awaited_ports and not healthy:
+            message = tracked.readiness.describe_wait(tracked.awaited_ports)
+            if message != tracked.status.message:
+                return build_task_status(tracked, TaskState.STARTING, message, now)
     if (tracked.status.healthy, bool(tracked.status.err)) != (healthy, bool(err)):
         message = tracked.status.message
         if tracked.status.state is TaskState.RUNNING:
-            message = RESTARTING_MESSAGE if tracked.observed.health == "starting" else "started"
+            message = RESTARTING_MESSAGE if health == "starting" else "started"
         return build_task_status(tracked, tracked.status.state, message, now, err)
     return None
 
@@ -167,7 +204,7 @@ def _advance_exited(tracked: TrackedTask, now: datetime) -> TaskStatus:
 def _exit_failure_status(tracked: TrackedTask, now: datetime, reason: str) -> TaskStatus:
     assert tracked.observed is not None
     text = ": ".join(
-        filter(None, (f"task: non-zero exit ({tracked.observed.exit_code})", reason, tracked.observed.exit_message))
+        filter(None, (f"task: non-zero exit ({tracked.observed.exit_code})", reason, tracked.failure_details))
     )
     return build_task_status(tracked, TaskState.FAILED, "failed", now, text)
 
@@ -177,7 +214,11 @@ def next_action(tracked: TrackedTask) -> TaskActionKind | None:
     phase = tracked.observed.phase if tracked.observed is not None else None
     if phase is ContainerPhase.RUNNING:
         stop = tracked.should_stop or tracked.unhealthy or tracked.status.state.terminal
-        return TaskActionKind.STOP if stop else TaskActionKind.RENEW if tracked.has_stale_secrets_or_configs else None
+        if stop:
+            return TaskActionKind.STOP
+        if tracked.has_stale_secrets_or_configs:
+            return TaskActionKind.RENEW
+        return TaskActionKind.CHECK_PORTS if tracked.awaited_ports else None
     if tracked.task is None:
         return TaskActionKind.REMOVE
     if phase is None and tracked.status.state is TaskState.PREPARING and tracked.dependencies_ready:
@@ -185,6 +226,17 @@ def next_action(tracked: TrackedTask) -> TaskActionKind | None:
     if phase is ContainerPhase.CREATED and tracked.status.state is TaskState.STARTING:
         return TaskActionKind.RENEW if tracked.has_stale_secrets_or_configs else TaskActionKind.START
     return None
+
+
+def build_action(kind: TaskActionKind, task_id: str, tracked: TrackedTask) -> TaskAction:
+    match kind:
+        case TaskActionKind.PREPARE | TaskActionKind.RENEW:
+            return TaskAction(kind, task_id, tracked.task)
+        case TaskActionKind.CHECK_PORTS:
+            return TaskAction(kind, task_id, delay=tracked.readiness.next_check_delay)
+        case TaskActionKind.STOP:
+            return TaskAction(kind, task_id, ports=tracked.route_ports)
+    return TaskAction(kind, task_id)
 
 
 def build_task_status(tracked: TrackedTask, state: TaskState, message: str, now: datetime, err: str = "") -> TaskStatus:
@@ -204,7 +256,8 @@ def build_task_status(tracked: TrackedTask, state: TaskState, message: str, now:
         ),
         port_status=PortStatus(ports=list(observed.ports)) if observed.ports else None,
         web_port=observed.web_port,
-        healthy=observed.health in ("", "healthy"),
+        stateless=observed.stateless and bool(tracked.task and tracked.task.route_ports),
+        healthy=tracked.health in ("", "healthy"),
         up_since=up_since,
     )
 

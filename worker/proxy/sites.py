@@ -82,7 +82,8 @@ def compute_task_weights(
 
 def _task_addresses(route: WebRoute, backends: Iterable[Backend], can_reach: Callable[[str], bool]) -> Iterator[str]:
     for backend in backends:
-        port = route.port or backend.web_port
+        overrides = backend.target_ports.routes if backend.target_ports else {}
+        port = overrides.get(route.host_path, route.port) or backend.web_port
         ip = next((addr for addr in (backend.address, backend.address6) if addr and can_reach(addr)), "")
         if backend.ready and port and ip:
             yield f"[{ip}]:{port}" if ":" in ip else f"{ip}:{port}"

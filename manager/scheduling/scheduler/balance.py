@@ -23,6 +23,7 @@ from manager.scheduling.scheduler.filters import is_schedulable, node_filters_fo
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.scheduling.scheduler.usage import NodeLoad, task_reservation
 from manager.state.slots import awaits_dependencies, desired_replicas, service_mode_name
+from manager.state.update_order import START_FIRST, update_order
 from manager.store.base import StoreView
 
 _STATELESS_MOUNT_TYPES = ("tmpfs", "image")
@@ -67,7 +68,7 @@ def plan_rebalance_moves(
 
 def unmovable_reason(service: Service) -> str:
     """Return why the service's tasks cannot be moved now, or "" if they can."""
-    status, update = service.update_status, service.spec.update_config or UpdateConfig()
+    status = service.update_status
     if service_mode_name(service) != "replicated":
         return "only replicated services are rebalanced"
     if service.stopped or service.pending_delete:
@@ -76,7 +77,7 @@ def unmovable_reason(service: Service) -> str:
         return "replicas start one by one"
     if awaits_dependencies(service) or service.canary_state or (status is not None and status.completed_at is None):
         return "an update has not completed"
-    is_singleton = (desired_replicas(service.spec.mode) or 0) < 2 and update.order != "start-first"
+    is_singleton = (desired_replicas(service.spec.mode) or 0) < 2 and update_order(service.spec) != START_FIRST
     return _node_affinity_reason(service.spec) or (
         "the service has one replica and its update order is not start-first" if is_singleton else ""
     )
@@ -180,7 +181,15 @@ def _plan_service_moves(
 def _is_movable(service: Service, task: Task) -> bool:
     status = task.status
     healthy = status.state is TaskState.RUNNING and status.healthy and not status.err
-    return healthy and task.desired_state is TaskState.RUNNING and task.spec_version == service.spec_version
+    may_overlap = (
+        service.spec.update_config is not None or (desired_replicas(service.spec.mode) or 0) > 1 or status.stateless
+    )
+    return (
+        healthy
+        and may_overlap
+        and task.desired_state is TaskState.RUNNING
+        and task.spec_version == service.spec_version
+    )
 
 
 def _best_move(

@@ -139,6 +139,8 @@ def test_health_text_shows_progress_and_reason() -> None:
         == "1/2 running: no suitable node"
     )
     assert ServiceHealth("well", "", desired=2, ready=2, completed=2).summary == "2/2 complete"
+    updating = ServiceHealth("changing", "", desired=3, ready=1, completed=0, outdated=3)
+    assert updating.summary == "3/3 running, 1 updated"
 
 
 def test_service_has_not_ended_while_tasks_run_or_restart() -> None:

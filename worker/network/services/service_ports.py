@@ -47,18 +47,27 @@ def plan_published_ports(endpoints: Iterable[ServiceEndpoint], mesh: IngressMesh
 
 def _add_port(plan: PublishedPorts, endpoint: ServiceEndpoint, port: PortConfig, mesh: IngressMesh) -> None:
     ready = [backend for backend in endpoint.backends if backend.ready]
-    targets = sorted(address for backend in ready for address in backend_addresses(backend) if mesh.can_reach(address))
+    targets = sorted(
+        (address, _target_port(backend, port))
+        for backend in ready
+        for address in backend_addresses(backend)
+        if mesh.can_reach(address)
+    )
     if port.policy == "local":
-        targets = [address for address in targets if address in mesh.local_tasks]
+        targets = [(address, number) for address, number in targets if address in mesh.local_tasks]
         local = sum(backend.address in mesh.local_tasks for backend in ready)
         if port.health_port:
             plan.health[port.health_port] = HealthPortStatus(endpoint.service_id, endpoint.service_name, local)
     if port.proxy_protocol:
-        backends = [(address, port.target_port) for address in targets]
-        plan.relays[port.published_port] = ProxyProtocolPort(port.proxy_protocol, backends)
+        plan.relays[port.published_port] = ProxyProtocolPort(port.proxy_protocol, targets)
     else:
         frontend = balance.nft_port_frontend(port.protocol, port.published_port)
-        plan.frontends[frontend] = tuple(f"{address} . {port.target_port}" for address in targets)
+        plan.frontends[frontend] = tuple(f"{address} . {number}" for address, number in targets)
+
+
+def _target_port(backend: Backend, port: PortConfig) -> int:
+    overrides = backend.target_ports.published if backend.target_ports else {}
+    return overrides.get(f"{port.published_port}/{port.protocol}", port.target_port)
 
 
 def backend_addresses(backend: Backend) -> Iterator[str]:

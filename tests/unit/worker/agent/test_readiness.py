@@ -1,0 +1,142 @@
+"""Tests that a task with a route waits for its port when it starts, and for its requests when it stops."""
+
+import asyncio
+import os
+import socket
+from datetime import UTC, datetime, timedelta
+from ipaddress import ip_address
+
+from msgspec.structs import replace
+
+from common.model import NetworkAttachment, Task, TaskState, TaskStatus
+from common.model.service import CONTINUE
+from common.net.tcp_sockets import (
+    ESTABLISHED,
+    LISTEN,
+    TcpSocket,
+    process_net_dir,
+    read_own_connections,
+    read_tcp_sockets,
+)
+from tests.harness.tasks import make_assignments, network, observed_container, task
+from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
+from worker.agent.base import ContainerPhase
+from worker.agent.draining import wait_for_requests
+from worker.agent.readiness import OTHER_PORTS_TIMEOUT, PORT_TIMEOUT
+from worker.agent.reconciler import TaskReconciler
+
+NOW = datetime(2024, 5, 1, tzinfo=UTC)
+RUNNING = observed_container(phase=ContainerPhase.RUNNING, pid=7, web_port=80)
+
+
+def tcp_socket(port: int, local: str = "0.0.0.0", state: str = LISTEN) -> TcpSocket:
+    return TcpSocket(state, ip_address(local), port, ip_address("10.0.0.2"))
+
+
+class StartedTask:
+    """Reconciles one task whose container is already running."""
+
+    def __init__(self, *ports: int, state: TaskState = TaskState.STARTING, health: str = "", **spec: object) -> None:
+        self.task = replace(task(state=state, **spec), route_ports=ports)
+        self.reconciler = TaskReconciler({"t1": replace(RUNNING, health=health)})
+        self.status: TaskStatus = self.task.status
+        self.actions: list[TaskAction] = []
+        self.assign(self.task)
+
+    def assign(self, assigned: Task) -> None:
+        self.record(self.reconciler.assign(make_assignments(assigned), NOW))
+
+    def check(self, *listeners: TcpSocket, after: timedelta = timedelta()) -> None:
+        action = self.actions.pop()
+        assert action.kind is TaskActionKind.CHECK_PORTS
+        self.record(self.reconciler.finish_action(TaskActionResult(action=action, listeners=listeners), NOW + after))
+
+    def record(self, actions: list[TaskAction]) -> None:
+        self.actions += actions
+        self.status = self.reconciler.take_status_changes().get("t1", self.status)
+
+
+def test_task_is_starting_until_its_port_accepts_connections() -> None:
+    started = StartedTask(0)
+    started.check(tcp_socket(9000))
+    assert (started.status.state, started.status.healthy) == (TaskState.STARTING, False)
+    assert started.status.message == "waiting for port 80 to accept connections"
+    started.check(tcp_socket(80, "127.0.0.1"))
+    assert "only on localhost" in started.status.message
+    started.check(tcp_socket(80))
+    assert (started.status.state, started.status.healthy, started.actions) == (TaskState.RUNNING, True, [])
+
+
+def test_running_task_and_task_with_health_check_do_not_wait() -> None:
+    for started in (StartedTask(80, state=TaskState.RUNNING), StartedTask(80, health="healthy")):
+        assert (started.status.state, started.status.healthy, started.actions) == (TaskState.RUNNING, True, [])
+
+
+def test_restarted_container_waits_again() -> None:
+    started = StartedTask(80)
+    started.check(tcp_socket(80))
+    for observed in (replace(RUNNING, health="starting"), RUNNING):
+        started.record(started.reconciler.on_container_change("t1", observed, NOW))
+    assert not started.status.healthy
+    started.check(tcp_socket(80))
+    assert started.status.healthy
+
+
+def test_corrected_port_ends_the_wait() -> None:
+    started = StartedTask(81)
+    started.check(tcp_socket(80))
+    started.assign(replace(started.task, route_ports=(80,)))
+    started.check(tcp_socket(80))
+    assert started.status.state is TaskState.RUNNING
+
+
+def test_one_closed_port_does_not_block_the_other_routes() -> None:
+    started = StartedTask(80, 9000)
+    started.check(tcp_socket(80))
+    assert "port 9000" in started.status.message
+    started.check(tcp_socket(80), after=OTHER_PORTS_TIMEOUT)
+    assert started.status.state is TaskState.RUNNING
+
+
+def test_timeout_is_handled_like_a_failed_health_check() -> None:
+    replaced, kept = StartedTask(80), StartedTask(80, on_unhealthy=CONTINUE)
+    for started in (replaced, kept):
+        started.check()
+        started.check(after=PORT_TIMEOUT)
+    assert replaced.actions == [TaskAction(TaskActionKind.STOP, "t1", ports=(80,))]
+    replaced.record(replaced.reconciler.on_container_change("t1", replace(RUNNING, phase=ContainerPhase.EXITED), NOW))
+    assert (replaced.status.state, kept.status.state) == (TaskState.FAILED, TaskState.RUNNING)
+    assert all("timed out waiting for port 80" in started.status.err for started in (replaced, kept))
+    kept.check(tcp_socket(80), after=2 * PORT_TIMEOUT)
+    assert (kept.status.healthy, kept.status.err) == (True, "")
+
+
+def ingress_task(**spec: object) -> Task:
+    ingress = replace(network("ingress"), spec=replace(network("ingress").spec, ingress=True))
+    return replace(task(**spec), networks_attachments=(NetworkAttachment(network=ingress, addresses=["10.0.0.5/24"]),))
+
+
+async def test_stop_waits_only_for_connections_from_the_ingress_network_to_route_ports() -> None:
+    others = [tcp_socket(80, "10.0.1.5", ESTABLISHED), tcp_socket(5432, "10.0.0.5", ESTABLISHED)]
+    polls = [[*others, tcp_socket(80, "10.0.0.5", ESTABLISHED)], others]
+
+    async def list_connections() -> list[TcpSocket]:
+        return polls.pop(0)
+
+    await wait_for_requests(ingress_task(), (80,), list_connections)
+    assert not polls
+
+
+async def test_wait_for_requests_ends_with_the_grace_period() -> None:
+    async def list_connections() -> list[TcpSocket]:
+        return [tcp_socket(80, "10.0.0.5", ESTABLISHED)]
+
+    async with asyncio.timeout(5):
+        await wait_for_requests(ingress_task(stop_grace_period=1000), (80,), list_connections)
+
+
+def test_sockets_are_read_from_the_kernel() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
+        listeners = read_tcp_sockets(process_net_dir(os.getpid()), listening=True)
+        assert server.getsockname() in [(str(s.local_address), s.local_port) for s in listeners]
+        assert client.getsockname()[1] in [s.local_port for s in read_own_connections(os.getpid())]

@@ -1,0 +1,67 @@
+"""Treats the ports of a task's routes as its health check, if the task has none. It performs no I/O.
+
+The task is "starting" until the ports accept connections, and "unhealthy" if that takes longer than PORT_TIMEOUT. Once the task is
+ready, its ports are not checked again unless the container restarts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+
+from common.model.task import PORT_WAIT_MESSAGE
+from common.net.tcp_sockets import TcpSocket
+
+PORT_TIMEOUT = timedelta(minutes=5)
+OTHER_PORTS_TIMEOUT = timedelta(
+    seconds=10
+)  # after the first port opens, so that one dead route cannot block the others
+MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL = 0.05, 1.0  # seconds
+
+
+@dataclass
+class PortReadiness:
+    """Accumulates the port checks of one container start."""
+
+    open_ports: frozenset[int] = frozenset()
+    loopback_ports: frozenset[int] = frozenset()  # the proxy cannot connect to these
+    first_check_at: datetime | None = None
+    first_open_at: datetime | None = None
+    last_check_at: datetime | None = None
+
+    def record_check(self, ports: Collection[int], listeners: Iterable[TcpSocket], now: datetime) -> None:
+        relevant = [listener for listener in listeners if listener.local_port in ports]
+        self.open_ports = frozenset(s.local_port for s in relevant if not s.local_address.is_loopback)
+        self.loopback_ports = frozenset(s.local_port for s in relevant) - self.open_ports
+        self.first_check_at, self.last_check_at = self.first_check_at or now, now
+        self.first_open_at = (self.first_open_at or now) if self.open_ports else None
+
+    def health(self, ports: Collection[int]) -> str:
+        """Return "healthy", "starting" or "unhealthy"."""
+        if self.open_ports.issuperset(ports) or self._elapsed(self.first_open_at) >= OTHER_PORTS_TIMEOUT:
+            return "healthy"
+        timed_out = not self.open_ports and self._elapsed(self.first_check_at) >= PORT_TIMEOUT
+        return "unhealthy" if timed_out else "starting"
+
+    def describe_wait(self, ports: Collection[int]) -> str:
+        port = min(set(ports) - self.open_ports)
+        hint = ": it is open only on localhost, so listen on 0.0.0.0" if port in self.loopback_ports else ""
+        return f"{PORT_WAIT_MESSAGE} {port} to accept connections{hint}"
+
+    def describe_timeout(self, ports: Collection[int]) -> str:
+        return (
+            f"timed out {self.describe_wait(ports)}; check the route's port, or add a health check if the "
+            f"application needs more than {PORT_TIMEOUT.seconds // 60} minutes to start"
+        )
+
+    @property
+    def next_check_delay(self) -> float:
+        """The seconds until the next check, which grow with the time already spent waiting."""
+        if self.first_check_at is None:
+            return 0.0
+        seconds = self._elapsed(self.first_check_at).total_seconds() / 10
+        return min(max(seconds, MIN_CHECK_INTERVAL), MAX_CHECK_INTERVAL)
+
+    def _elapsed(self, since: datetime | None) -> timedelta:
+        return self.last_check_at - since if since and self.last_check_at else timedelta()
