@@ -41,7 +41,7 @@ from common.compose.values import (
     parse_each,
     translate_keys_to_api_fields,
 )
-from common.compose.web import translate_web_routes
+from common.compose.web import apply_default_route_port, translate_web_routes
 from common.model.service import ServiceMode
 from common.model.shared import Mount
 from common.notation import autoscale
@@ -137,11 +137,12 @@ def translate_service_spec(name: str, service: Spec, names: StackContext) -> Spe
         spec["Autoscale"] = translate_keys_to_api_fields(entry, _AUTOSCALE_FIELDS, f"{where}.deploy.autoscale")
     if dependencies := translate_dependencies(name, service.get("depends_on"), names, where):
         spec["DependsOn"] = dependencies
-    parse_each(
+    exposed = parse_each(
         service.get("expose"),
         f"{where}.expose",
         lambda port, at: parse_compose_value(parse_expose_flag, port, at) if port else [],
     )
+    apply_default_route_port(spec, {port for ports in exposed for port in ports})
     for key, field in (("update_config", "UpdateConfig"), ("rollback_config", "RollbackConfig")):
         if deploy.get(key) is not None:
             extra = () if key == "rollback_config" else (*CANARY_FIELDS,)

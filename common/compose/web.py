@@ -6,7 +6,7 @@ from typing import Any
 
 from common.compose.errors import ComposeError
 from common.compose.keys import check_compose_keys
-from common.compose.names import StackContext
+from common.compose.names import EXPOSE_LABEL, StackContext
 from common.compose.values import (
     ValueParser,
     as_bool,
@@ -30,6 +30,7 @@ from common.notation.web import (
     SIZE,
     STRING_LIST,
     TEXT,
+    WEB_LABEL,
     parse_web_route,
 )
 
@@ -56,6 +57,20 @@ def translate_web_routes(value: Any, names: StackContext, where: str) -> list[di
     if isinstance(value, list):
         return parse_each(value, where, lambda item, at: _translate_route(item, names, at))
     return [] if value is None else [_translate_route(value, names, where)]
+
+
+def apply_default_route_port(spec: dict[str, Any], exposed: set[str]) -> None:
+    """Label the containers with the only TCP port in `expose`, if a route may need it. Other services keep their tasks."""
+    numbers = [port.removesuffix("/tcp") for port in exposed if port.endswith("/tcp")]
+    container_labels = spec["TaskTemplate"]["ContainerSpec"].setdefault("Labels", {})
+    labels = {name.lower() for name in (*spec["Labels"], *container_labels)}
+    has_route_labels = any(name == WEB_LABEL or name.startswith("traefik.") for name in labels)
+    has_port_label = any(name.endswith((f"{WEB_LABEL}.port", ".loadbalancer.server.port")) for name in labels)
+    needs_port = (has_route_labels and not has_port_label) or any(
+        not route.get("Port") for route in spec.get("Web", ())
+    )
+    if needs_port and len(numbers) == 1:
+        container_labels[EXPOSE_LABEL] = numbers[0]
 
 
 def _translate_route(value: Any, names: StackContext, where: str) -> dict[str, Any]:

@@ -13,9 +13,10 @@ from common.api import http
 from common.auth import caller
 from common.model import Node, Service, Task, TaskState, WebCertificate, WebRoute
 from common.model.feature_gates import ROUTE_OPTIONS
+from common.model.web import HTTP_PORT, HTTPS_PORT, TLS_OFF
 from common.web.idn import display_hostname
 from common.web.route_support import has_gated_access_control
-from common.web.service_routes import acme_hostnames, all_web_routes, covers_hostname
+from common.web.service_routes import acme_hostnames, all_web_routes, covers_hostname, is_localhost_name
 from manager.api import web_details
 from manager.api.base import Endpoints
 from manager.state.health import assess_health
@@ -75,8 +76,8 @@ class WebRoutesApi(Endpoints):
         node_errors = {f"node {name}: {error}": web_details.PORT_CONFLICT_HINT for name, error in nodes.items()}
         return {
             "Address": route.host_path,
-            "URL": route.url,
-            "Shown": replace(route, host=display_hostname(route.host)).url,
+            "URL": _route_url(view, route),
+            "Shown": _route_url(view, replace(route, host=display_hostname(route.host))),
             "Service": service.spec.name,
             "ServiceID": service.id,
             "Port": route.port or _exposed_port(view, service),
@@ -96,7 +97,17 @@ def service_urls(view: StoreView, service: Service) -> list[str]:
     routable = routes and any(
         node.status.state != "down" and not node.description.proxy_error for node in view.all(Node)
     )
-    return [route.url for route in routes] if routable else []
+    return [_route_url(view, route) for route in routes] if routable else []
+
+
+def _route_url(view: StoreView, route: WebRoute) -> str:
+    """Return the route's URL. That of a `localhost` name includes the proxy's port, since no router can translate it."""
+    if is_localhost_name(route.host):
+        index, standard = (0, HTTP_PORT) if route.tls == TLS_OFF else (1, HTTPS_PORT)
+        ports = {node.description.proxy_listen.ports[index] for node in view.all(Node)}
+        if len(ports) == 1 and standard not in ports:
+            return replace(route, host=f"{route.host}:{ports.pop()}").url
+    return route.url
 
 
 def _exposed_port(view: StoreView, service: Service) -> int:

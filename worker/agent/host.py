@@ -230,7 +230,7 @@ class EngineTaskHost:
             health=health,
             oom_killed=state.oom_killed,
             ports=self._host_ports(id),
-            web_port=_sole_tcp_port(container.config.exposed_ports),
+            web_port=_sole_tcp_port(translate.labeled_ports(container.config.labels) or container.config.exposed_ports),
             stateless=not any(point.rw and point.type in ("volume", "bind") for point in container.record.mounts),
             failure=self.hooks.get_failure(container),
             fencing_reason=self.lease.fencing_reason(container),

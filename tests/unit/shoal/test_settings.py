@@ -68,6 +68,9 @@ def test_different_roots_get_distinct_bridge_table_and_cgroup_names() -> None:
     ("argv", "expected"),
     [
         (["--log-level", "loud"], "invalid log-level 'loud'"),
+        (["--web-http-port", "0"], "invalid web-http-port 0"),
+        (["--web-http-port", "443"], "web-http-port and web-https-port are both 443"),
+        (["--web-addresses", "10.0.0.1:80"], "web address"),
         (["--web-log", "web.log"], "invalid web-log 'web.log': must be an absolute path to a file"),
         (
             ["--group", "nobodys-own"],

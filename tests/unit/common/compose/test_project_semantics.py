@@ -209,3 +209,17 @@ def test_executable_config_file_stays_executable(tmp_path: Path, bits: int, entr
     (tmp_path / "run").touch(mode=bits)
     spec = container_spec(tmp_path, f"configs: [{entry}]", "configs: {f: {file: ./run}}")
     assert [config["File"]["Mode"] for config in spec["Configs"]] == [mode]
+
+
+@pytest.mark.parametrize(
+    ("lines", "port"),
+    [
+        ("expose: [8000, 53/udp], x-shoal: {web: a.example}", "8000"),
+        ("expose: [8000], labels: {traefik.enable: 'true'}", "8000"),
+        ("expose: [8000, 9000], x-shoal: {web: a.example}", None),
+        ("expose: [8000], x-shoal: {web: 'a.example:80'}", None),
+        ("expose: [8000]", None),
+    ],
+)
+def test_only_exposed_port_is_the_default_for_routes(tmp_path: Path, lines: str, port: str | None) -> None:
+    assert container_spec(tmp_path, lines)["Labels"].get("shoal.expose") == port

@@ -32,6 +32,10 @@ def volume_project(volume: dict[str, Any], mount: str = "data:/data") -> dict[st
         ({"Web": [{**PASSTHROUGH, "Users": USERS}]}, "basic_auth_users has no effect with tls: passthrough"),
         ({"Web": [{**PASSTHROUGH, "Login": "https://a.example.com"}]}, "forward_auth has no effect"),
         ({"Web": [{**PASSTHROUGH, "Maintenance": True}]}, "maintenance has no effect"),
+        (
+            {"Web": [{"Host": HOST, "UserHeader": "X-User"}]},
+            "basic_auth_header has no effect without basic_auth_secret",
+        ),
         ({"Web": [{**PASSTHROUGH, "Path": "/public"}]}, "the path has no effect"),
         (
             {"Labels": {"shoal.web": HOST, "shoal.web.tls": "passthrough", "shoal.web.users": USERS[0]}},
@@ -53,6 +57,9 @@ async def test_access_control_without_effect_is_rejected(manager: Api, fields: d
         ({"Web": [{**PASSTHROUGH, "Also": ["www.internal"]}]}, "redirects only plain HTTP"),
         ({"Web": [{"Host": HOST, "Redirect": "https://a.com", "Sticky": True}]}, "sticky has no effect with redirect"),
         ({"Web": [{"Host": HOST, "Strip": True}]}, "strip has no effect"),
+        ({"Web": [{"Host": HOST, "CorsCredentials": True}]}, "cors_credentials has no effect without cors_origins"),
+        ({"Web": [{"Host": HOST, "TLS": "off", "HSTS": True}]}, "hsts has no effect"),
+        ({"Web": [{"Host": HOST, "Login": "http://auth:9091/verify"}]}, "forward_auth uses the name auth"),
         ({"Labels": {"shoal.web.port": "80"}}, "shoal.web.port applies only to"),
         ({"Labels": {"shoal.wbe": HOST, "shop.web": "a"}}, "did you mean 'shoal.web'?"),
         ({"Labels": {"shaol.web": HOST}}, "did you mean 'shoal.web'?"),

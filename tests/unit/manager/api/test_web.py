@@ -9,6 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Node, Secret, Service, Task, TaskState, TaskStatus, WebCertificate, WebCertificateSpec
+from common.model.feature_gates import ROUTE_OPTIONS, SUPPORTED_FEATURES
+from common.model.node import EngineDescription
+from common.model.web import ProxyListenConfig
 from manager.api.web import PATH
 from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID, get_web_config
 from manager.dispatcher.dispatcher import Dispatcher
@@ -54,6 +57,10 @@ async def test_route_is_exclusive_unless_all_services_set_a_weight(manager: Api)
         ({**SHOP, "Headers": {"X-A": "a\r\nSet-Cookie: b"}}, "invalid header 'X-A'"),
         ({**SHOP, "Redirect": "example.com"}, "'example.com' is not a valid HTTP or HTTPS URL"),
         ({**SHOP, "Allow": ["10.0.0.0/99"]}, "10.0.0.0/99"),
+        ({**SHOP, "Deny": ["nobody"]}, "nobody"),
+        ({**SHOP, "ClientCA": "missing"}, "secret not found: missing"),
+        ({**SHOP, "CorsOrigins": ["https://a.example/"]}, "invalid origin 'https://a.example/'"),
+        ({**SHOP, "CorsOrigins": ["*"], "CorsCredentials": True}, "cannot be combined with the origin *"),
         ({**SHOP, "Errors": {"200": "page"}}, "status '200' cannot have a custom error page"),
     ],
 )
@@ -75,6 +82,31 @@ async def test_ports_80_and_443_stay_with_their_first_user(manager: Api) -> None
     status, text = await manager.expect_error("POST", "/services/create", make_service_spec("late", **http))
     assert status == 400
     assert text.startswith("port '443/tcp' is already in use by the proxy for service 'web' (shop.example.com)")
+
+
+async def describe_node(manager: Api, **fields: Any) -> None:
+    node = next(iter(manager.store.view().all(Node)))
+    await manager.store.commit([PutObject(replace(node, description=replace(node.description, **fields)))])
+
+
+async def test_configured_proxy_ports_replace_80_and_443(manager: Api) -> None:
+    await describe_node(manager, proxy_listen=ProxyListenConfig(http_port=8080, https_port=8443))
+    await create(manager, "web", Web=[SHOP, {"Host": "shop.localhost"}])
+    assert [route["URL"] for route in await manager.get(PATH)] == [
+        "https://shop.example.com",
+        "https://shop.localhost:8443",
+    ]
+    await create(manager, "nginx", EndpointSpec={"Ports": [{"TargetPort": 80, "PublishedPort": 80}]})
+    late = make_service_spec("late", EndpointSpec={"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]})
+    assert "already in use by the proxy" in (await manager.expect_error("POST", "/services/create", late))[1]
+
+
+async def test_deny_list_is_rejected_while_a_manager_would_drop_it(manager: Api) -> None:
+    features = [feature for feature in SUPPORTED_FEATURES if feature != ROUTE_OPTIONS]
+    await describe_node(manager, hostname="old", features=features, engine=EngineDescription(engine_version="1"))
+    spec = make_service_spec(Web=[{**SHOP, "Deny": ["10.0.0.0/8"]}])
+    status, text = await manager.expect_error("POST", "/services/create", spec)
+    assert (status, "runs an older release" in text) == (409, True)
 
 
 async def test_ready_endpoint_waits_for_nodes_to_catch_up(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
