@@ -324,7 +324,7 @@ class WorkerDaemon:
                 settings, containers, partial(self._host.wrap_manual_stop, self._session.report_and_drain)
             ),
             *execs.routes(settings, containers, self._execs),
-            *images.routes(events, self._images, distribution, containers),
+            *images.routes(events, self._images, distribution, containers, manager),
             *streams.routes(settings, events, runtime, containers),
             *logs.routes(runtime, containers),
             *stats.routes(runtime, self._networks, containers),

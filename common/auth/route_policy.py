@@ -164,6 +164,7 @@ POST   /shoal/v1/cluster/balance                                         manager
 GET    /shoal/v1/cluster/backup                                          managers
 POST   /shoal/v1/cluster/forget                                          managers
 POST   /shoal/v1/cluster/migrate                                         managers
+GET    /shoal/v1/cluster/references                  deploy view         managers
 POST   /shoal/v1/cluster/restore
 GET    /shoal/v1/cluster/nodes/{id}/absence                 view
 GET    /shoal/v1/cluster/receivers                                       managers

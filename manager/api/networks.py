@@ -25,9 +25,10 @@ from manager.scheduling.allocator import networks as allocation
 from manager.scheduling.allocator.addresses import AddressAllocator
 from manager.state.bootstrap import is_predefined_network
 from manager.state.lookup import require_object
+from manager.state.references import find_references
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement import check_stack_prefix
-from manager.validation.in_use import attached_containers, check_network_unused, is_network_unused
+from manager.validation.in_use import check_network_unused
 from manager.validation.network import check_network
 
 
@@ -132,14 +133,15 @@ def _is_prunable(view: StoreView, network: Network, filters: QueryFilters) -> bo
     cutoffs = map(parse_datetime, filters.values("until"))
     return (
         not network.spec.ingress
-        and is_network_unused(view, network)
+        and not find_references(view, "network", network.id)
         and filters.matches_labels(network.spec.labels)
         and all(network.created_at < cutoff for cutoff in cutoffs)
     )
 
 
 def _has_containers(view: StoreView, network: Network) -> bool:
-    return bool(view.find(Task, "network", network.id) or [*attached_containers(view, network)])
+    references = find_references(view, "network", network.id)
+    return bool(view.find(Task, "network", network.id)) or any(reference.container_id for reference in references)
 
 
 def _peer_nodes(view: StoreView, network: Network) -> list[PeerInfo]:

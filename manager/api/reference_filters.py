@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
+from functools import partial
+from typing import Any
 
 from common.api.filters import QueryFilters
 from common.errors import InvalidArgument
-from common.model import Config, Network, Secret, Service
+from common.model import Service
 from common.notation.ports import parse_port_range
+from common.specs.references import ResourceKind
 from common.text.image_reference import parse_reference
 from manager.state.lookup import find_object
+from manager.state.references import STORED_RESOURCE_TYPES, ReferenceReason, find_references, referencing_services
 from manager.state.specs import host_mode_ports
-from manager.state.volumes import mounted_volume_names
 from manager.store.base import StoreView
 from manager.store.indices import port_key
-from manager.validation.in_use import service_uses_secret_or_config
 
 _Services = Iterable[Service]
 
@@ -32,39 +34,14 @@ def matching_service_ids(view: StoreView, filters: QueryFilters) -> Collection[s
     return set.intersection(*id_sets) if id_sets else None
 
 
-def _filter_by_secret(view: StoreView, text: str) -> _Services:
-    secret = find_object(view, Secret, text)
-    return (
-        (
-            s
-            for s in view.find(Service, "held", secret.id)
-            if service_uses_secret_or_config(view, s, "secret", secret.id)
-        )
-        if secret
-        else ()
-    )
-
-
-def _filter_by_config(view: StoreView, text: str) -> _Services:
-    config = find_object(view, Config, text)
-    return (
-        (
-            s
-            for s in view.find(Service, "held", config.id)
-            if service_uses_secret_or_config(view, s, "config", config.id)
-        )
-        if config
-        else ()
-    )
-
-
-def _filter_by_network(view: StoreView, text: str) -> _Services:
-    network = find_object(view, Network, text)
-    return view.find(Service, "network", network.id) if network else ()
-
-
-def _filter_by_volume(view: StoreView, text: str) -> _Services:
-    return (service for service in view.all(Service) if text in mounted_volume_names(view, service))
+def _filter_by_resource(kind: ResourceKind, view: StoreView, text: str) -> _Services:
+    """Return the services that use the resource now. Networks, secrets and configs are given by name or ID."""
+    if kind == "image":
+        parse_reference(text)  # rejects an invalid reference
+    if kind in STORED_RESOURCE_TYPES:
+        object: Any = find_object(view, STORED_RESOURCE_TYPES[kind], text)  # type: ignore[type-var]
+        text = object.id if object else ""
+    return referencing_services(find_references(view, kind, text), ReferenceReason.SPEC, ReferenceReason.RUNNING)
 
 
 def _filter_by_port(view: StoreView, text: str) -> _Services:
@@ -80,24 +57,11 @@ def _filter_by_port(view: StoreView, text: str) -> _Services:
             yield service
 
 
-def _filter_by_image(view: StoreView, text: str) -> _Services:
-    """Yield the services whose image matches by digest or by tag ("latest" by default)."""
-    target = parse_reference(text).with_default_tag()
-    for service in view.all(Service):
-        container = service.spec.task_template.container_spec
-        if container and container.image:
-            image = parse_reference(container.image).with_default_tag()
-            if image.name == target.name and (
-                image.digest == target.digest if target.digest else image.tag == target.tag
-            ):
-                yield service
-
-
 FILTERS: dict[str, Callable[[StoreView, str], _Services]] = {
-    "secret": _filter_by_secret,
-    "config": _filter_by_config,
-    "network": _filter_by_network,
-    "volume": _filter_by_volume,
+    "secret": partial(_filter_by_resource, "secret"),
+    "config": partial(_filter_by_resource, "config"),
+    "network": partial(_filter_by_resource, "network"),
+    "volume": partial(_filter_by_resource, "volume"),
     "publish": _filter_by_port,
-    "ancestor": _filter_by_image,
+    "ancestor": partial(_filter_by_resource, "image"),
 }

@@ -19,6 +19,7 @@ from manager.api.logs import LogsApi
 from manager.api.networks import NetworksApi
 from manager.api.nodes import NodesApi
 from manager.api.ok_to_stop import NodeOkToStopApi
+from manager.api.references import PruneCheckApi, ReferencesApi
 from manager.api.registry import RegistryApi
 from manager.api.secrets_configs import ConfigsApi, SecretsApi
 from manager.api.service_plan import ServicePlanApi
@@ -31,7 +32,6 @@ from manager.api.tokens import UserTokensApi
 from manager.api.usage import UsageHistoryApi
 from manager.api.users import UsersApi
 from manager.api.volume_losses import VolumeLossesApi
-from manager.api.volume_references import VolumeReferencesApi
 from manager.api.volumes import VolumesApi
 from manager.api.watch import ClusterWatchApi
 from manager.api.web import WebRoutesApi
@@ -71,7 +71,8 @@ def routes(context: Context) -> list[web.RouteDef]:
         WebRoutesApi,
         VolumesApi,
         VolumeLossesApi,
-        VolumeReferencesApi,
+        ReferencesApi,
+        PruneCheckApi,
         BackupTargetsApi,
         RebalanceApi,
     )
@@ -80,5 +81,5 @@ def routes(context: Context) -> list[web.RouteDef]:
 
 def peer_routes(context: Context) -> list[web.RouteDef]:
     """Return the routes served to other nodes on the TLS port."""
-    apis = (NetworkAttachmentsApi, RegistryApi, NetworkDoctorApi, DoctorApi, VolumeReferencesApi)
+    apis = (NetworkAttachmentsApi, RegistryApi, NetworkDoctorApi, DoctorApi, PruneCheckApi)
     return [route for api in apis for route in api(context).routes()]

@@ -87,7 +87,7 @@ class _FileApi(Endpoints, Generic[F]):
     async def remove(self, request: web.Request) -> web.Response:
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             current = require_object(view, self.kind, request.match_info["id"])
-            check_secret_or_config_unused(view, self.what, current.spec.name, current.id)
+            check_secret_or_config_unused(view, current)
             return [DeleteObject(current)], None
 
         return await self._commit_and_respond(build)

@@ -14,7 +14,7 @@ from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.errors import Conflict, NotFound
 from common.ids import random_object_id
-from common.model import EPOCH, Cluster, Node, Service, Volume, VolumeLoss, VolumePlacement, VolumeSpec, VolumeState
+from common.model import EPOCH, Cluster, Node, Volume, VolumeLoss, VolumePlacement, VolumeSpec, VolumeState
 from common.model.base import EngineSpec
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.text.sizes import format_size
@@ -23,6 +23,7 @@ from manager.loops.volume_moves import is_reinstating, request_volume_move
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.replicas import can_host_volumes, has_free_space, replica_shortage_reason, volume_size
 from manager.state.lookup import node_name, require_object
+from manager.state.references import ReferenceReason, find_references, referencing_services
 from manager.state.scoped_view import StackOwnership
 from manager.state.volume_losses import (
     describe_volume_loss,
@@ -35,10 +36,10 @@ from manager.state.volumes import (
     find_volume_placement,
     is_node_ready,
     is_primary_available,
-    mounted_volume_names,
     services_pinned_to_volume,
 )
 from manager.store.base import Change, PutObject, StoreView
+from manager.validation.in_use import check_volume_unused
 from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/volumes"
@@ -75,8 +76,7 @@ class VolumesApi(Endpoints):
             names = sorted(placement.spec.name for placement in view.find(VolumePlacement, "lost", "true"))
         if user.role == DEPLOY:
             names = [name for name in names if owners.owner_of_name(name) in user.stacks]
-        services = _services_by_volume(view) if names else {}
-        return http.json_response([_volume_json(view, name, services.get(name, ())) for name in names])
+        return http.json_response([_volume_json(view, name, _service_names(view, name)) for name in names])
 
     async def configure(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, VolumeSettingsRequest)
@@ -103,12 +103,7 @@ class VolumesApi(Endpoints):
 def _remove_volume(view: StoreView, name: str) -> Sequence[Change]:
     if find_volume_placement(view, name) is None and not view.size(Node, "volume", name):
         raise NotFound(f"no such volume: {name}", ("volume", name))
-    if users := sorted(
-        service.spec.name for service in view.all(Service) if name in mounted_volume_names(view, service)
-    ):
-        raise Conflict(
-            f"volume {name} is in use by service {', '.join(users)}: remove the service first", ("volume", name)
-        )
+    check_volume_unused(view, name)
     existing = view.find(Volume, "name", name)
     return [] if existing else [PutObject(Volume(id=random_object_id(), spec=VolumeSpec(name=name)))]
 
@@ -247,9 +242,6 @@ def _node_state(view: StoreView, id: str) -> str:
     return node.status.state if node else "removed"
 
 
-def _services_by_volume(view: StoreView) -> dict[str, set[str]]:
-    services: dict[str, set[str]] = {}
-    for service in view.all(Service):
-        for name in mounted_volume_names(view, service):
-            services.setdefault(name, set()).add(service.spec.name)
-    return services
+def _service_names(view: StoreView, volume: str) -> list[str]:
+    references = find_references(view, "volume", volume)
+    return [service.spec.name for service in referencing_services(references, ReferenceReason.SPEC)]

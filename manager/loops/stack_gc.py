@@ -11,10 +11,9 @@ from collections.abc import Iterable
 from common.compose.names import STACK_LABEL, anonymous_volume_pattern
 from common.model import Config, Network, Node, Secret, Service, Stack, Task, Volume
 from manager.loops.base import Requeue
+from manager.state.references import ReferenceReason, find_references, referencing_services
 from manager.state.slots import task_lifecycle_changed
-from manager.state.volumes import mounted_volume_names
 from manager.store.base import Change, DeleteObject, ObjectChange, StoreView
-from manager.validation.in_use import is_network_unused, is_secret_or_config_needed
 
 
 class StackGarbageCollector:
@@ -56,17 +55,9 @@ class StackGarbageCollector:
             records = view.find(Stack, "name", stack)
             # no revisions: awaiting its first GitOps sync
             return [DeleteObject(record) for record in records if record.revisions]
-        networks = [n for n in view.find(Network, "pending_delete", "true") if is_network_unused(view, n)]
-        secrets = [
-            s
-            for s in view.find(Secret, "pending_delete", "true")
-            if not is_secret_or_config_needed(view, "secret", s.id)
-        ]
-        configs = [
-            c
-            for c in view.find(Config, "pending_delete", "true")
-            if not is_secret_or_config_needed(view, "config", c.id)
-        ]
+        networks = [n for n in view.find(Network, "pending_delete", "true") if not _is_network_needed(view, n)]
+        secrets = [s for s in view.find(Secret, "pending_delete", "true") if not find_references(view, "secret", s.id)]
+        configs = [c for c in view.find(Config, "pending_delete", "true") if not find_references(view, "config", c.id)]
         volumes = [volume for volume in view.all(Volume) if _is_removal_finished(view, volume)]
         return [
             *map(DeleteObject, networks),
@@ -74,6 +65,18 @@ class StackGarbageCollector:
             *map(DeleteObject, configs),
             *map(DeleteObject, volumes),
         ]
+
+
+def _is_network_needed(view: StoreView, network: Network) -> bool:
+    """Return whether the network is in use, or an unfinished update could still roll back to it.
+
+    After that, its subnet is released. A stack rollback recreates the network.
+    """
+    references = find_references(view, "network", network.id)
+    updates = (service.update_status for service in referencing_services(references, ReferenceReason.ROLLBACK))
+    return any(reference.is_active for reference in references) or any(
+        update and update.state in ("updating", "paused") for update in updates
+    )
 
 
 def _relevant_node_fields(node: Node) -> object:
@@ -85,4 +88,5 @@ def _is_removal_finished(view: StoreView, volume: Volume) -> bool:
     stack = volume.spec.labels.get(STACK_LABEL, "")
     if volume.spec.name == anonymous_volume_pattern(stack):
         return removed or any(not service.pending_delete for service in view.find(Service, "stack", stack))
-    return removed or any(volume.spec.name in mounted_volume_names(view, service) for service in view.all(Service))
+    references = find_references(view, "volume", volume.spec.name)
+    return removed or any(reference.reason is ReferenceReason.SPEC for reference in references)

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import timedelta
 
-from common.model import RegistryBlob, RegistryManifest, RegistryTag, Service, Stack
+from common.model import RegistryBlob, RegistryManifest, RegistryTag
 from common.model.registry import repository_object_id
 from common.protocol.registry_api import CollectGarbage, GarbageCollectionResult
 from manager.registry.mutations import delete_manifests
 from manager.registry.replication import registry_content_references
+from manager.state.references import find_references
 from manager.store.base import Change, DeleteObject, StoreView
 
 BLOB_GRACE_PERIOD = timedelta(hours=24)  # time for an uploaded blob to be referenced by a manifest
@@ -72,18 +73,9 @@ def _root_manifests(view: StoreView) -> Iterator[RegistryManifest]:
     for tag in view.all(RegistryTag):
         if manifest := view.get(RegistryManifest, repository_object_id(tag.repository, tag.digest)):
             yield manifest
-    for digest in _pinned_digests(view):
-        yield from view.find(RegistryManifest, "digest", digest)
-
-
-def _pinned_digests(view: StoreView) -> set[str]:
-    """Return the image digests that services run, or would run after a rollback of the service or of its stack."""
-    specs = [spec for service in view.all(Service) for spec in (service.spec, service.previous_spec) if spec]
-    images = [spec.task_template.container_spec.image for spec in specs if spec.task_template.container_spec]
-    revisions = [revision for stack in view.all(Stack) for revision in stack.revisions]
-    images += [str(s.get("image")) for revision in revisions for s in revision.project.get("services", {}).values()]
-    resolved = {image.digest for revision in revisions for image in revision.images.values()}
-    return resolved | {image.partition("@")[2] for image in images if "@" in image}
+    for digest in view.sizes(RegistryManifest, "digest"):
+        if find_references(view, "image", f"@{digest}"):
+            yield from view.find(RegistryManifest, "digest", digest)
 
 
 def _freed_bytes(view: StoreView, deleted: Mapping[str, tuple[str, int]]) -> int:

@@ -22,7 +22,7 @@ from manager.loops.reaper import service_removal_changes
 from manager.stacks.plan import DeployPlanStep
 from manager.stacks.revisions import find_stack
 from manager.stacks.volumes import stack_volume_names
-from manager.state.volume_references import find_referencing_services
+from manager.state.references import ReferenceReason, find_references
 from manager.state.volumes import volumes_for_mount_source
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 
@@ -70,7 +70,7 @@ def _removable_volumes(view: StoreView, stack: Stack | None, services: Iterable[
         volume
         for source in owned - {""}
         for volume in volumes_for_mount_source(view, source) - external
-        if all(service.spec.labels.get(STACK_LABEL) == name for service in find_referencing_services(view, volume))
+        if all(r.stack == name or r.reason is ReferenceReason.RUNNING for r in find_references(view, "volume", volume))
     }
 
 

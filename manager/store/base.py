@@ -129,7 +129,9 @@ class StoreView(Protocol):
         * Service and Task: "secret", "config" (IDs that the current spec references).
         * Service: "depends_on" (lowercase full names), "port" (claimed ports, as "80/tcp"), "volume" (mounted names, "{{" for
           templates), "web" ("shop.example.com/api"), "host" and "redirect" (route hostnames), "stack" (its stack label),
-          "held" (IDs of secrets and configs in any spec that its tasks may run or roll back to), "scale" (see `scale_key`).
+          "scale" (see `scale_key`).
+        * Service: "uses", "past_uses" and "rollback" (resources of the current spec, past templates and the previous spec).
+          Stack: "rollback" (resources of all revisions). Only manager/state/references.py interprets these.
         * Service, Network, Secret and Config: "pending_delete" ("true").
         * RegistryTag, RegistryManifest and RegistryBlob: "repository".
         * RegistryTag: "manifest". RegistryManifest: "names" (referenced blobs and manifests), "subject".

@@ -24,12 +24,14 @@ from common.model import (
     Secret,
     Service,
     ServiceSpec,
+    Stack,
     Task,
     TaskSpec,
     TaskState,
     VolumePlacement,
 )
 from common.model.registry import repository_object_id
+from common.specs.references import revision_resource_keys, spec_resource_keys, template_resource_keys
 from common.web.service_routes import explicit_web_routes, route_secret_and_config_ids
 
 KeyExtractor = Callable[[Any], Iterable[str]]
@@ -189,15 +191,16 @@ def placement_node_ids(placement: VolumePlacement) -> Iterable[str]:
     )
 
 
-def _retained_file_ids(service: Service) -> Iterable[str]:
-    """Return the IDs of the secrets and configs in the current and previous specs, and in templates that tasks may still run."""
-    previous = service.previous_spec.task_template if service.previous_spec else None
-    templates = (service.spec.task_template, previous, *service.past_templates.values())
-    files = (
-        id for template in templates for id in (*referenced_secret_ids(template), *referenced_config_ids(template))
-    )
-    specs = filter(None, (service.spec, service.previous_spec))
-    return dict.fromkeys((*files, *(id for spec in specs for id in route_secret_and_config_ids(spec))))
+def _previous_spec_keys(service: Service) -> Iterable[str]:
+    return dict.fromkeys(spec_resource_keys(service.previous_spec)) if service.previous_spec else ()
+
+
+def _past_template_keys(service: Service) -> Iterable[str]:
+    return dict.fromkeys(key for past in service.past_templates.values() for key in template_resource_keys(past))
+
+
+def _revision_keys(stack: Stack) -> Iterable[str]:
+    return dict.fromkeys(key for each in stack.revisions for key in revision_resource_keys(stack.spec.name, each))
 
 
 def _manifest_reference_keys(manifest: RegistryManifest) -> Iterable[str]:
@@ -236,7 +239,9 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
                 *route_secret_and_config_ids(service.spec),
             )
         ),
-        "held": _index_on("spec", "previous_spec", "past_templates")(_retained_file_ids),
+        "uses": _index_on("spec")(lambda service: dict.fromkeys(spec_resource_keys(service.spec))),
+        "past_uses": _index_on("past_templates")(_past_template_keys),
+        "rollback": _index_on("previous_spec")(_previous_spec_keys),
         "port": _index_on("spec", "endpoint")(lambda service: dict.fromkeys(map(port_key, ports_of_service(service)))),
         "stack": _index_on("spec")(lambda service: _optional_key(service.spec.labels.get(STACK_LABEL, ""))),
         "pending_delete": _PENDING_DELETE_INDEX,
@@ -262,6 +267,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
             lambda placement: ("true",) if len(placement.replicas) < placement.spec.copies else ()
         ),
     },
+    Stack: {"rollback": _index_on("revisions")(_revision_keys)},
     Secret: {"pending_delete": _PENDING_DELETE_INDEX},
     Config: {"pending_delete": _PENDING_DELETE_INDEX},
     Task: {

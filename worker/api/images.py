@@ -9,10 +9,12 @@ from aiohttp import web
 
 from common.api import http
 from common.api.filters import QueryFilters
-from common.errors import InvalidArgument
+from common.errors import InvalidArgument, Unavailable
 from common.masking import mask_credentials
 from common.model.container import ContainerConfig
+from common.protocol.references import PruneCandidate, ReferenceQuery
 from common.text.image_reference import ImageReference, parse_reference
+from worker.api.references import fetch_referenced_names
 from worker.api.registries import check_platform, json_line, pull_image, requested_platforms, stream_with_json_error
 from worker.api.uploads import stream_request_body
 from worker.builder.changes import apply_dockerfile_changes
@@ -28,14 +30,19 @@ from worker.images.load_archive import ImageLoadProgress, LoadedImage
 from worker.images.save_archive import ImageSaveSelection, save_images
 from worker.images.store import LocalImageStore
 from worker.images.views import LIST_FILTERS, PRUNE_FILTERS
+from worker.membership.manager_api import LocalManagerClient
 
 _CHUNK_SIZE = 1 << 18
 
 
 def routes(
-    events: EventBus, images: LocalImageStore, distribution: RegistryOperations, containers: ContainerManager
+    events: EventBus,
+    images: LocalImageStore,
+    distribution: RegistryOperations,
+    containers: ContainerManager,
+    manager: LocalManagerClient,
 ) -> list[web.RouteDef]:
-    handlers = _ImageEndpoints(events, images, containers)
+    handlers = _ImageEndpoints(events, images, containers, manager)
     transfer = _TransferEndpoints(images, distribution)
     return [
         web.get("/images/json", handlers.list),
@@ -53,7 +60,10 @@ def routes(
 
 
 class _ImageEndpoints:
-    def __init__(self, events: EventBus, images: LocalImageStore, containers: ContainerManager) -> None:
+    def __init__(
+        self, events: EventBus, images: LocalImageStore, containers: ContainerManager, manager: LocalManagerClient
+    ) -> None:
+        self._manager = manager
         self._events = events
         self._containers = containers
         self._images = images
@@ -112,7 +122,7 @@ class _ImageEndpoints:
         return http.json_response(outcome.items)
 
     async def prune(self, request: web.Request) -> web.Response:
-        """Remove dangling images, or with dangling=false, all images that no container uses."""
+        """Remove dangling images, or with dangling=false, all images that no container uses and no service needs."""
         filters = QueryFilters.parse(request.query.get("filters"), PRUNE_FILTERS)
         prune_all = filters.bool_value("dangling", True) is False
         selector = QueryFilters({name: filters.values(name) for name in ("label", "label!", "until")})
@@ -121,9 +131,24 @@ class _ImageEndpoints:
             for stored in self._images.views.select(selector)
             if prune_all or not self._images.components.catalog.references(stored.id)
         ]
-        outcome = await self._images.removal.prune(iter(candidates), set(self._references_in_use()))
+        needed = await self._find_needed_ids(candidates)
+        unneeded = (stored for stored in candidates if stored.id not in needed)
+        outcome = await self._images.removal.prune(unneeded, set(self._references_in_use()))
         self._events.publish("image", "prune", "", {"reclaimed": str(outcome.space)})
         return http.json_response({"ImagesDeleted": outcome.items or None, "SpaceReclaimed": outcome.space})
+
+    async def _find_needed_ids(self, images: Sequence[StoredImage]) -> set[str]:
+        """Return the IDs of the images that a service or a rollback needs.
+
+        A prune must free a full disk even if no manager responds. It then keeps the tagged images that cannot be pulled again.
+        """
+        references = {stored.id: self._images.components.catalog.references(stored.id) for stored in images}
+        ids_by_name = {str(name): id for id, names in references.items() for name in (id, *names)}
+        query = ReferenceQuery(kind="image", candidates=[PruneCandidate(name=name) for name in ids_by_name])
+        try:
+            return {ids_by_name[name] for name in await fetch_referenced_names(self._manager, query) or ()}
+        except Unavailable:
+            return {id for id, names in references.items() if names and not any(name.digest for name in names)}
 
     def _references_in_use(self) -> Iterator[ImageReference]:
         """Yield the image references that existing containers were created from."""

@@ -12,11 +12,11 @@ from common import limits
 from common.api import http
 from common.api.filters import QueryFilters
 from common.compose.names import STACK_LABEL
-from common.errors import Forbidden, NotFound, Unavailable, Unsupported
+from common.errors import Unavailable, Unsupported
 from common.model.base import EngineSpec
-from common.protocol import volume_references
-from common.protocol.volume_references import VolumePruneCandidate, VolumeReferenceQuery
+from common.protocol.references import PruneCandidate, ReferenceQuery
 from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
+from worker.api.references import fetch_referenced_names
 from worker.host.events import EventBus
 from worker.membership.manager_api import LocalManagerClient
 from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo
@@ -128,13 +128,8 @@ class _VolumeEndpoints:
         """Return the names of the volumes that no container and no service references. Raises Unavailable without a manager."""
         idle = {info.name: info for info in volumes if not self._volumes.containers_using(info.name)}
         candidates = [candidate for info in idle.values() if (candidate := _as_candidate(info))]
-        if not candidates:
-            return set(idle)
-        try:
-            response = await self._manager.call_any(
-                "POST", volume_references.PATH, VolumeReferenceQuery(volumes=candidates)
-            )
-        except (NotFound, Forbidden):
+        referenced = await fetch_referenced_names(self._manager, ReferenceQuery(kind="volume", candidates=candidates))
+        if referenced is None:
             # Managers of the previous release lack the endpoint. Keep every volume that was created for a service.
             primaries = self._volumes.epochs()
             return {
@@ -142,15 +137,15 @@ class _VolumeEndpoints:
                 for name, info in idle.items()
                 if name not in primaries and {STACK_LABEL, SLOT_LABEL}.isdisjoint(info.labels or {})
             }
-        return idle.keys() - msgspec.json.decode(response, type=set[str])
+        return idle.keys() - referenced
 
 
-def _as_candidate(info: VolumeInfo) -> VolumePruneCandidate | None:
+def _as_candidate(info: VolumeInfo) -> PruneCandidate | None:
     """Describe the volume for the manager's reference check. Return None if it is anonymous and no task can inherit it."""
     labels = info.labels or {}
     if ANONYMOUS_LABEL not in labels:
-        return VolumePruneCandidate(name=info.name)
+        return PruneCandidate(name=info.name)
     if SLOT_LABEL not in labels or not labels.get(VERSION_LABEL, "").isdecimal():
         return None
     service_id = labels[SLOT_LABEL].partition(".")[0]
-    return VolumePruneCandidate(name=info.name, service_id=service_id, spec_version=int(labels[VERSION_LABEL]))
+    return PruneCandidate(name=info.name, service_id=service_id, spec_version=int(labels[VERSION_LABEL]))

@@ -34,6 +34,7 @@ class ResourceConsumer(NamedTuple):
     kind: str
     name: str
     node: str = ""
+    needed_for: str = ""  # "rollback" or "scale-up" if nothing uses the resource now
 
 
 _KINDS = {
@@ -49,8 +50,10 @@ _COLUMNS: Columns = {
     "Kind": ("KIND", lambda user: user.kind),
     "Name": ("USED BY", lambda user: user.name),
     "Node": ("NODE", lambda user: user.node),
+    "NeededFor": ("NEEDED FOR", lambda user: user.needed_for),
 }
 
+_REFERENCES_PATH = "/shoal/v1/cluster/references"
 _INCOMPLETE_SEARCH_NOTE = (
     "Note: standalone containers on other nodes are included only if those nodes run with --managers-reach all"
 )
@@ -66,13 +69,16 @@ _INCOMPLETE_SEARCH_NOTE = (
 @name_argument("SECRET|CONFIG|NETWORK|VOLUME|IMAGE|PORT", "thing")
 @grammar.pass_session
 def who_uses(session: CliSession, thing: str, kind: str | None, form: str, quiet: bool) -> None:
-    """Lists the services and standalone containers that use the resource. Stopped ones are included, except when searching for a port."""
+    """Lists the services and standalone containers that use the resource. Stopped ones are included, except when searching for a port.
+
+    Services and stacks that need the resource only for a rollback or after scaling up are listed too, except with --quiet.
+    """
     info = session.client.get("/info")
     by_kind = {k: [*_find_consumers(session.client, k, thing, info["Name"])] for k in _candidate_kinds(kind, thing)}
     kinds = [k for k, users in by_kind.items() if users or _resource_exists(session.client, k, thing)]
     if not kinds:
         raise ApiError(404, f"no such {kind or 'resource'}: {thing}")
-    users = sorted(user for k in kinds for user in by_kind[k])
+    users = sorted(user for k in kinds for user in by_kind[k] if not (quiet and user.needed_for))
     if users or form or quiet:
         print_list(users, _COLUMNS, [*_COLUMNS], form=form, quiet="Name" if quiet else "")
     else:
@@ -95,6 +101,9 @@ def _find_consumers(client: DaemonClient, kind: str, name: str, node_name: str) 
     used = f"{kind} {name}"
     for service in _list_or_empty(client, "/services", filters=filters):
         yield ResourceConsumer(used, "service", service["Spec"]["Name"])
+    for reference in () if kind == "port" else _list_or_empty(client, _REFERENCES_PATH, kind=kind, name=name):
+        if reference["Reason"] in ("rollback", "scale-up"):
+            yield ResourceConsumer(used, reference["Kind"], reference["Name"], needed_for=reference["Reason"])
     if _KINDS[kind].containers:
         query = {"all": True, "filters": {**filters, "is-task": ["false"]}}
         local = [{"Node": node_name, **container} for container in _list_or_empty(client, "/containers/json", **query)]

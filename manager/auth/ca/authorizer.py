@@ -19,7 +19,7 @@ from common.errors import Forbidden, Unauthorized
 from common.identity.requests import JOIN_PATH, RENEW_EXPIRED_PATH, RENEW_PATH, ROOTS_PATH
 from common.identity.tls import LOCKED_ROLE, PeerIdentity, peer_from_request
 from common.model import Cluster, Node
-from common.protocol import attachment_api, checkup, doctor, registry_api, volume_references
+from common.protocol import attachment_api, checkup, doctor, references, registry_api
 from manager.auth.ca import removal
 from manager.store.base import ObjectChange, Store, StoreView
 
@@ -35,7 +35,7 @@ NODE_PATHS = (
             attachment_api.NETWORK_LOOKUP_PATH,
             doctor.CLUSTER_DOCTOR_PATH,
             checkup.CLUSTER_CHECKUP_PATH,
-            volume_references.PATH,
+            references.PATH,
         }
     )
     | registry_api.NODE_PATHS

@@ -36,9 +36,9 @@ import common.protocol.checkup
 import common.protocol.cluster_backup
 import common.protocol.doctor
 import common.protocol.gitops_api
+import common.protocol.references
 import common.protocol.registry_api
 import common.protocol.users_api
-import common.protocol.volume_references
 import common.protocol.wire
 import common.settings
 import manager.api.balance
@@ -288,7 +288,7 @@ MESSAGES: dict[str, Any] = {
     "node usage sample": worker.engine.resource_usage.UsageSample,
     "Git fetch request": common.protocol.gitops_api.FetchGitProjectRequest,
     "Git fetch response": common.protocol.gitops_api.FetchGitProjectResponse,
-    "volume reference query": common.protocol.volume_references.VolumeReferenceQuery,
+    "reference query": common.protocol.references.ReferenceQuery,
     "backup site request": common.protocol.backup_api.BackupSiteRequest,
     "backup site response": common.protocol.backup_api.BackupSite,
     "volume restored report": common.protocol.backup_api.RestoredVolume,

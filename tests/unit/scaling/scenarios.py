@@ -28,7 +28,7 @@ from common.model import (
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.registry import MAX_REFERENCES
 from common.model.shared import Platform
-from common.protocol import attachment_api, backup_api, registry_api, volume_references
+from common.protocol import attachment_api, backup_api, references, registry_api
 from common.settings import DaemonSettings
 from manager.dispatcher.node_assignments import NodeAssignments
 from manager.dispatcher.subscriptions import SubscriptionIndex
@@ -119,7 +119,7 @@ _ENDPOINTS: dict[str, tuple[Json, Send]] = {
         {"node_id": NODE, "container_id": "c", "network": "open"},
         _post(attachment_api.ATTACHMENTS_PATH),
     ),
-    "VolumeReferenceQuery": ({}, _post(volume_references.PATH)),
+    "ReferenceQuery": ({}, _post(references.PATH)),
     "PutManifest": (
         {"node_id": NODE, "repository": "app", "manifest": _MANIFEST, "lacking": True},
         _post(registry_api.PUT_MANIFEST),

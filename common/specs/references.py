@@ -1,0 +1,96 @@
+"""Lists the resources that a service spec or a stack revision names, as the keys under which the store indexes them.
+
+manager/state/references.py looks these keys up. The store computes them for data of any release, so nothing here raises an error.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from typing import Any, Literal
+
+from common.compose.errors import ComposeError
+from common.compose.names import StackContext, is_external_resource
+from common.errors import InvalidArgument
+from common.model import Revision, ServiceSpec, TaskSpec
+from common.text.image_reference import parse_reference
+from common.web.service_routes import explicit_web_routes, route_hostnames, route_secret_and_config_ids
+
+ResourceKind = Literal["volume", "image", "secret", "config", "network", "certificate"]
+TEMPLATED_VOLUME_KEY = "volume:{{"  # stands for every volume name that contains a template
+_SECTION_KINDS: Mapping[str, ResourceKind] = {
+    "volumes": "volume",
+    "networks": "network",
+    "secrets": "secret",
+    "configs": "config",
+}
+
+
+def resource_key(kind: ResourceKind, name: str) -> str:
+    """Return the index key of a resource. An image is identified by its digest if `name` has one, and otherwise by its tag."""
+    if kind == "image" and "@" in name:
+        return f"image:@{name.partition('@')[2]}"
+    if kind == "image":
+        with suppress(InvalidArgument):
+            name = str(parse_reference(name).with_default_tag())
+    return f"{kind}:{name}"
+
+
+def spec_resource_keys(spec: ServiceSpec) -> Iterator[str]:
+    """Yield the keys of everything that a service needs to run this spec. Networks, secrets and configs are keyed by ID."""
+    yield from template_resource_keys(spec.task_template)
+    yield from (resource_key("network", network.target) for network in spec.networks)
+    for id in route_secret_and_config_ids(spec):  # IDs are unique across kinds
+        yield from (resource_key("secret", id), resource_key("config", id))
+    yield from (resource_key("certificate", name) for name in route_hostnames(explicit_web_routes(spec)))
+
+
+def template_resource_keys(template: TaskSpec) -> Iterator[str]:
+    yield from (resource_key("network", network.target) for network in template.networks)
+    if (container := template.container_spec) is None:
+        return
+    yield from _image_keys(container.image)
+    yield from (resource_key("secret", secret.secret_id) for secret in container.secrets)
+    yield from (resource_key("config", config.config_id) for config in container.configs)
+    for mount in container.mounts:
+        if mount.type == "image":
+            yield from _image_keys(mount.source)
+        elif mount.type == "volume" and mount.source:
+            yield _volume_key(mount.source)
+
+
+def revision_resource_keys(stack: str, revision: Revision) -> Iterator[str]:
+    """Yield the keys of what a rollback to the revision cannot recreate: images, volumes and external objects, all by name."""
+    yield from (resource_key("image", f"@{image.digest}") for image in revision.images.values() if image.digest)
+    for service in revision.project.get("services", {}).values():
+        yield from _image_keys(str(service.get("image") or ""))
+    for section, kind in _SECTION_KINDS.items():
+        for name in _declared_names(stack, revision, section, external_only=kind != "volume"):
+            yield _volume_key(name) if kind == "volume" else resource_key(kind, name.lower())
+
+
+def revision_volume_names(stack: str, revision: Revision) -> Iterator[str]:
+    """Yield the names of the volumes that the revision declares. They may contain templates."""
+    return _declared_names(stack, revision, "volumes", external_only=False)
+
+
+def _declared_names(stack: str, revision: Revision, section: str, *, external_only: bool) -> Iterator[str]:
+    entries: Mapping[str, dict[str, Any]] = revision.project.get(section, {})
+    names = StackContext(stack, {section: entries})
+    for key, entry in entries.items():
+        with suppress(ComposeError):
+            if not external_only or is_external_resource(entry, ""):
+                yield names.resolve_name(section, key, "")
+
+
+def _volume_key(source: str) -> str:
+    return TEMPLATED_VOLUME_KEY if "{{" in source else resource_key("volume", source)
+
+
+def _image_keys(image: str) -> Iterator[str]:
+    """Yield the keys of the image's digest and tag, as far as it has them."""
+    name, _, digest = image.partition("@")
+    if digest:
+        yield resource_key("image", image)
+    if name and (not digest or ":" in name.rpartition("/")[2]):
+        yield resource_key("image", name)

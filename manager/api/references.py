@@ -1,0 +1,86 @@
+"""Endpoints that report what still needs a resource: to users and the dashboard, and to nodes that are about to prune."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from typing import Any, get_args
+
+from aiohttp import web
+
+from common.api import http
+from common.compose.names import VOLUMES_RENEWED_LABEL
+from common.errors import InvalidArgument
+from common.model import Node, Service, Stack
+from common.protocol import references
+from common.protocol.references import PruneCandidate, ReferenceQuery
+from common.specs.references import TEMPLATED_VOLUME_KEY, ResourceKind
+from manager.api.base import Endpoints
+from manager.state.lookup import find_object
+from manager.state.references import STORED_RESOURCE_TYPES, find_references
+from manager.store.base import StoreView
+
+PATH = "/shoal/v1/cluster/references"
+
+
+class ReferencesApi(Endpoints):
+    def routes(self) -> list[web.RouteDef]:
+        return [web.get(PATH, self.list)]
+
+    async def list(self, request: web.Request) -> web.Response:
+        """List the services and stacks that need the resource `name`, or any resource of the `kind`."""
+        kinds: dict[str, ResourceKind] = {kind: kind for kind in get_args(ResourceKind)}
+        if (kind := kinds.get(request.query.get("kind", ""))) is None:
+            raise InvalidArgument(f"invalid kind {request.query.get('kind', '')!r}: use {', '.join(kinds)}")
+        view, name = self._context.frozen_view(), request.query.get("name", "")
+        return http.json_response(await asyncio.to_thread(_references_json, view, kind, name))
+
+
+class PruneCheckApi(Endpoints):
+    def routes(self) -> list[web.RouteDef]:
+        return [web.post(references.PATH, self.list_referenced)]
+
+    async def list_referenced(self, request: web.Request) -> web.Response:
+        query = await http.read_json(request, ReferenceQuery)
+        await self._context.store.barrier()  # a stale view would let the node delete a new service's volume
+        view = self._context.frozen_view()
+        names = (candidate.name for candidate in query.candidates if _is_referenced(view, query.kind, candidate))
+        return http.json_response(await asyncio.to_thread(list, names))
+
+
+def _references_json(view: StoreView, kind: ResourceKind, name: str) -> list[dict[str, Any]]:
+    return [
+        {
+            "Resource": resource,
+            "Kind": "service" if isinstance(holder, Service) else "stack",
+            "ID": holder.id,
+            "Name": holder.spec.name,
+            "Reason": reason,
+        }
+        for resource in _select_resources(view, kind, name)
+        for holder, reason, _ in find_references(view, kind, resource)
+        if isinstance(holder, Service | Stack)
+    ]
+
+
+def _select_resources(view: StoreView, kind: ResourceKind, name: str) -> Iterable[str]:
+    """Return the resource `name`, or all resources of the kind, in the form that `find_references` expects."""
+    if kind in STORED_RESOURCE_TYPES:
+        stored: Any = STORED_RESOURCE_TYPES[kind]
+        return [object.id for object in ([find_object(view, stored, name)] if name else view.all(stored)) if object]
+    if name:
+        return [name]
+    keys = {*view.sizes(Service, "uses"), *view.sizes(Service, "rollback"), *view.sizes(Stack, "rollback")}
+    names = {key.partition(":")[2] for key in keys - {TEMPLATED_VOLUME_KEY} if key.startswith(f"{kind}:")}
+    return sorted(names.union(view.sizes(Node, "volume")) if kind == "volume" else names)
+
+
+def _is_referenced(view: StoreView, kind: ResourceKind, candidate: PruneCandidate) -> bool:
+    if not candidate.service_id:
+        return bool(find_references(view, kind, candidate.name))
+    # No spec names an anonymous volume. It belongs to its service until `up -V` replaces it.
+    service = view.get(Service, candidate.service_id)
+    if service is None or service.pending_delete:
+        return False
+    renewed = service.spec.labels.get(VOLUMES_RENEWED_LABEL, "")
+    return not renewed.isdecimal() or candidate.spec_version >= int(renewed)
