@@ -1,5 +1,5 @@
 /** API types and pure helpers for the cluster's registry. */
-import type { Service } from "../state";
+import type { Reference } from "../resources/consumers";
 
 export interface Repository {
   name: string;
@@ -56,10 +56,11 @@ export function splitImageReference(image: string): [repository: string, tag: st
     : [path, "latest", digest];
 }
 
-/** Returns the services that run the tagged image. */
-export function servicesUsingTag(services: Iterable<Service>, repository: string, tag: Tag): Service[] {
-  return [...services].filter((service) => {
-    const [name, serviceTag, digest] = splitImageReference(service.image);
-    return name === repository && (digest ? digest === tag.digest : serviceTag === tag.tag);
+/** Selects the references to a tag or to its digest, one for each service or stack. */
+export function referencesToTag(references: readonly Reference[], repository: string, tag: Tag): Reference[] {
+  const matches = references.filter(({ Resource }) => {
+    const [name, referencedTag, digest] = splitImageReference(Resource);
+    return digest ? digest === tag.digest : name === repository && referencedTag === tag.tag;
   });
+  return [...new Map(matches.map((reference) => [reference.ID, reference])).values()];
 }

@@ -1,5 +1,5 @@
 import { sendJson } from "../api";
-import { services } from "../live";
+import { type Reference, referenceConsumer, referencesPath } from "../resources/consumers";
 import { pageUrl } from "../router";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
@@ -7,18 +7,21 @@ import { PageHeader } from "../ui/page-header";
 import { Table } from "../ui/table";
 import { RelativeTime } from "../ui/time";
 import { runWithToast } from "../ui/toast";
-import { ConsumerList, serviceConsumer } from "../ui/consumer-list";
+import { ConsumerList } from "../ui/consumer-list";
 import "./images.css";
-import { useFetch } from "../ui/data-hooks";
-import { type Tag, servicesUsingTag } from "./registry";
+import { useEvents, useFetch } from "../ui/data-hooks";
+import { type Tag, referencesToTag } from "./registry";
 
-/** Lists a repository's tags and the services that run them. */
+/** Lists a repository's tags and the services and stacks that need them. */
 export function Tags({ repository }: { repository: string }) {
   const query = new URLSearchParams({ repository });
   const [tags, error, reload] = useFetch<Tag[]>(`/shoal/v1/registry/tags?${query}`);
+  const [references, , reloadReferences] = useFetch<Reference[]>(referencesPath("image"));
+  const consumersOf = (tag: Tag) => referencesToTag(references ?? [], repository, tag).map(referenceConsumer);
+  useEvents(["service"], reloadReferences);
 
   const remove = async (tag: Tag): Promise<void> => {
-    const dependents = servicesUsingTag(services.value.values(), repository, tag);
+    const dependents = consumersOf(tag);
     const text = dependents.length
       ? `${dependents.map(({ name }) => name).join(", ")} will fail to start on nodes that have not pulled this image.`
       : "No service uses this tag.";
@@ -63,7 +66,7 @@ export function Tags({ repository }: { repository: string }) {
                 title: "Used by",
                 cell: (tag) => (
                   <ConsumerList
-                    consumers={servicesUsingTag(services.value.values(), repository, tag).map(serviceConsumer)}
+                    consumers={consumersOf(tag)}
                   />
                 ),
               },

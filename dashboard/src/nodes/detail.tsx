@@ -14,7 +14,7 @@ import { Notice } from "../ui/notice";
 import { runWithToast } from "../ui/toast";
 import { formatCount, formatBytes } from "../ui/units";
 import { NodeCharts } from "../usage/charts";
-import { updateNode } from "./requests";
+import { fetchDataLossWarnings, updateNode } from "./requests";
 
 async function drain(node: Node, running: number): Promise<void> {
   const text = `${formatCount(running, "task")} will be stopped and rescheduled on other nodes. The node receives no new tasks until you activate it.`;
@@ -33,7 +33,11 @@ async function changeRole(node: Node, role: "manager" | "worker"): Promise<void>
 }
 
 async function remove(node: Node): Promise<void> {
-  const text = "The node will be removed from the cluster. To use it again, it must rejoin.";
+  const losses = await fetchDataLossWarnings(node.id);
+  const text = [
+    "The node will be removed from the cluster. To use it again, it must rejoin.",
+    ...losses.map((warning) => `Warning: ${warning}.`),
+  ].join(" ");
   if (!(await askConfirmation({ title: `Remove ${node.name}?`, text, action: "Remove", danger: true }))) return;
   if (await runWithToast(() => sendJson("DELETE", `/nodes/${node.id}`), `Removed ${node.name}.`))
     navigate(pageUrl("nodes"));

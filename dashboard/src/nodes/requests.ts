@@ -11,3 +11,10 @@ export async function updateNode(id: string, changes: { Role?: string; Availabil
   const { ID, Version, Spec } = await getJson<NodeDetails>(`/nodes/${encodeURIComponent(id)}`);
   await sendJson("POST", `/nodes/${ID}/update?version=${Version.Index}`, { ...Spec, ...changes });
 }
+
+/** Returns one warning for each volume whose latest data only this node has. */
+export const fetchDataLossWarnings = (id: string): Promise<string[]> =>
+  getJson<{ Warnings: string[] }>(`/shoal/v1/cluster/node-data/${encodeURIComponent(id)}`).then(
+    ({ Warnings }) => Warnings,
+    () => ["the node's volumes could not be checked"],
+  );

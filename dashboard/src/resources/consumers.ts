@@ -1,20 +1,22 @@
-/** Pure functions that find the services and containers that use each volume, network, secret and config. */
+/** Pure functions that group the services, stacks and containers that need each resource. The manager decides what is needed. */
 import { pageUrl } from "../url";
 import type { Consumer } from "../ui/consumer-list";
 
-export interface ServiceReferences {
+/** A service or stack that needs a resource, as `referencesPath` lists it. */
+export interface Reference {
+  Resource: string;
+  Kind: "service" | "stack";
   ID: string;
-  Spec: {
-    Name: string;
-    TaskTemplate: {
-      ContainerSpec?: {
-        Mounts?: { Type?: string; Source?: string }[];
-        Secrets?: { SecretID: string }[];
-        Configs?: { ConfigID: string }[];
-      };
-      Networks?: { Target: string }[];
-    };
-  };
+  Name: string;
+  Reason: "spec" | "running" | "scale-up" | "rollback";
+}
+
+export const referencesPath = (kind: string): string => `/shoal/v1/cluster/references?kind=${kind}`;
+
+export function referenceConsumer({ Kind, ID, Name, Reason }: Reference): Consumer {
+  const isIdle = Reason === "rollback" || Reason === "scale-up";
+  const href = Kind === "service" ? pageUrl("services", ID) : pageUrl("stacks", Name);
+  return { name: isIdle ? `${Name} (for ${Reason})` : Name, href, isIdle };
 }
 
 export interface ContainerReferences {
@@ -37,32 +39,22 @@ export const isStandalone = ({ Labels }: { Labels?: Record<string, string> }): b
 export const containerName = ({ Names, Id }: { Names: string[]; Id: string }): string =>
   Names[0]?.replace(/^\//, "") ?? Id.slice(0, 12);
 
-function usedByService({ Spec: { TaskTemplate } }: ServiceReferences, kind: ResourceKind): (string | undefined)[] {
-  const container = TaskTemplate.ContainerSpec ?? {};
-  if (kind === "volumes")
-    return (container.Mounts ?? []).map(({ Type = "volume", Source }) => (Type === "volume" ? Source : ""));
-  if (kind === "networks") return (TaskTemplate.Networks ?? []).map(({ Target }) => Target);
-  if (kind === "secrets") return (container.Secrets ?? []).map(({ SecretID }) => SecretID);
-  return (container.Configs ?? []).map(({ ConfigID }) => ConfigID);
-}
-
 function usedByContainer({ Mounts, NetworkSettings }: ContainerReferences, kind: ResourceKind): (string | undefined)[] {
   if (kind === "volumes") return (Mounts ?? []).map(({ Name }) => Name);
   return kind === "networks" ? Object.values(NetworkSettings?.Networks ?? {}).map(({ NetworkID }) => NetworkID) : [];
 }
 
-/** Returns the services and containers that use each object, keyed by name for volumes and by ID otherwise. */
+/** Returns the services, stacks and containers that need each object, keyed by name for volumes and by ID otherwise. */
 export function findConsumers(
   kind: ResourceKind,
-  services: readonly ServiceReferences[],
+  references: readonly Reference[],
   containers: readonly ContainerReferences[],
 ): ReadonlyMap<string, Consumer[]> {
   const consumers = new Map<string, Consumer[]>();
   const add = (used: (string | undefined)[], consumer: Consumer): void => {
     for (const key of new Set(used)) if (key) consumers.set(key, [...(consumers.get(key) ?? []), consumer]);
   };
-  for (const service of services)
-    add(usedByService(service, kind), { name: service.Spec.Name, href: pageUrl("services", service.ID) });
+  for (const reference of references) add([reference.Resource], referenceConsumer(reference));
   for (const container of containers.filter(isStandalone))
     add(usedByContainer(container, kind), {
       name: containerName(container),

@@ -14,7 +14,7 @@ import { runWithToast } from "../ui/toast";
 import { formatCount } from "../ui/units";
 import { type Consumer, ConsumerList } from "../ui/consumer-list";
 import "./resources.css";
-import { type ContainerReferences, type ResourceKind, type ServiceReferences, findConsumers } from "./consumers";
+import { type ContainerReferences, type Reference, type ResourceKind, findConsumers, referencesPath } from "./consumers";
 
 export interface Resource {
   id: string; // the identifier used by the API and in references
@@ -47,12 +47,12 @@ export function ResourceList<T extends Resource>({
   removalWarning,
   renderCreateDialog,
 }: Props<T>) {
-  const [services, , reloadServices] = useFetch<ServiceReferences[]>("/services");
+  const [references, , reloadReferences] = useFetch<Reference[]>(referencesPath(singular));
   const [containers, , reloadContainers] = useFetch<ContainerReferences[]>("/containers/json?all=1");
   const [creating, setCreating] = useState(false);
-  const consumers = useMemo(() => findConsumers(kind, services ?? [], containers ?? []), [kind, services, containers]);
+  const consumers = useMemo(() => findConsumers(kind, references ?? [], containers ?? []), [kind, references, containers]);
   const title = `${kind[0]!.toUpperCase()}${kind.slice(1)}`;
-  useEvents([singular, "service", "container"], () => Promise.all([reload(), reloadServices(), reloadContainers()]));
+  useEvents([singular, "service", "container"], () => Promise.all([reload(), reloadReferences(), reloadContainers()]));
   const rows = [...(resources ?? [])]
     .filter(({ id, name }) =>
       matchesSearch(searchText(), name, ...consumersOf(consumers, id).map((consumer) => consumer.name)),
@@ -87,7 +87,7 @@ export function ResourceList<T extends Resource>({
     numeric: true,
     cell: (resource) =>
       !resource.isProtected &&
-      !consumersOf(consumers, resource.id).length && (
+      consumersOf(consumers, resource.id).every(({ isIdle }) => isIdle) && (
         <button class="small" aria-label={`Remove ${resource.name}`} onClick={() => void remove(resource)}>
           Remove
         </button>

@@ -1,15 +1,10 @@
-import { pageUrl } from "../router";
-
-/** A service or container that uses a resource. */
+/** A service, stack or container that needs a resource. */
 export interface Consumer {
   name: string;
   href: string;
+  /** True if the resource is needed only for a rollback or after scaling up, which does not prevent its removal. */
+  isIdle?: boolean;
 }
-
-export const serviceConsumer = ({ id, name }: { id: string; name: string }): Consumer => ({
-  name,
-  href: pageUrl("services", id),
-});
 
 /** Shows what uses a resource: the name if there is one user, otherwise the count. */
 export function ConsumerList({ consumers }: { consumers: readonly Consumer[] }) {

@@ -82,7 +82,7 @@ export function VolumeDetail({ volume, consumers, reload }: Props) {
           </button>
         )}
         {canCall("POST /shoal/v1/volumes/backup") && <button onClick={() => setOpen("backup")}>Back up</button>}
-        {!consumers.length && canCall(`DELETE ${VOLUMES_PATH}/{name}`) && (
+        {consumers.every(({ isIdle }) => isIdle) && canCall(`DELETE ${VOLUMES_PATH}/{name}`) && (
           <button onClick={() => void removeAll()}>Remove</button>
         )}
       </PageHeader>

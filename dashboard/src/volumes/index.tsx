@@ -1,19 +1,18 @@
 import { useMemo, useState } from "preact/hooks";
-import { services } from "../live";
 import type { PageProps } from "../pages";
 import { pageUrl } from "../router";
 import { canCall, session } from "../session";
-import { type ContainerReferences, findConsumers } from "../resources/consumers";
+import { type ContainerReferences, type Reference, findConsumers, referencesPath } from "../resources/consumers";
 import { EmptyState } from "../ui/empty-state";
 import { SearchField, matchesSearch, searchText } from "../ui/search-field";
 import { PageHeader } from "../ui/page-header";
-import { useFetch } from "../ui/data-hooks";
+import { useEvents, useFetch } from "../ui/data-hooks";
 import { StatusWithReason } from "../ui/status";
 import { TONE_RANK, compareNames } from "../ui/order";
 import { Table } from "../ui/table";
 import { RelativeTime } from "../ui/time";
 import { formatCount } from "../ui/units";
-import { type Consumer, ConsumerList, serviceConsumer } from "../ui/consumer-list";
+import { type Consumer, ConsumerList } from "../ui/consumer-list";
 import { type Volume, volumeHealth, newestSnapshotTime, toUnixSeconds } from "./cluster";
 import { VolumeDetail } from "./detail";
 import { CreateVolumeDialog } from "./dialogs";
@@ -57,18 +56,13 @@ export default function Volumes({ segments: [name] }: PageProps) {
   );
 }
 
-/** Returns a function that lists the cluster's services and this node's containers that use a volume. */
+/** Returns a function that lists the cluster's services and stacks, and this node's containers, that need a volume. */
 function useConsumers(): (volume: Volume) => Consumer[] {
+  const [references, , reloadReferences] = useFetch<Reference[]>(referencesPath("volume"));
   const [containers] = useFetch<ContainerReferences[]>("/containers/json?all=1");
-  const byContainers = useMemo(() => findConsumers("volumes", [], containers ?? []), [containers]);
-  const servicesByName = useMemo(
-    () => new Map([...services.value.values()].map((service) => [service.name, service])),
-    [services.value],
-  );
-  return ({ Name, Services }) => [
-    ...Services.flatMap((name) => servicesByName.get(name) ?? []).map(serviceConsumer),
-    ...(byContainers.get(Name) ?? []),
-  ];
+  useEvents(["service", "volume"], reloadReferences);
+  const consumers = useMemo(() => findConsumers("volumes", references ?? [], containers ?? []), [references, containers]);
+  return ({ Name }) => consumers.get(Name) ?? [];
 }
 
 const nodeNames = ({ Home, Nodes }: Volume): string => Home || Nodes.map(({ Name }) => Name).join(", ");
