@@ -53,13 +53,19 @@ class ComposeProject(NamedTuple):
     """Represents a loaded compose project.
 
     `only` lists the selected services, and is empty if all are selected. `inactive` lists the services that no active profile
-    enables.
+    enables. `keep_orphans` is set if the project is named after its directory, so that an unrelated one may have the same name.
     """
 
     name: str
     compose: MergedComposeFiles
     only: Sequence[str] = ()
     inactive: Sequence[str] = ()
+    keep_orphans: bool = False
+
+    @property
+    def directory(self) -> str:
+        """The project directory as the stack records it."""
+        return _as_valid_unicode(self.compose.directory)
 
 
 @reporting_compose_errors()
@@ -78,9 +84,10 @@ def load_compose_project(options: ComposeProjectOptions, shell: Mapping[str, str
         ]
         compose, inactive = apply_profiles(compose, ",".join(profiles))
         compose = apply_scale_overrides(compose, options.scales)
-        keep_orphans = as_bool(env.get("COMPOSE_IGNORE_ORPHANS"), "COMPOSE_IGNORE_ORPHANS")
-        only = with_dependencies(compose, options.services or (compose["services"] if keep_orphans else ()))
-    return ComposeProject(_validate_project_name(compose.name), compose, only, inactive)
+        ignore_orphans = as_bool(env.get("COMPOSE_IGNORE_ORPHANS"), "COMPOSE_IGNORE_ORPHANS")
+        only = with_dependencies(compose, options.services or (compose["services"] if ignore_orphans else ()))
+    keep_orphans = not options.name and _is_named_after(compose.name, compose.directory)
+    return ComposeProject(_validate_project_name(compose.name), compose, only, inactive, keep_orphans)
 
 
 @reporting_compose_errors()
@@ -92,6 +99,29 @@ def project_name(options: ComposeProjectOptions, shell: Mapping[str, str] = os.e
     return _validate_project_name(
         read_project_name(paths, _load_environment(options, paths, shell, ignore_unset_variable))
     )
+
+
+@reporting_compose_errors()
+def directory_scope(options: ComposeProjectOptions, name: str) -> dict[str, str]:
+    """Return the query that limits a stack's removal to this project, or {} if the user chose the stack's name."""
+    if options.name:
+        return {}
+    paths = _find_compose_files(options, os.environ)
+    directory = project_directory(paths)
+    if "-" in paths or not _is_named_after(name, directory):  # standard input was already consumed
+        return {}
+    return {
+        "directory": _as_valid_unicode(directory),
+        "services": ",".join(sorted(map(str, read_service_names(paths)))),
+    }
+
+
+def _as_valid_unicode(path: str) -> str:
+    return os.fsencode(path).decode(errors="replace")
+
+
+def _is_named_after(name: str, directory: str) -> bool:
+    return name == sanitize_project_name(os.path.basename(directory))
 
 
 @reporting_compose_errors()

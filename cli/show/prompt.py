@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+import sys
+
 from cli.api.errors import SilentExit
 from cli.flags import grammar
 
 
-def confirm(force: bool, warning: str) -> None:
+def is_interactive() -> bool:
+    """Return whether a user can see a prompt and answer it."""
+    return sys.stdin is not None and sys.stdin.isatty() and sys.stdout.isatty()
+
+
+def confirm(force: bool, warning: str, declined: str = "Nothing was removed.") -> None:
     """Prompt for confirmation, unless `force`. Raises SilentExit if the user declines."""
     if force:
         return
@@ -15,5 +22,5 @@ def confirm(force: bool, warning: str) -> None:
     except EOFError:
         answer = ""
     if answer.strip().lower() not in ("y", "yes"):
-        grammar.echo("Nothing was removed.", err=True)
+        grammar.echo(declined, err=True)
         raise SilentExit(1)

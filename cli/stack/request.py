@@ -61,8 +61,9 @@ def build_deployment(
     images = {name: {"Digest": digest} for name, (_, digest) in built.items()}
     legacy = prepare_services(legacy_normalized_services(project.compose, sections, node.local_node))
     prepared = {**sections, "services": prepare_services(sections["services"])}
+    origin = {"Directory": project.directory, "KeepOrphans": project.keep_orphans}
     only, inactive = [*project.only], [*project.inactive]
-    return encode_deployment(prepared, files, Images=images, Only=only, Before=legacy, Inactive=inactive)
+    return encode_deployment(prepared, files, Images=images, Only=only, Before=legacy, Inactive=inactive, **origin)
 
 
 def _prepare_service(service: dict[str, Any], built: tuple[str, str] | None) -> dict[str, Any]:

@@ -3,23 +3,29 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
 from cli.show.status_area import StatusLines
 from cli.stack.monitor import STACK_POLL_INTERVAL
+from cli.stack.plan import print_plan_notes
 from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL
 
 VOLUME_REMOVAL_TIMEOUT = 10.0  # seconds to wait for an unused volume to be removed
 
 
-def remove_stack(client: DaemonClient, name: str, *, volumes: bool = False) -> None:
-    """Remove a stack and show the progress. Raises ApiError if it does not exist."""
+def remove_stack(
+    client: DaemonClient, name: str, *, volumes: bool = False, scope: Mapping[str, str] | None = None
+) -> None:
+    """Remove a stack and show the progress. Raises ApiError if it does not exist. `scope` comes from `directory_scope`."""
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
     names = {service["ID"]: service["Spec"]["Name"] for service in listed}  # by ID, since the names may be reused
-    steps = client.delete(stack_api_path(name), volumes=volumes or None)["Steps"]
+    plan = client.delete(stack_api_path(name), volumes=volumes or None, **(scope or {}))
+    print_plan_notes(plan)
+    steps = plan["Steps"]
     services = [step["Name"] for step in steps if step["Kind"] == "service"]
     lines = StatusLines(f"{step['Kind']} {step['Name']}" for step in steps)
     while services:

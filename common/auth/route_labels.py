@@ -20,6 +20,7 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/images/create": "pull and import images",
     "/metrics": "view metrics",
     "/migrate": "migrate the cluster state",
+    "/node-data": "view which data a node holds",
     "/project": "plan stacks",
     "/repository": "deploy from repositories",
     "/restore": "restore the cluster",

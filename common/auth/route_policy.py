@@ -166,6 +166,7 @@ POST   /shoal/v1/cluster/forget                                          manager
 POST   /shoal/v1/cluster/migrate                                         managers
 GET    /shoal/v1/cluster/references                  deploy view         managers
 POST   /shoal/v1/cluster/restore
+GET    /shoal/v1/cluster/node-data/{id}                                  managers
 GET    /shoal/v1/cluster/nodes/{id}/absence                 view
 GET    /shoal/v1/cluster/receivers                                       managers
 POST   /shoal/v1/cluster/receivers                                       managers
@@ -216,6 +217,7 @@ POST   /shoal/v1/build/agent
 POST   /shoal/v1/checkup                                    view
 GET    /shoal/v1/containers                          deploy view         lists
 POST   /shoal/v1/doctor
+GET    /shoal/v1/node-data
 POST   /shoal/v1/registry/collect
 POST   /shoal/v1/registry/configure
 DELETE /shoal/v1/registry/manifests

@@ -35,6 +35,8 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `notes`: messages about the files to include in the plan.
     - `renew_volumes`: replaced tasks get new anonymous volumes.
     - `volumes`: this stack's volumes on the node that received the request.
+    - `directory`: the project directory on the client.
+    - `keep_orphans`: keep services that were deployed from another directory, because they may belong to another project.
     """
 
     project: Project = {}
@@ -49,6 +51,8 @@ class Deployment(Spec, frozen=True, kw_only=True):
     notes: list[str] = []
     renew_volumes: bool = False
     volumes: list[str] = []
+    directory: str = ""
+    keep_orphans: bool = False
 
 
 class Revision(Spec, frozen=True, kw_only=True):
@@ -87,6 +91,7 @@ class Stack(Object, frozen=True, kw_only=True):
     - `revisions`: the most recent ones within MAX_REVISIONS and MAX_REVISIONS_SIZE, oldest first.
     - `contents`, `credentials`: their secret and config data, and registry credentials, encrypted by the Vault.
     - `follow`: the GitOps source, if any. `commit` is the last deployed commit, and `known_hosts` holds SSH host keys.
+    - `directories`: the project directory from which `shoal up` last deployed each service, by compose key.
     """
 
     spec: StackSpec
@@ -97,6 +102,7 @@ class Stack(Object, frozen=True, kw_only=True):
     sync_error: str = msgspec.field(name="Trouble", default="")
     known_hosts: str = msgspec.field(name="Hosts", default="")
     credentials: bytes = msgspec.field(name="Accounts", default=b"")
+    directories: dict[str, str] = {}
 
     @property
     def current_revision(self) -> Revision:

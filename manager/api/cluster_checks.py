@@ -15,8 +15,10 @@ from manager.scheduling.allocator.nodes import ingress_exhaustion_warnings, subn
 from manager.state.canary import awaits_approval
 from manager.state.health import CONVERGING, HEALTHY, assess_health
 from manager.state.lookup import node_name, summarize_names, unique_node_name
+from manager.state.node_data import primary_volumes
 from manager.state.port_conflicts import describe_port_conflict
 from manager.state.runs import last_run_error
+from manager.state.volumes import has_replica
 from manager.store.base import StoreView
 from manager.store.raft.node import NO_LEADER_MESSAGE
 from manager.validation.version_skew import describe_unreadable_objects
@@ -69,6 +71,12 @@ def check_nodes(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
                 "check the machine and run `systemctl status shoald` on it; if it is lost, run "
                 f"{node_removal_commands(state.view, node)}"
             )
+            volumes = [p.spec.name for p in primary_volumes(state.view, node) if not has_replica(state.view, p)]
+            if volumes:
+                hint += (
+                    f". It has the only copy of volume {summarize_names(volumes)}, so first restore any backup with "
+                    f"`shoal volume restore {volumes[0]} --on NODE`"
+                )
             yield DoctorFinding(
                 level=ERROR, topic="nodes", text=f"this node is down{reason}", next=hint, node=node_name(node)
             )

@@ -13,11 +13,13 @@ from common.api import http
 from common.api.filters import QueryFilters
 from common.errors import Conflict, InvalidArgument, NotFound, VersionConflict
 from common.model import Node, NodeSpec
+from common.protocol.node_data import DataLossWarnings
 from manager.api import serializers
 from manager.api.base import Endpoints
 from manager.auth.ca import removal
 from manager.scheduling.allocator.nodes import node_network_errors
 from manager.state.lookup import node_name, require_object
+from manager.state.node_data import describe_data_lost_with_node, record_node_losses
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.names import check_labels
 from manager.validation.version_skew import check_new_manager_features
@@ -74,7 +76,7 @@ class NodesApi(Endpoints):
         force = http.query_bool(request, "force")
         await self._wait_for_demotion(request)
 
-        def build(view: StoreView) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], list[str]]:
             node = self._find_node(view, request)
             if node.spec.role == "manager" or node.manager_status is not None:
                 raise InvalidArgument(
@@ -85,9 +87,11 @@ class NodesApi(Endpoints):
                 raise Conflict(
                     f"node {node.id} is not down and can't be removed: run `shoal swarm leave` on it first, or use --force"
                 )
-            return removal.node_removal_changes(view, node), None
+            changes = [*removal.node_removal_changes(view, node), *record_node_losses(view, node)]
+            return changes, describe_data_lost_with_node(view, node)
 
-        return await self._commit_and_respond(build, 200)
+        warnings = await self._context.transact(build)
+        return http.json_response(DataLossWarnings(warnings=warnings)) if warnings else http.empty_response(200)
 
     async def _wait_for_demotion(self, request: web.Request) -> None:
         """Wait until a recently demoted node has left the manager group."""
@@ -122,7 +126,8 @@ class NodesApi(Endpoints):
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             # The new leader may already have recorded that the group has no other members.
             lost = [node for node in view.all(Node) if node.id != id and removal.effective_role(node) == "manager"]
-            return removal.node_removal_changes(view, *lost), None
+            losses = [change for node in lost for change in record_node_losses(view, node)]
+            return [*removal.node_removal_changes(view, *lost), *losses], None
 
         return await self._commit_and_respond(build)
 

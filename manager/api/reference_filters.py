@@ -39,7 +39,7 @@ def _filter_by_resource(kind: ResourceKind, view: StoreView, text: str) -> _Serv
     if kind == "image":
         parse_reference(text)  # rejects an invalid reference
     if kind in STORED_RESOURCE_TYPES:
-        object: Any = find_object(view, STORED_RESOURCE_TYPES[kind], text)  # type: ignore[type-var]
+        object: Any = find_object(view, STORED_RESOURCE_TYPES[kind], text)
         text = object.id if object else ""
     return referencing_services(find_references(view, kind, text), ReferenceReason.SPEC, ReferenceReason.RUNNING)
 

@@ -28,12 +28,12 @@ class ReferencesApi(Endpoints):
         return [web.get(PATH, self.list)]
 
     async def list(self, request: web.Request) -> web.Response:
-        """List the services and stacks that need the resource `name`, or any resource of the `kind`."""
-        kinds: dict[str, ResourceKind] = {kind: kind for kind in get_args(ResourceKind)}
-        if (kind := kinds.get(request.query.get("kind", ""))) is None:
-            raise InvalidArgument(f"invalid kind {request.query.get('kind', '')!r}: use {', '.join(kinds)}")
+        """List the services and stacks that need a resource. `kind` and `name` narrow the list."""
+        kind = request.query.get("kind", "")
+        if not (kinds := [known for known in get_args(ResourceKind) if kind in ("", known)]):
+            raise InvalidArgument(f"invalid kind {kind!r}: use {', '.join(get_args(ResourceKind))}")
         view, name = self._context.frozen_view(), request.query.get("name", "")
-        return http.json_response(await asyncio.to_thread(_references_json, view, kind, name))
+        return http.json_response(await asyncio.to_thread(_references_json, view, kinds, name))
 
 
 class PruneCheckApi(Endpoints):
@@ -44,19 +44,20 @@ class PruneCheckApi(Endpoints):
         query = await http.read_json(request, ReferenceQuery)
         await self._context.store.barrier()  # a stale view would let the node delete a new service's volume
         view = self._context.frozen_view()
-        names = (candidate.name for candidate in query.candidates if _is_referenced(view, query.kind, candidate))
-        return http.json_response(await asyncio.to_thread(list, names))
+        return http.json_response(await asyncio.to_thread(_referenced_names, view, query))
 
 
-def _references_json(view: StoreView, kind: ResourceKind, name: str) -> list[dict[str, Any]]:
+def _references_json(view: StoreView, kinds: Iterable[ResourceKind], name: str) -> list[dict[str, Any]]:
     return [
         {
+            "ResourceKind": kind,
             "Resource": resource,
             "Kind": "service" if isinstance(holder, Service) else "stack",
             "ID": holder.id,
             "Name": holder.spec.name,
             "Reason": reason,
         }
+        for kind in kinds
         for resource in _select_resources(view, kind, name)
         for holder, reason, _ in find_references(view, kind, resource)
         if isinstance(holder, Service | Stack)
@@ -73,6 +74,10 @@ def _select_resources(view: StoreView, kind: ResourceKind, name: str) -> Iterabl
     keys = {*view.sizes(Service, "uses"), *view.sizes(Service, "rollback"), *view.sizes(Stack, "rollback")}
     names = {key.partition(":")[2] for key in keys - {TEMPLATED_VOLUME_KEY} if key.startswith(f"{kind}:")}
     return sorted(names.union(view.sizes(Node, "volume")) if kind == "volume" else names)
+
+
+def _referenced_names(view: StoreView, query: ReferenceQuery) -> list[str]:
+    return [candidate.name for candidate in query.candidates if _is_referenced(view, query.kind, candidate)]
 
 
 def _is_referenced(view: StoreView, kind: ResourceKind, candidate: PruneCandidate) -> bool:

@@ -17,6 +17,7 @@ from manager.api.job_runs import JobRunsApi
 from manager.api.locate import ContainerLocatorApi
 from manager.api.logs import LogsApi
 from manager.api.networks import NetworksApi
+from manager.api.node_data import LeaveWarningsApi, NodeRemovalWarningsApi
 from manager.api.nodes import NodesApi
 from manager.api.ok_to_stop import NodeOkToStopApi
 from manager.api.references import PruneCheckApi, ReferencesApi
@@ -43,6 +44,8 @@ def routes(context: Context) -> list[web.RouteDef]:
     apis = (
         SwarmApi,
         NodesApi,
+        NodeRemovalWarningsApi,
+        LeaveWarningsApi,
         ServicesApi,
         CanaryApprovalApi,
         ServiceStartStopApi,
@@ -81,5 +84,5 @@ def routes(context: Context) -> list[web.RouteDef]:
 
 def peer_routes(context: Context) -> list[web.RouteDef]:
     """Return the routes served to other nodes on the TLS port."""
-    apis = (NetworkAttachmentsApi, RegistryApi, NetworkDoctorApi, DoctorApi, PruneCheckApi)
+    apis = (NetworkAttachmentsApi, RegistryApi, NetworkDoctorApi, DoctorApi, PruneCheckApi, LeaveWarningsApi)
     return [route for api in apis for route in api(context).routes()]

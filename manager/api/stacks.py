@@ -23,9 +23,10 @@ from manager.stacks.gitops import disable_gitops_sync, enable_gitops_sync, valid
 from manager.stacks.plan import DeployPlan, DeployRejected
 from manager.stacks.planner import PlannedDeploy, plan_deploy
 from manager.stacks.ports import check_port_conflicts
+from manager.stacks.project_directories import describe_foreign_services, find_foreign_services
 from manager.stacks.revisions import deployment_from_revision, find_stack, get_stack_revision, untracked_services
 from manager.stacks.services import VolumeMismatch
-from manager.stacks.teardown import plan_stack_removal
+from manager.stacks.teardown import describe_kept_volumes, plan_stack_removal
 from manager.stacks.translate import prepare_deployment
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation import confinement
@@ -64,7 +65,14 @@ class StacksApi(Endpoints):
         if stack is None and not services:
             raise NotFound(f"nothing found in stack: {name}", ("stack", name))
         revisions = stack.revisions if stack else []
-        return http.json_response({**_stack_json(stack, name, services), "Revisions": revisions, **_gitops_json(stack)})
+        return http.json_response(
+            {
+                **_stack_json(stack, name, services),
+                "Revisions": revisions,
+                "Directories": stack.directories if stack else {},
+                **_gitops_json(stack),
+            }
+        )
 
     async def deploy(self, request: web.Request) -> web.Response:
         name = check_stack_name(request.match_info["name"])
@@ -105,11 +113,21 @@ class StacksApi(Endpoints):
         return await self._plan_or_apply(request, build)
 
     async def remove(self, request: web.Request) -> web.Response:
-        """Remove a stack. With `volumes`, also remove its volumes from the nodes."""
+        """Remove a stack. With `volumes`, also remove its volumes from the nodes.
+
+        With `directory`, keep the services that were deployed from another directory, except those listed in `services`.
+        """
         name, volumes = request.match_info["name"], http.query_bool(request, "volumes")
         confinement.check_stack_access(name, caller.current_caller())
-        steps = await self._context.transact(lambda view: plan_stack_removal(view, name, volumes=volumes))
-        return http.json_response({"Steps": steps})
+        directory, own = request.query.get("directory", ""), request.query.get("services", "").split(",")
+
+        def build(view: StoreView) -> tuple[Sequence[Change], dict[str, Any]]:
+            foreign = find_foreign_services(view, name, directory, own) if directory else {}
+            changes, steps = plan_stack_removal(view, name, volumes=volumes, keep=foreign)
+            notes = [describe_foreign_services(name, foreign)] if foreign else []
+            return changes, {"Steps": steps, "Notes": [*notes, *(describe_kept_volumes(view, name) if volumes else ())]}
+
+        return http.json_response(await self._context.transact(build))
 
     async def enable_gitops(self, request: web.Request) -> web.Response:
         """Enable GitOps sync: the leader deploys the stack from the repository."""

@@ -25,15 +25,9 @@ from common.model import (
     IPAM,
     Cluster,
     ClusterSpec,
-    Config,
     Network,
     Node,
     NodeSpec,
-    RegistryBlob,
-    RegistryContent,
-    RegistryManifest,
-    RegistryTag,
-    Secret,
     Service,
     Task,
 )
@@ -52,7 +46,7 @@ from manager.state.lookup import node_name
 from manager.state.slots import remove_task
 from manager.state.specs import task_spec
 from manager.state.vault import Vault
-from manager.store.base import Change, DeleteObject, PutObject, StoredObject, StoreView
+from manager.store.base import KINDS, Change, DeleteObject, PutObject, StoreView
 from manager.store.raft.node import NO_LEADER_MESSAGE
 from manager.validation.swarm import SwarmInitRequest, check_cluster_spec, check_init_request, with_cluster_defaults
 
@@ -339,20 +333,11 @@ def _manager_address(advertised: str) -> str:
 
 
 def _erase_cluster(view: StoreView, node_id: str) -> list[Change]:
-    """Return the changes that reset the cluster. Task records remain until their workers have stopped them."""
+    """Return the changes that erase all cluster state. Task records remain until their workers have stopped them."""
     tasks = [remove_task(replace(task, spec=task_spec(view, task))) for task in view.all(Task)]
     networks = [network for network in view.all(Network) if not is_predefined_network(network)]
-    kinds: tuple[type[StoredObject], ...] = (
-        Service,
-        Secret,
-        Config,
-        Cluster,
-        RegistryTag,
-        RegistryManifest,
-        RegistryBlob,
-        RegistryContent,
-    )
-    deletions = [DeleteObject(object) for kind in kinds for object in view.all(kind)]  # type: ignore[type-var]
+    kinds = (kind for kind in KINDS if kind not in (Task, Network, Node))
+    deletions = [DeleteObject(object) for kind in kinds for object in view.all(kind)]
     node = view.get(Node, node_id)
     reset = [PutObject(replace(node, spec=NodeSpec(role="manager")))] if node else []
     others = [DeleteObject(other) for other in view.all(Node) if other.id != node_id]

@@ -16,12 +16,14 @@ from common.model.feature_gates import CONTAINER_EXTENSIONS
 from common.model.kinds import kind_noun
 from manager.loops.reaper import service_removal_changes
 from manager.stacks import volume_warnings
+from manager.stacks.bind_mounts import keep_services_with_bind_mounts
 from manager.stacks.legacy import STACK_DEPLOY_NOTE, keep_legacy_service_specs
 from manager.stacks.networks import plan_network
 from manager.stacks.object_plan import ObjectDeployPlan
 from manager.stacks.overlay_view import UncommittedChangesView
 from manager.stacks.partial_deploy import keep_inactive_services, merge_with_current_revision, select_services
 from manager.stacks.plan import DeployPlan, DeployPlanStep, DeployRejected
+from manager.stacks.project_directories import keep_foreign_services, record_project_directory
 from manager.stacks.revisions import append_stack_revision, find_stack
 from manager.stacks.secrets_configs import plan_secret_or_config, secret_and_config_kinds
 from manager.stacks.services import DesiredService, MissingReference, plan_service
@@ -54,6 +56,7 @@ def plan_deploy(
     Like `docker compose up`, a deploy also starts unchanged services that were stopped or have exited, unless the flags disable that.
     """
     prepared = keep_legacy_service_specs(view, prepared)
+    prepared = keep_foreign_services(view, keep_services_with_bind_mounts(view, prepared))
     if prepared.deployment.only and not prepared.translated.errors:
         prepared = select_services(view, prepared)
     prepared = keep_inactive_services(view, prepared)
@@ -71,6 +74,7 @@ def plan_deploy(
         vault,
         note,
     )
+    revised = record_project_directory(revised, deployment)
     notes = [*deployment.notes, *translated.notes, *volume_warnings.placement_warnings(view, prepared.services)]
     notes += planner.warnings
     if outdated := find_outdated_manager(view, CONTAINER_EXTENSIONS[0]):

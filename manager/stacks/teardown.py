@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterator
 from typing import Any
 
 from msgspec.structs import replace
@@ -16,37 +16,72 @@ from common.compose.names import (
 )
 from common.errors import NotFound
 from common.ids import random_object_id
-from common.model import Config, Network, Secret, Service, Stack, Volume, VolumeSpec
-from common.model.kinds import kind_noun
+from common.model import Service, Volume, VolumeSpec
 from manager.loops.reaper import service_removal_changes
 from manager.stacks.plan import DeployPlanStep
 from manager.stacks.revisions import find_stack
 from manager.stacks.volumes import stack_volume_names
-from manager.state.references import ReferenceReason, find_references
+from manager.state.references import STORED_RESOURCE_TYPES, Reference, ReferenceReason, describe_holder, find_references
 from manager.state.volumes import volumes_for_mount_source
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 
 
 def plan_stack_removal(
-    view: StoreView, name: str, *, volumes: bool = False, ids: Callable[[], str] = random_object_id
+    view: StoreView,
+    name: str,
+    *,
+    volumes: bool = False,
+    keep: Collection[str] = (),
+    ids: Callable[[], str] = random_object_id,
 ) -> tuple[list[Change], list[DeployPlanStep]]:
-    """Return the changes and plan steps that remove a stack. `volumes` also removes its volumes from all nodes. Raises NotFound."""
-    services = [service for service in view.find(Service, "stack", name) if not service.pending_delete]
+    """Return the changes and plan steps that remove a stack. Raises NotFound.
+
+    `volumes` also removes its volumes from all nodes. `keep` lists the compose keys of services that stay, together with the stack's
+    record and everything that they need.
+    """
+    kept = {f"{name}_{key}" for key in keep}
+    services = [s for s in view.find(Service, "stack", name) if not s.pending_delete and s.spec.name not in kept]
     changes = [change for service in services for change in service_removal_changes(view, service)]
     steps = [DeployPlanStep(kind="service", name=service.spec.name, action="remove") for service in services]
-    for kind in (Secret, Config, Network):
-        for object in _stack_objects(view, kind, name):
-            changes.append(PutObject(replace(object, pending_delete=True)))
-            steps.append(DeployPlanStep(kind=kind_noun(kind), name=object.spec.name, action="remove"))
-    stack = find_stack(view, name)
-    for volume in sorted(_removable_volumes(view, stack, services, name)) if volumes else ():
-        changes += _request_volume_removal(view, volume, name, ids)
-        steps.append(DeployPlanStep(kind="volume", name=volume, action="remove"))
+    for kind in ("secret", "config", "network"):
+        for object in _stack_objects(view, STORED_RESOURCE_TYPES[kind], name):
+            if not any(_is_held_by(reference, kept) for reference in find_references(view, kind, object.id)):
+                changes.append(PutObject(replace(object, pending_delete=True)))
+                steps.append(DeployPlanStep(kind=kind, name=object.spec.name, action="remove"))
+    for volume in sorted(_owned_volumes(view, name)) if volumes else ():
+        if not _remaining_references(view, volume, name, kept):
+            changes += _request_volume_removal(view, volume, name, ids)
+            steps.append(DeployPlanStep(kind="volume", name=volume, action="remove"))
+    if kept:
+        return changes, steps
     if volumes and any(COMPOSE_MODE_LABEL in service.spec.labels for service in services):
         changes += _request_volume_removal(view, anonymous_volume_pattern(name), name, ids)
+    stack = find_stack(view, name)
     if not steps and stack is None:
         raise NotFound(f"nothing found in stack: {name}", ("stack", name))
     return [*changes, DeleteObject(stack)] if stack else changes, steps
+
+
+def describe_kept_volumes(view: StoreView, name: str) -> Iterator[str]:
+    """Explain which of the stack's own volumes `down -v` keeps because something outside the stack needs them."""
+    for volume in sorted(_owned_volumes(view, name)):
+        if references := _remaining_references(view, volume, name, ()):
+            purpose = "" if references[0].is_active else f" for a {references[0].reason}"
+            yield f"keeping volume {volume}: {describe_holder(view, references[0])} needs it{purpose}"
+
+
+def _remaining_references(view: StoreView, volume: str, stack: str, kept: Collection[str]) -> list[Reference]:
+    """Return the references that outlast the removal. Nodes wait for tasks that are still stopping."""
+    return [
+        reference
+        for reference in find_references(view, "volume", volume)
+        if reference.reason is not ReferenceReason.RUNNING
+        and (reference.stack != stack or _is_held_by(reference, kept))
+    ]
+
+
+def _is_held_by(reference: Reference, services: Collection[str]) -> bool:
+    return isinstance(reference.holder, Service) and reference.holder.spec.name in services
 
 
 def _request_volume_removal(view: StoreView, volume: str, stack: str, ids: Callable[[], str]) -> list[Change]:
@@ -54,24 +89,17 @@ def _request_volume_removal(view: StoreView, volume: str, stack: str, ids: Calla
     return [] if existing else [PutObject(Volume(id=ids(), spec=VolumeSpec(name=volume, labels={STACK_LABEL: stack})))]
 
 
-def _removable_volumes(view: StoreView, stack: Stack | None, services: Iterable[Service], name: str) -> set[str]:
-    """Return the stack's own volumes: those declared in its current revision or labeled with its name in a mount.
-
-    A volume is kept if the current revision marks it as external, or if a service outside the stack references it.
-    """
-    owned, external = stack_volume_names((service.spec for service in services), name), set[str]()
+def _owned_volumes(view: StoreView, name: str) -> set[str]:
+    """Return the volumes that the current revision declares or that a mount labels with the stack's name, except external ones."""
+    stack, services = find_stack(view, name), view.find(Service, "stack", name)
+    owned, external = stack_volume_names((s.spec for s in services if not s.pending_delete), name), set[str]()
     declared = stack.current_revision.project.get("volumes", {}) if stack else {}
     names = StackContext(name, {"volumes": declared})
     for key, entry in declared.items():
         (external if is_external_resource(entry, "") else owned).update(
             volumes_for_mount_source(view, names.resolve_name("volumes", key, ""))
         )
-    return {
-        volume
-        for source in owned - {""}
-        for volume in volumes_for_mount_source(view, source) - external
-        if all(r.stack == name or r.reason is ReferenceReason.RUNNING for r in find_references(view, "volume", volume))
-    }
+    return {volume for source in owned - {""} for volume in volumes_for_mount_source(view, source)} - external
 
 
 def _stack_objects(view: StoreView, kind: type[Any], stack: str) -> list[Any]:

@@ -6,12 +6,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Node, ServiceSpec
+from common.specs.bind_mounts import writable_host_paths
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.store.base import StoreView
 
 
 def placement_warnings(view: StoreView, services: Mapping[str, ServiceSpec]) -> Iterator[str]:
-    """Yield one warning for pinned services and one for movable services with anonymous volumes. Single-node clusters get neither."""
+    """Yield warnings about pinned services, writable bind mounts and anonymous volumes. Single-node clusters get none."""
     nodes = [*view.all(Node)]
     if len(nodes) < 2:
         return
@@ -19,11 +20,28 @@ def placement_warnings(view: StoreView, services: Mapping[str, ServiceSpec]) -> 
         reasons = [*dict.fromkeys(pinned.values())]
         more = f", and {len(reasons) - 1} more" if len(reasons) > 1 else ""
         yield f"{_format_service_names(pinned)} {'is' if len(pinned) == 1 else 'are'} pinned to one node: {reasons[0]}{more}"
+    yield from _bind_mount_warnings(services, nodes)
     if movable := [key for key, spec in services.items() if _keeps_anonymous_volumes(spec) and _can_move(spec, nodes)]:
         yield (
             f"{_format_service_names(movable)}: anonymous volumes stay on their node, so a task that moves to "
             "another node starts with new ones"
         )
+
+
+def _bind_mount_warnings(services: Mapping[str, ServiceSpec], nodes: Collection[Node]) -> Iterator[str]:
+    """Warn about data in host directories, unless the file's own placement shows that the user expects it to stay on a node."""
+    for key, spec in services.items():
+        path = next(iter(writable_host_paths(spec.task_template).values()), "")
+        if not path or COMPOSE_MODE_LABEL not in spec.labels:
+            continue
+        advice = "Use a named volume, which Shoal can move, replicate and back up, or mount the path read-only"
+        if _pin_reason(spec):
+            yield f"service {key}: the writable bind mount {path} ties its data to one node. {advice}"
+        elif _can_move(spec, nodes):
+            yield (
+                f"service {key}: the writable bind mount {path} ties its data to one node, unless all nodes share that "
+                f"path, so a task that moves to another node starts without it. {advice}"
+            )
 
 
 def _format_service_names(services: Collection[str]) -> str:

@@ -14,6 +14,8 @@ from enum import StrEnum
 from fnmatch import fnmatchcase
 from typing import NamedTuple
 
+from common.auth import caller
+from common.auth.caller import DEPLOY
 from common.compose.names import STACK_LABEL
 from common.model import Config, Network, Node, Secret, Service, ServiceSpec, Stack, Task, TaskSpec
 from common.specs.references import (
@@ -24,6 +26,8 @@ from common.specs.references import (
     template_resource_keys,
 )
 from common.specs.volume_labels import SLOT_TEMPLATE
+from manager.state.lookup import redact_if_hidden
+from manager.state.scoped_view import view_for_caller
 from manager.state.slots import should_task_run
 from manager.state.volumes import mounted_volume_names
 from manager.store.base import StoreView
@@ -87,6 +91,22 @@ def find_references(view: StoreView, kind: ResourceKind, name: str) -> list[Refe
 def referencing_services(references: Iterable[Reference], *reasons: ReferenceReason) -> list[Service]:
     """Return the services that hold one of the references for one of the reasons."""
     return [holder for holder, reason, _ in references if isinstance(holder, Service) and reason in reasons]
+
+
+def describe_holder(view: StoreView, reference: Reference) -> str:
+    """Describe the holder, as in "service shop_db", without revealing another stack's objects to a deploy user."""
+    match reference.holder:
+        case Service() as service:
+            return redact_if_hidden(view, service, f"service {service.spec.name}")
+        case Stack() as stack:
+            is_visible = view_for_caller(view, caller.current_caller()).get(Stack, stack.id)
+            return f"stack {stack.spec.name}" if is_visible else "another stack"
+        case Task() as task:
+            return redact_if_hidden(view, task, f"task {task.id}")
+        case Node() as node:
+            is_hidden = caller.current_caller().role == DEPLOY  # a standalone container belongs to no stack
+            subject = "a container" if is_hidden else f"container {reference.container_id[:12]}"
+            return f"{subject} on node {node.description.hostname}"
 
 
 def _service_references(view: StoreView, key: str) -> Iterator[Reference]:

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from common.auth import caller
-from common.auth.caller import DEPLOY
 from common.errors import Conflict, Forbidden, InvalidArgument
-from common.model import Config, Network, Node, Secret, Service, Task
+from common.model import Config, Network, Secret, Service
 from common.specs.references import ResourceKind
 from manager.state.lookup import redact_if_hidden
-from manager.state.references import Reference, ReferenceReason, find_references, referencing_services
+from manager.state.references import ReferenceReason, describe_holder, find_references, referencing_services
 from manager.store.base import StoreView
 
 
@@ -27,7 +25,7 @@ def check_network_unused(view: StoreView, network: Network) -> None:
             raise Forbidden(f"ingress network cannot be removed because service {users[0]} depends on it")
     for reference in find_references(view, "network", network.id):
         if reference.is_active:
-            holder = _describe_holder(view, reference)
+            holder = describe_holder(view, reference)
             raise Forbidden(f"network {network.id} is in use by {holder}", ("network", network.id))
 
 
@@ -39,16 +37,3 @@ def check_secret_or_config_unused(view: StoreView, object: Secret | Config) -> N
     if users := sorted({redact_if_hidden(view, service, service.spec.name) for service in services}):
         plural = "services" if len(users) > 1 else "service"
         raise InvalidArgument(f"{kind} '{object.spec.name}' is in use by the following {plural}: {', '.join(users)}")
-
-
-def _describe_holder(view: StoreView, reference: Reference) -> str:
-    match reference.holder:
-        case Node() as node:
-            # A standalone container belongs to no stack, so deploy users do not see its ID.
-            is_hidden = caller.current_caller().role == DEPLOY
-            subject = "a container" if is_hidden else f"container {reference.container_id[:12]}"
-            return f"{subject} on node {node.description.hostname}"
-        case Task() as task:
-            return redact_if_hidden(view, task, f"task {task.id}")
-        case holder:
-            return redact_if_hidden(view, holder, f"service {holder.spec.name}")

@@ -8,6 +8,7 @@ from aiohttp import web
 
 from common.api import http
 from common.model.base import Spec
+from common.protocol.node_data import OWN_NODE_DATA_PATH
 from worker.membership.lifecycle import SwarmLifecycle
 
 
@@ -33,6 +34,7 @@ class SwarmEndpoints:
             web.post("/swarm/init", self.init),
             web.post("/swarm/join", self.join),
             web.post("/swarm/leave", self.leave),
+            web.get(OWN_NODE_DATA_PATH, self.get_leave_warnings),
             web.post("/swarm/unlock", self.unlock),
             web.post("/shoal/v1/cluster/restore", self.restore),
         ]
@@ -54,8 +56,12 @@ class SwarmEndpoints:
         return http.empty_response(200)
 
     async def leave(self, request: web.Request) -> web.Response:
+        losses = await self._lifecycle.fetch_leave_warnings()
         await self._lifecycle.leave(force=http.query_bool(request, "force"))
-        return http.empty_response(200)
+        return http.json_response(losses) if losses.warnings else http.empty_response(200)
+
+    async def get_leave_warnings(self, _: web.Request) -> web.Response:
+        return http.json_response(await self._lifecycle.fetch_leave_warnings())
 
     async def unlock(self, request: web.Request) -> web.Response:
         await self._lifecycle.unlock((await http.read_json(request, SwarmUnlockRequest)).unlock_key)

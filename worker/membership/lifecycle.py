@@ -20,6 +20,7 @@ from common.identity.identity import new_encryption_key, standalone_identity
 from common.identity.requests import CertificateResponse, JoinRequest
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.protocol import cluster_backup
+from common.protocol.node_data import OWN_NODE_DATA_PATH, DataLossWarnings
 from common.settings import DaemonSettings
 from worker.host import host
 from worker.membership import addresses, certificates
@@ -31,6 +32,7 @@ from worker.membership.membership import NodeMembership
 JOIN_TIMEOUT = 20.0  # seconds; the join then continues in the background, as in Docker
 MANAGER_START_TIMEOUT = 30.0  # seconds
 POLL_INTERVAL = 0.05  # seconds
+LEAVE_WARNINGS_TIMEOUT = 3.0  # seconds
 LEAVE_TIMEOUT = 5.0  # seconds for the other managers to remove this one
 
 DEFAULT_LISTEN_ADDRESS = (
@@ -211,6 +213,20 @@ class SwarmLifecycle:
                 await self._leave_quorum()
             await self._membership.switch_identity(standalone_identity(), keep_state=False)
             await self._wait_for_manager()
+
+    async def fetch_leave_warnings(self) -> DataLossWarnings:
+        """Ask a manager which data the cluster loses if this node leaves. This never fails, so that a node can always leave."""
+        try:
+            async with asyncio.timeout(LEAVE_WARNINGS_TIMEOUT):
+                response = await self._manager.call_any("GET", OWN_NODE_DATA_PATH, None, wait=False)
+        except (Unavailable, TimeoutError):
+            text = (
+                "no manager could report which volumes exist only on this node: services lose the data of any that do"
+            )
+            return DataLossWarnings(warnings=[] if self._membership.is_standalone else [text])
+        except ShoalError:  # the node was already removed, or the managers run the previous release
+            return DataLossWarnings()
+        return msgspec.json.decode(response, type=DataLossWarnings)
 
     async def _reset_standalone(self, *, force: bool) -> None:
         if not force:

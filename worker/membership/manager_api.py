@@ -88,7 +88,7 @@ class LocalManagerClient:
             return await read_or_raise(response)
 
     async def call_any(
-        self, method: str, path: str, body: msgspec.Struct, *limits: RequestTimeout, wait: bool = True
+        self, method: str, path: str, body: msgspec.Struct | None, *limits: RequestTimeout, wait: bool = True
     ) -> bytes:
         """Call the local manager or, if this node has none, a remote one with the given `limits`. Raises the manager's error."""
         if self._membership.runs_manager:

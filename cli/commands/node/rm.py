@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from cli.api.urls import object_path
+from cli.data_loss import run_with_data_loss_check, yes_option
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import names_argument
@@ -12,7 +15,14 @@ from cli.show.objects import for_each_name
 
 @command(usage="NODE [NODE...]")
 @grammar.option("-f", "--force", is_flag=True, help="Remove the node even if it is not down")
+@yes_option
 @names_argument("NODE")
 @grammar.pass_session
-def rm(session: CliSession, force: bool, names: tuple[str, ...]) -> None:
-    for_each_name(names, lambda n: session.client.delete(object_path("nodes", n), force=force))
+def rm(session: CliSession, force: bool, yes: bool, names: tuple[str, ...]) -> None:
+    """Names the volumes whose data only the node has. On a terminal, asks for confirmation if there are any."""
+
+    def remove_node(name: str) -> None:
+        remove = partial(session.client.delete, object_path("nodes", name), force=force)
+        run_with_data_loss_check(session.client, "/shoal/v1/cluster" + object_path("node-data", name), remove, yes=yes)
+
+    for_each_name(names, remove_node)

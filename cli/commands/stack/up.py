@@ -8,7 +8,7 @@ from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_INTERRUPTED, ApiError, CliError, SilentExit
-from cli.compose.find import ComposeProject, load_compose_project, project_name
+from cli.compose.find import ComposeProject, directory_scope, load_compose_project, project_name
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.session import CliSession
@@ -21,6 +21,7 @@ from cli.stack.node import DeployTargetNode
 from cli.stack.options import project_options, project_options_from, service_options
 from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
 from cli.stack.request import build_deployment, send_deployment
+from cli.stack.takeover import confirm_service_takeover
 from cli.stack.teardown import remove_stack
 
 TYPE_CHECKING = False
@@ -28,6 +29,11 @@ if TYPE_CHECKING:
     from cli.develop.session import FileWatchSession
 
 EXIT_CHANGES_PENDING = 2  # returned by `shoal plan` if anything would change
+_remove_orphans_option = grammar.option(
+    "--remove-orphans",
+    is_flag=True,
+    help="Also remove services that were deployed from another directory of the same name",
+)
 
 
 @command(
@@ -44,9 +50,7 @@ EXIT_CHANGES_PENDING = 2  # returned by `shoal plan` if anything would change
 @service_options
 @grammar.option("--build", is_flag=True, help="Accepted for compatibility: images are built by default")
 @grammar.option("--no-build", is_flag=True, help="Do not build; use the most recently built images")
-@grammar.option(
-    "--remove-orphans", is_flag=True, help="Accepted for compatibility: services not in the file are always removed"
-)
+@_remove_orphans_option
 @grammar.option(
     "-V", "--renew-anon-volumes", "renew", is_flag=True, help="Recreate the anonymous volumes of replaced tasks"
 )
@@ -97,12 +101,14 @@ def up(
     if develop:
         grammar.warn_ignored({"--wait-timeout": wait_timeout}, "with --watch")
     project, client = load_compose_project(project_options_from(given)), session.client
+    project = project._replace(keep_orphans=project.keep_orphans and not remove_orphans)
     node = DeployTargetNode(client)
     if dry_run:
         _print_plan(
             _compute_plan(node, project, find_built_images(node, project) if no_build else None), as_json=as_json
         )
         return
+    confirm_service_takeover(client, project)
     watcher = _create_watch_session(client, project, builds=not no_build) if develop else None
     lines, started_at = StatusLines(project.only or project.compose["services"], quiet=as_json), time.time()
     built = find_built_images(node, project) if no_build else build_project_images(node, project, lines)
@@ -131,12 +137,17 @@ def up(
     except KeyboardInterrupt:
         lines.finish()
         if rm:
-            remove_stack(client, project.name)
+            remove_stack(client, project.name, scope=_removal_scope(project))
         else:
             grammar.echo(
                 f"\nStack {project.name} is still running. Run `shoal down -p {project.name}` to remove it.", err=True
             )
         raise SilentExit(EXIT_INTERRUPTED) from None
+
+
+def _removal_scope(project: ComposeProject) -> dict[str, str]:
+    """Limit `up --rm` to the services that were deployed from this directory."""
+    return {"directory": project.directory} if project.keep_orphans else {}
 
 
 def _create_watch_session(client: DaemonClient, project: ComposeProject, *, builds: bool) -> FileWatchSession:
@@ -181,15 +192,18 @@ def plan(session: CliSession, as_json: bool, **given: Any) -> None:
 @command(examples=["shoal down", "shoal down -v -p shop"])
 @project_options
 @grammar.option("-v", "--volumes", is_flag=True, help="Also remove the stack's volumes on all nodes")
+@_remove_orphans_option
 @grammar.pass_session
-def down(session: CliSession, volumes: bool, **given: Any) -> None:
+def down(session: CliSession, volumes: bool, remove_orphans: bool, **given: Any) -> None:
     """Removes the stack's services, and its networks, secrets and configs once nothing else uses them.
 
     Succeeds if the stack does not exist.
     """
-    name = project_name(project_options_from(given))
+    options = project_options_from(given)
+    name = project_name(options)
+    scope = {} if remove_orphans else directory_scope(options, name)
     try:
-        remove_stack(session.client, name, volumes=volumes)
+        remove_stack(session.client, name, volumes=volumes, scope=scope)
     except ApiError as error:
         if error.status != 404:
             raise

@@ -9,6 +9,7 @@ from cli.commands.node.rebalance import BALANCE_PATH as BALANCE
 from cli.commands.swarm.current import manager_address, show_unlock_key, update_swarm
 from cli.commands.web import WEB_PATH as WEB
 from cli.commands.web import route_labels_option, route_labels_setting
+from cli.data_loss import run_with_data_loss_check, yes_option
 from cli.flags import grammar
 from cli.flags.field import (
     build_request_body,
@@ -183,9 +184,12 @@ def join(session: CliSession, /, remote: str, **_: object) -> None:
 @grammar.option(
     "-f", "--force", is_flag=True, help="Leave even if this node is a manager; the swarm may lose its quorum"
 )
+@yes_option
 @grammar.pass_session
-def leave(session: CliSession, force: bool) -> None:
-    session.client.post("/swarm/leave", force=force)
+def leave(session: CliSession, force: bool, yes: bool) -> None:
+    """Names the volumes whose data only this node has. On a terminal, asks for confirmation if there are any."""
+    client = session.client
+    run_with_data_loss_check(client, "/shoal/v1/node-data", lambda: client.post("/swarm/leave", force=force), yes=yes)
     print("Node left the swarm.")
 
 

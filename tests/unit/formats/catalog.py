@@ -36,6 +36,7 @@ import common.protocol.checkup
 import common.protocol.cluster_backup
 import common.protocol.doctor
 import common.protocol.gitops_api
+import common.protocol.node_data
 import common.protocol.references
 import common.protocol.registry_api
 import common.protocol.users_api
@@ -288,6 +289,7 @@ MESSAGES: dict[str, Any] = {
     "node usage sample": worker.engine.resource_usage.UsageSample,
     "Git fetch request": common.protocol.gitops_api.FetchGitProjectRequest,
     "Git fetch response": common.protocol.gitops_api.FetchGitProjectResponse,
+    "data loss warnings": common.protocol.node_data.DataLossWarnings,
     "reference query": common.protocol.references.ReferenceQuery,
     "backup site request": common.protocol.backup_api.BackupSiteRequest,
     "backup site response": common.protocol.backup_api.BackupSite,

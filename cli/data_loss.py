@@ -1,0 +1,36 @@
+"""Runs a command that may abandon data. A user on a terminal confirms it first, and a script gets warnings."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from typing import Any
+
+from cli.api.client import DaemonClient
+from cli.api.errors import ApiError
+from cli.escape import escape_control_chars
+from cli.flags import grammar
+from cli.show.prompt import confirm, is_interactive
+
+yes_option = grammar.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation if data would be lost")
+
+
+def run_with_data_loss_check(client: DaemonClient, preview_path: str, action: Callable[[], Any], *, yes: bool) -> None:
+    """Run `action`, whose response lists warnings, as does a GET of `preview_path`. Raises SilentExit if the user declines."""
+    confirmed = _preview_warnings(client, preview_path) if is_interactive() and not yes else []
+    if confirmed:
+        confirm(
+            False,
+            "This abandons data:" + "".join(f"\n  - {escape_control_chars(text)}" for text in confirmed),
+            "Nothing was changed.",
+        )
+    for warning in (action() or {}).get("Warnings") or ():
+        if warning not in confirmed:
+            print(f"WARNING: {escape_control_chars(warning)}", file=sys.stderr)
+
+
+def _preview_warnings(client: DaemonClient, path: str) -> list[str]:
+    try:
+        return list(client.get(path)["Warnings"])
+    except ApiError:  # an older daemon lacks the endpoint, and the action reports any other error
+        return []

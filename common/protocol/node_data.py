@@ -1,0 +1,12 @@
+"""Defines the endpoints that report which data a cluster loses when a node leaves it or is removed."""
+
+from __future__ import annotations
+
+from common.model.base import Spec
+
+NODE_DATA_PATH = "/shoal/v1/cluster/node-data"  # on a manager, followed by /{id}
+OWN_NODE_DATA_PATH = "/shoal/v1/node-data"  # for the node that sends the request, or the daemon that receives it
+
+
+class DataLossWarnings(Spec, frozen=True, kw_only=True, omit_defaults=False):
+    warnings: list[str] = []

@@ -1,0 +1,38 @@
+"""Endpoints that report which data the cluster would lose with a node, before `node rm` or `swarm leave`."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from common.api import http
+from common.model import Node
+from common.protocol.node_data import NODE_DATA_PATH, OWN_NODE_DATA_PATH, DataLossWarnings
+from manager.api.base import Endpoints
+from manager.auth.ca.authorizer import PEER_KEY
+from manager.state.lookup import require_object
+from manager.state.node_data import describe_data_lost_with_cluster, describe_data_lost_with_node
+
+
+class NodeRemovalWarningsApi(Endpoints):
+    def routes(self) -> list[web.RouteDef]:
+        return [web.get(f"{NODE_DATA_PATH}/{{id}}", self.get_warnings)]
+
+    async def get_warnings(self, request: web.Request) -> web.Response:
+        view = self._context.view
+        node = require_object(view, Node, request.match_info["id"])
+        return http.json_response(DataLossWarnings(warnings=describe_data_lost_with_node(view, node)))
+
+
+class LeaveWarningsApi(Endpoints):
+    def routes(self) -> list[web.RouteDef]:
+        return [web.get(OWN_NODE_DATA_PATH, self.get_warnings)]
+
+    async def get_warnings(self, request: web.Request) -> web.Response:
+        """Report on the calling node. This reads the local state, because a manager may be leaving a cluster without quorum."""
+        view, peer = self._context.view, request.get(PEER_KEY)
+        node = require_object(view, Node, peer.node_id if peer else self._context.node_id)
+        is_last_manager = all(other.spec.role != "manager" for other in view.all(Node) if other.id != node.id)
+        warnings = (
+            describe_data_lost_with_cluster(view) if is_last_manager else describe_data_lost_with_node(view, node)
+        )
+        return http.json_response(DataLossWarnings(warnings=warnings))

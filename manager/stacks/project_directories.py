@@ -1,0 +1,65 @@
+"""Separates projects that share a stack only because their directories have the same name.
+
+A stack remembers the directory from which each service was deployed. A client that named the stack after its directory leaves alone
+the services that came from another directory and are not in its own file.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from common.errors import InvalidArgument
+from common.model import Deployment, Service, Stack
+from manager.stacks.revisions import find_stack
+from manager.stacks.translate import PreparedDeployment
+from manager.state.lookup import summarize_names
+from manager.store.base import StoreView
+
+MAX_DIRECTORY_LENGTH = 4096  # PATH_MAX
+
+
+def find_foreign_services(view: StoreView, name: str, directory: str, own: Collection[str]) -> dict[str, str]:
+    """Map the compose keys of the stack's services from other directories to those directories. Keys in `own` are omitted."""
+    stack = find_stack(view, name)
+    existing = {service.spec.name for service in view.find(Service, "stack", name) if not service.pending_delete}
+    return {
+        key: origin
+        for key, origin in (stack.directories if stack else {}).items()
+        if origin != directory and key not in own and f"{name}_{key}" in existing
+    }
+
+
+def describe_foreign_services(stack: str, foreign: dict[str, str]) -> str:
+    return (
+        f"keeping {summarize_names(sorted(foreign))} of stack {stack}, deployed from {min(foreign.values())}: "
+        "use -p to give this project its own name, or --remove-orphans if it is the same project"
+    )
+
+
+def keep_foreign_services(view: StoreView, prepared: PreparedDeployment) -> PreparedDeployment:
+    """Treat another project's services like those of an inactive profile, and note which of its services this deploy replaces."""
+    name, deployment = prepared.name, prepared.deployment
+    if len(deployment.directory) > MAX_DIRECTORY_LENGTH:
+        raise InvalidArgument(f"the project directory is longer than {MAX_DIRECTORY_LENGTH} characters")
+    if not deployment.keep_orphans:
+        return prepared
+    foreign = find_foreign_services(view, name, deployment.directory, deployment.inactive)
+    kept = {key: origin for key, origin in foreign.items() if key not in deployment.project["services"]}
+    notes = [describe_foreign_services(name, kept)] if kept else []
+    if replaced := sorted(foreign.keys() - kept.keys()):
+        notes.append(
+            f"this project takes over {summarize_names(replaced)} of stack {name}, deployed from {foreign[replaced[0]]}: "
+            "if that is another project, run `shoal stack rollback` and use -p"
+        )
+    inactive, notes = [*deployment.inactive, *kept], [*deployment.notes, *notes]
+    return prepared._replace(deployment=replace(deployment, inactive=inactive, notes=notes))
+
+
+def record_project_directory(stack: Stack, deployment: Deployment) -> Stack:
+    """Return `stack` with the origin of the deployed services, or `stack` itself if that is unchanged."""
+    deployed = dict.fromkeys(deployment.project["services"], deployment.directory) if deployment.directory else {}
+    current = stack.current_revision.project.get("services", {})
+    directories = {key: origin for key, origin in (stack.directories | deployed).items() if key in current}
+    return stack if directories == stack.directories else replace(stack, directories=directories)
