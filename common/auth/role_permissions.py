@@ -27,6 +27,7 @@ volumes                       use     -       see  -    /volumes
 backups of volumes            -       -       -    -    /shoal/v1/volumes
 placement of volumes          see     -       see  -    /shoal/v1/cluster/volumes
 stacks and their revisions    change  -       see  -    /shoal/v1/cluster/stacks /dashboard/project
+references to resources       see     -       see  -    /shoal/v1/cluster/references
 cluster changes               see     -       see  -    /shoal/v1/cluster/watch
 registry repositories         change  -       see  -    /v2 /distribution /shoal/v1/registry
 web routes, certificates      see     -       see  -    /shoal/v1/cluster/web /shoal/v1/web
@@ -41,6 +42,7 @@ audit log and cluster backup  -       -       -    -    /shoal/v1/cluster/audit 
 cluster state                 -       -       -    -    /shoal/v1/cluster/migrate /shoal/v1/cluster/restore /shoal/v1/cluster/store
 downgrade preparation         -       -       -    -    /shoal/v1/cluster/forget
 node administration           -       -       -    -    /shoal/v1/address /shoal/v1/doctor /shoal/v1/usage
+data held by a node           -       -       -    -    /shoal/v1/cluster/node-data /shoal/v1/node-data
 users                         -       -       -    -    /shoal/v1/cluster/users
 task rebalancing              -       -       -    -    /shoal/v1/cluster/balance
 registry credentials          -       -       -    -    /shoal/v1/cluster/accounts
