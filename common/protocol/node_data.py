@@ -5,7 +5,8 @@ from __future__ import annotations
 from common.model.base import Spec
 
 NODE_DATA_PATH = "/shoal/v1/cluster/node-data"  # on a manager, followed by /{id}
-OWN_NODE_DATA_PATH = "/shoal/v1/node-data"  # for the node that sends the request, or the daemon that receives it
+OWN_NODE_DATA_PATH = "/shoal/v1/node-data"  # on a daemon, for its own node
+LEAVE_WARNINGS_PATH = "/shoal/v1/leave-warnings"  # on a manager, for the node that sends the request
 
 
 class DataLossWarnings(Spec, frozen=True, kw_only=True, omit_defaults=False):

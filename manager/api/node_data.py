@@ -6,7 +6,7 @@ from aiohttp import web
 
 from common.api import http
 from common.model import Node
-from common.protocol.node_data import NODE_DATA_PATH, OWN_NODE_DATA_PATH, DataLossWarnings
+from common.protocol.node_data import LEAVE_WARNINGS_PATH, NODE_DATA_PATH, DataLossWarnings
 from manager.api.base import Endpoints
 from manager.auth.ca.authorizer import PEER_KEY
 from manager.state.lookup import require_object
@@ -25,7 +25,7 @@ class NodeRemovalWarningsApi(Endpoints):
 
 class LeaveWarningsApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
-        return [web.get(OWN_NODE_DATA_PATH, self.get_warnings)]
+        return [web.get(LEAVE_WARNINGS_PATH, self.get_warnings)]
 
     async def get_warnings(self, request: web.Request) -> web.Response:
         """Report on the calling node. This reads the local state, because a manager may be leaving a cluster without quorum."""

@@ -20,7 +20,7 @@ from common.identity.identity import new_encryption_key, standalone_identity
 from common.identity.requests import CertificateResponse, JoinRequest
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.protocol import cluster_backup
-from common.protocol.node_data import OWN_NODE_DATA_PATH, DataLossWarnings
+from common.protocol.node_data import LEAVE_WARNINGS_PATH, DataLossWarnings
 from common.settings import DaemonSettings
 from worker.host import host
 from worker.membership import addresses, certificates
@@ -218,7 +218,7 @@ class SwarmLifecycle:
         """Ask a manager which data the cluster loses if this node leaves. This never fails, so that a node can always leave."""
         try:
             async with asyncio.timeout(LEAVE_WARNINGS_TIMEOUT):
-                response = await self._manager.call_any("GET", OWN_NODE_DATA_PATH, None, wait=False)
+                response = await self._manager.call_any("GET", LEAVE_WARNINGS_PATH, None, wait=False)
         except (Unavailable, TimeoutError):
             text = (
                 "no manager could report which volumes exist only on this node: services lose the data of any that do"

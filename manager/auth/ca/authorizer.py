@@ -36,7 +36,7 @@ NODE_PATHS = (
             doctor.CLUSTER_DOCTOR_PATH,
             checkup.CLUSTER_CHECKUP_PATH,
             references.PATH,
-            node_data.OWN_NODE_DATA_PATH,
+            node_data.LEAVE_WARNINGS_PATH,
         }
     )
     | registry_api.NODE_PATHS

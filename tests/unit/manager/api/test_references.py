@@ -21,7 +21,7 @@ from common.model import (
 from common.model.node import NodeStatus
 from common.model.target import BackupTargetSpec
 from common.protocol import references
-from common.protocol.node_data import NODE_DATA_PATH, OWN_NODE_DATA_PATH
+from common.protocol.node_data import LEAVE_WARNINGS_PATH, NODE_DATA_PATH
 from manager.api.references import PATH as REFERENCES_PATH
 from manager.api.stacks import PATH as STACKS_PATH
 from manager.store.base import KINDS, PutObject
@@ -198,7 +198,7 @@ async def test_last_manager_warns_about_backup_keys_and_keeps_nothing_of_the_clu
     placement = VolumePlacement(id="p", spec=VolumePlacementSpec(name="data"), primary=NODE)
     target = BackupTarget(id="t", spec=BackupTargetSpec(name="offsite"))
     await manager.store.commit([PutObject(placement), PutObject(target)])
-    (warning,) = (await manager.get(OWN_NODE_DATA_PATH))["Warnings"]
+    (warning,) = (await manager.get(LEAVE_WARNINGS_PATH))["Warnings"]
     assert "key for backup target offsite" in warning
     await manager.post("/swarm/leave", None)
     assert {kind for kind in KINDS if manager.store.view().count(kind)} == {Cluster, Node, Network}
