@@ -113,6 +113,7 @@ VOLUME = {
     "ack": CommandEntry(f"{_V}.losses:ack", "Acknowledge that volumes lost data, and stop reporting it"),
     "backup": CommandEntry(f"{_V}.backup:backup", "Back up a volume to a restic repository"),
     "check": CommandEntry(f"{_V}.backup:check", "Verify the integrity of backups"),
+    "choose": CommandEntry(f"{_V}.choose:choose", "Decide which node has a volume's current data"),
     "create": CommandEntry(f"{_V}.manage:create", "Create a volume"),
     "inspect": CommandEntry(f"{_V}.manage:inspect", "Show details of volumes"),
     "ls": CommandEntry(f"{_V}.manage:ls", "List volumes"),

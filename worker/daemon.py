@@ -211,7 +211,7 @@ class WorkerDaemon:
             self._host,
             self._services,
             consumers=[self._registry, self._volume_remover, self._backups, self._proxy],
-            reporters=[self._volume_remover, self._proxy],
+            reporters=[self._volume_remover, self._task_volumes, self._proxy],
             wait_for_proxy=self._proxy.wait_applied,
             metrics=self._session_metrics,
             locator=self._sharing.locator,

@@ -207,6 +207,7 @@ GET    /shoal/v1/cluster/volumes                     deploy view         manager
 POST   /shoal/v1/cluster/volumes                                         managers
 DELETE /shoal/v1/cluster/volumes/{name}                                  managers
 POST   /shoal/v1/cluster/volumes/{name}/ack                              managers
+POST   /shoal/v1/cluster/volumes/{name}/choose                           managers
 POST   /shoal/v1/cluster/volumes/{name}/move                             managers
 POST   /shoal/v1/cluster/volumes/{name}/revert                           managers
 GET    /shoal/v1/cluster/watch                       deploy view         managers

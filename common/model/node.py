@@ -16,6 +16,7 @@ from common.model.registry import RegistryConfig
 from common.model.service import SECOND
 from common.model.shared import Driver, GenericResource, Platform
 from common.model.task import NetworkAttachment
+from common.model.volume_copy import VolumeCopy
 from common.model.web import ProxyListenConfig, WebConfig
 
 
@@ -76,11 +77,13 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `removed_volumes`: the IDs of the Volumes that it has removed or never had.
     - `volumes`: its volume names; None for an earlier release or if there are too many. `volume_stacks`: their stacks.
     - `volume_fingerprints`: of each volume's driver options, by name (common/ids.py); None if not reported.
+    - `volume_copies`: the lineage and epoch of its volumes and replicas, by name; None for an earlier release or if there are too many.
     - `exposes_all_containers`: manager nodes can access all of its containers, not only those of tasks.
     - `proxy_error`: why its proxy cannot serve routes, if it cannot. `proxy_listen`: where that proxy listens.
     - `raw_config_errors`: HAProxy's error for each route whose raw lines it rejects.
     - `route_errors`: why its proxy has disabled a route or cannot use the route's certificate or error page, by route.
     - `free_space`: the approximate bytes available for volume replicas; None if not reported.
+    - `from_backup`: the description was restored from a cluster backup, and the node has not connected since.
     """
 
     hostname: str = ""
@@ -101,6 +104,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     volumes: list[str] | None = None
     volume_stacks: list[str] = []
     volume_fingerprints: dict[str, str] | None = field(name="VolumeMarks", default=None)
+    volume_copies: dict[str, list[VolumeCopy]] | None = None
     exposes_all_containers: bool = field(name="Open", default=False)
     proxy_error: str = field(name="Web", default="")
     raw_config_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = field(
@@ -109,6 +113,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     route_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = {}
     proxy_listen: ProxyListenConfig = ProxyListenConfig()
     free_space: int | None = field(name="Room", default=None)
+    from_backup: bool = False
 
 
 class NodeStatus(Spec, frozen=True, kw_only=True):

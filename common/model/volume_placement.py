@@ -59,6 +59,7 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     - `backup_started_at`, `backup_percent`: the start of the running backup (EPOCH if none) and its progress, in steps of 10.
     - `error`: from the last replication or backup.
     - `handoff_count`: set to the placement's `close_count` once the next primary has received all data of the closed volume.
+    - `restarted`: the node has a replica, and has restarted since the primary last contacted it.
     """
 
     epoch: int = msgspec.field(name="Number", default=0)
@@ -70,6 +71,7 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     backup_percent: int = msgspec.field(name="Saved", default=0)
     error: str = msgspec.field(name="Trouble", default="")
     handoff_count: int = msgspec.field(name="Handed", default=0)
+    restarted: bool = False
 
 
 class VolumeLoss(Spec, frozen=True, kw_only=True):
@@ -93,6 +95,9 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     """Records a volume's placement. `primary` is the ID of the node that holds its data.
 
     - `epoch`: incremented whenever the primary changes, so data from a lower epoch is stale.
+    - `lineage`: identifies the data (common/model/volume_copy.py). It is "" until the primary reports a volume.
+    - `chosen`: a user made this node the primary. Whatever it holds, even nothing, becomes the volume.
+    - `unverified`: the placement was restored from a cluster backup, and nodes that may have newer data have not connected yet.
     - `replicas`: the IDs of the nodes that should hold replicas.
     - `states`: each node's report, by node ID.
     - `move_target`: the ID of the replica node that is to become the primary.
@@ -105,11 +110,15 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `released`: tasks may start with an empty volume on another node (manager/loops/reprovision.py).
     - `losses`: the unacknowledged data losses, oldest first (manager/state/volume_losses.py).
     - `addresses`: the peer host:port of these nodes. It is set only in assignments, never in the store.
+    - `tracks_lineage`: the manager adopts the lineages and epochs that nodes report. It is also set only in assignments.
     """
 
     spec: VolumePlacementSpec
     primary: str = msgspec.field(name="NodeID", default="")
     epoch: int = msgspec.field(name="Number", default=1)
+    lineage: str = ""
+    chosen: bool = False
+    unverified: bool = False
     replicas: list[str] = msgspec.field(name="Copies", default_factory=list)
     move_target: str = msgspec.field(name="Moving", default="")
     closed: bool = False
@@ -123,3 +132,4 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     states: dict[str, VolumeState] = {}
     losses: list[VolumeLoss] = []
     addresses: dict[str, str] = {}
+    tracks_lineage: bool = False

@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from aiohttp import web
-from msgspec.structs import replace
 
 from common.api import http
 from common.errors import Conflict, NotFound
-from common.model import BackupTarget, Node, Target, VolumeState
+from common.model import BackupTarget, Node, Target
 from common.model.feature_gates import BACKUP_TARGETS as FIELD
 from common.net.tunnel_api import NodeLocation
 from common.protocol.backup_api import (
@@ -22,7 +21,6 @@ from common.protocol.backup_api import (
 )
 from manager.api.base import Endpoints
 from manager.api.locate import node_location_fields
-from manager.loops.volume_moves import promote_replica
 from manager.state.backup_targets import (
     find_backup_target,
     resolve_backup_target_nodes,
@@ -32,6 +30,7 @@ from manager.state.backup_targets import (
     with_node_names,
 )
 from manager.state.lookup import node_name, require_object
+from manager.state.volume_lineage import choose_volume_data
 from manager.state.volumes import describe_nodes, find_volume_placement, is_node_ready
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support
@@ -119,8 +118,7 @@ def promote_restored_volume(view: StoreView, name: str, node_id: str) -> Sequenc
     placement = find_volume_placement(view, name)
     if placement is None or placement.primary == node_id:
         return []
-    states = {placement.primary: VolumeState(epoch=placement.epoch), **placement.states}
-    return [PutObject(promote_replica(replace(placement, states=states), node_id))]
+    return [PutObject(choose_volume_data(view, placement, node_id))]
 
 
 def check_restore_destination(view: StoreView, name: str, node_id: str) -> None:

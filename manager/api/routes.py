@@ -32,6 +32,7 @@ from manager.api.tasks import TasksApi
 from manager.api.tokens import UserTokensApi
 from manager.api.usage import UsageHistoryApi
 from manager.api.users import UsersApi
+from manager.api.volume_choice import VolumeChoiceApi
 from manager.api.volume_losses import VolumeLossesApi
 from manager.api.volumes import VolumesApi
 from manager.api.watch import ClusterWatchApi
@@ -73,6 +74,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         UsageHistoryApi,
         WebRoutesApi,
         VolumesApi,
+        VolumeChoiceApi,
         VolumeLossesApi,
         ReferencesApi,
         PruneCheckApi,

@@ -155,7 +155,7 @@ def _description_json(raw: Json) -> Json:
     raw.setdefault("Platform", {})
     raw.setdefault("Resources", {})
     raw.setdefault("Engine", {})
-    for name in ("KnownKeys", "Volumes", "VolumeStacks", "VolumeMarks", "Room"):
+    for name in ("KnownKeys", "Volumes", "VolumeStacks", "VolumeMarks", "VolumeCopies", "Room", "FromBackup"):
         raw.pop(name, None)
     return raw
 

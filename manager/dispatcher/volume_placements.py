@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from common.model import EPOCH, Node, Version, VolumePlacement, VolumeState
+from manager.state.volume_lineage import changed_volume_names, find_replica_states
 from manager.store.base import ObjectChange, StoreView
 from manager.store.indices import placement_node_ids
 
@@ -23,10 +24,10 @@ def volume_placement_for_node(view: StoreView, id: str, node_id: str) -> VolumeP
     addresses = {
         other.id: other.description.peer_address for other in others if other and other.description.peer_address
     }
-    replicas = {
-        other: VolumeState(epoch=1) for other, state in sorted(placement.states.items()) if state.taken_at != EPOCH
-    }
-    return replace(placement, states=replicas, addresses=addresses, version=Version(), updated_at=EPOCH)
+    replicas = dict.fromkeys(sorted(find_replica_states(view, placement)), VolumeState(epoch=1))
+    return replace(
+        placement, states=replicas, addresses=addresses, tracks_lineage=True, version=Version(), updated_at=EPOCH
+    )
 
 
 def nodes_affected_by_placement(change: ObjectChange) -> set[str]:
@@ -39,7 +40,12 @@ def nodes_affected_by_placement(change: ObjectChange) -> set[str]:
 
 
 def placements_affected_by_node(view: StoreView, change: ObjectChange) -> Iterator[VolumePlacement]:
-    """Yield the placements that involve a node whose peer address has changed."""
-    nodes = [node for node in (change.before, change.after) if isinstance(node, Node)]
-    if len({node.description.peer_address for node in nodes}) > 1:
-        yield from view.find(VolumePlacement, "node", change.object.id)
+    """Yield the placements that involve a node whose peer address or copy of the volume has changed, or that was removed."""
+    before, after = change.before, change.after
+    if not isinstance(before, Node):
+        return
+    if not isinstance(after, Node) or before.description.peer_address != after.description.peer_address:
+        yield from view.find(VolumePlacement, "node", before.id)
+    else:
+        for name in changed_volume_names(before, after):
+            yield from view.find(VolumePlacement, "name", name)

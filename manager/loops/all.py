@@ -25,6 +25,7 @@ from manager.loops.schedules import CronLoop
 from manager.loops.stack_gc import StackGarbageCollector
 from manager.loops.updater import RollingUpdateLoop
 from manager.loops.volume_failover import VolumePlacementLoop
+from manager.loops.volume_lineage import VolumeLineageLoop
 from manager.scheduling.scheduler.usage import NodeLoadCache
 from manager.state.slots import IdGenerator
 from manager.state.vault import Vault
@@ -38,6 +39,7 @@ def create_control_loops(
     """Return one instance of each loop, in pipeline order. Key rotation is included only if there is a `vault`."""
     usage = NodeLoadCache()
     return [
+        VolumeLineageLoop(),
         VolumePlacementLoop(heartbeat_age),
         ConstraintEnforcer(),
         ReplicatedServiceLoop(ids),

@@ -248,9 +248,12 @@ def _node_changed(change: ObjectChange) -> bool:
     return (before.spec, before.status, before.description) != (after.spec, after.status, after.description)
 
 
+_location_fields = attrgetter("primary", "epoch", "lineage", "chosen", "unverified", "closed", "released")
+
+
 def _placement_changed(change: ObjectChange) -> bool:
     """Return whether the change may affect where tasks that use the volume can run."""
     before, after = change.before, change.after
     if not isinstance(before, VolumePlacement) or not isinstance(after, VolumePlacement):
         return before is not None
-    return (before.primary, before.closed, before.released) != (after.primary, after.closed, after.released)
+    return _location_fields(before) != _location_fields(after)

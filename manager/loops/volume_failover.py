@@ -29,8 +29,10 @@ from manager.state.disruption import find_unhealthy_sibling_task
 from manager.state.lookup import node_name
 from manager.state.slots import should_task_run, shut_down_task
 from manager.state.specs import task_spec
+from manager.state.volume_lineage import describe_placement_conflict
 from manager.state.volume_losses import record_volume_loss
 from manager.state.volumes import (
+    NO_ELIGIBLE_NODE,
     assign_volume_primary,
     colocated_volumes,
     desired_placement_spec,
@@ -48,6 +50,7 @@ from manager.validation.version_skew import find_outdated_manager
 
 UPGRADE_POLL_INTERVAL = timedelta(minutes=1)  # while some manager is too old to support placements
 _STATE_WITH_DATA = VolumeState(epoch=1)
+OUTAGE_TIMEOUT_FACTOR = 5  # multiplies the failover timeout after a cluster-wide outage
 REQUEUE_MARGIN = 0.05  # seconds added to a timeout, so that it has expired on requeue
 
 
@@ -144,12 +147,12 @@ class VolumePlacementLoop:
         updated = replace(
             placement, spec=desired_placement_spec(view, placement.spec.name) or placement.spec, states=states
         )
-        successor, delay = self._failover_target(view, updated)
-        updated = (
-            _fail_over(view, updated, successor)
-            if successor
-            else volume_moves.advance_volume_move(view, updated, blockers, target_id)
-        )
+        has_conflict = bool(describe_placement_conflict(view, updated))
+        successor, delay = ("", 0.0) if has_conflict else self._failover_target(view, updated)
+        if successor:
+            updated = _fail_over(view, updated, successor)
+        elif not has_conflict:
+            updated = volume_moves.advance_volume_move(view, updated, blockers, target_id)
         updated, remaining = release_volume_if_node_lost(
             view, replace(updated, replicas=select_replica_nodes(view, updated, preferred)), self._heartbeat_age
         )
@@ -179,8 +182,8 @@ class VolumePlacementLoop:
             return next(
                 (node.id for node in failover_candidates(view, placement) if lost and is_node_ready(view, node.id)), ""
             ), 0
-        timeout = placement.spec.failover_after / 10**9
         for node in failover_candidates(view, placement):
+            timeout = self._failover_timeout(placement, node.id)
             waits_for = (placement.primary,) if is_node_ready(view, node.id) else (placement.primary, node.id)
             if (remaining := max(timeout - self._heartbeat_age(id) for id in waits_for)) > 0:
                 return "", remaining + REQUEUE_MARGIN
@@ -188,12 +191,28 @@ class VolumePlacementLoop:
                 return node.id, 0  # even if unschedulable: the volume then moves without data loss
         return "", 0
 
+    def _failover_timeout(self, placement: VolumePlacement, replica_id: str) -> float:
+        """Return the failover timeout in seconds. It is longer after a cluster-wide outage, because the primary may be booting.
+
+        The signs of such an outage are that the replica's node has restarted, and that this leader has never heard from the primary.
+        """
+        leader_age = self._heartbeat_age("")  # no node has this ID
+        is_outage = placement.states[replica_id].restarted and self._heartbeat_age(placement.primary) >= leader_age
+        return placement.spec.failover_after / 10**9 * (OUTAGE_TIMEOUT_FACTOR if is_outage else 1)
+
 
 def _relevant_node_fields(node: object) -> object:
     if not isinstance(node, Node):
         return None
     description = node.description
-    return node.status.state, node.spec, description.features, description.engine.labels, description.free_space
+    return (
+        node.status.state,
+        node.spec,
+        description.features,
+        description.engine.labels,
+        description.free_space,
+        description.volume_copies,
+    )
 
 
 def _relevant_placement_fields(placement: object) -> object:
@@ -236,7 +255,7 @@ def _backfill_placements(view: StoreView, service_id: str) -> Iterator[Change | 
             if name not in created and find_volume_placement(view, name) is None:
                 holders = nodes_with_volume(view, name, service_id)
                 node_id = task.node_id if task.node_id in holders else next(iter(holders), task.node_id)
-                if placement := assign_volume_primary(view, name, node_id):
+                if holders != NO_ELIGIBLE_NODE and (placement := assign_volume_primary(view, name, node_id)):
                     created[name] = placement
     if created and find_outdated_manager(view, VOLUME_PLACEMENTS):
         yield Requeue(f"service:{service_id}", view.now + UPGRADE_POLL_INTERVAL)

@@ -141,6 +141,8 @@ def _complete_move(view: StoreView, placement: VolumePlacement) -> VolumePlaceme
     """Promote the target. A revert resolves the loss whose data it reinstates."""
     reinstated = SetAsideVolume(placement.move_target, placement.revert_to)
     losses = [loss for loss in placement.losses if find_abandoned_data(view, placement, loss) != reinstated]
+    if placement.revert_to:  # the set-aside data may be of another lineage
+        placement = replace(placement, lineage="", chosen=True)
     return replace(promote_replica(placement, placement.move_target), revert_to=placement.revert_to, losses=losses)
 
 

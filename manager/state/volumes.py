@@ -2,7 +2,8 @@
 
 A task with pinned volumes, such as one started by `shoal up`, runs on their primary node and waits for that node. Other tasks can
 run anywhere. A placement (`VolumePlacement`) is recorded when the first task that mounts the volume is assigned. Until then, the
-volume is assumed to be on the nodes that report it. manager/loops/volume_failover.py handles failover and moves.
+volume is assumed to be on the nodes that report it. manager/state/volume_lineage.py decides which of their copies is current, and
+manager/loops/volume_failover.py handles failover and moves.
 """
 
 from __future__ import annotations
@@ -26,14 +27,22 @@ from common.model import (
     VolumePlacementSpec,
     VolumeState,
 )
-from common.model.base import EPOCH
 from common.model.list_index import find_entries
 from common.model.shared import Mount
+from common.model.volume_copy import VOLUME
 from common.specs.volume_labels import SLOT_TEMPLATE, parse_placement_spec, volume_placement_labels
 from common.specs.volume_placement import has_volume_affinity, is_placeable_volume, single_writer_mounts
 from manager.state.lookup import node_name
 from manager.state.slots import should_task_run
 from manager.state.specs import task_spec
+from manager.state.volume_lineage import (
+    describe_candidate_conflict,
+    describe_placement_conflict,
+    find_candidate_copies,
+    find_replica_states,
+    next_primary_epoch,
+)
+from manager.state.volume_losses import record_volume_loss
 from manager.store.base import StoreView
 from manager.store.indices import TEMPLATE_KEY, base_slot_key
 
@@ -201,20 +210,39 @@ def desired_placement_spec(view: StoreView, name: str) -> VolumePlacementSpec | 
 
 
 def nodes_with_volume(view: StoreView, name: str, service_id: str) -> frozenset[str]:
-    """Return the IDs of the nodes that have the volume's data, or an empty set if there is no data yet.
+    """Return the IDs of the nodes that have the volume's data, an empty set if there is no data yet, or NO_ELIGIBLE_NODE.
 
-    If several nodes report the volume and no placement applies, prefer the node where the service last ran.
+    If several nodes have a candidate and no placement applies, prefer the node where the service last ran.
     """
     placement = find_volume_placement(view, name)
-    if placement is not None and placement.closed:
-        return NO_ELIGIBLE_NODE
-    if placement is not None and placement.released:
-        return frozenset()
-    if placement is not None and (has_replica(view, placement) or _primary_has_volume(view, placement)):
-        return frozenset((placement.primary,))
-    node_ids = frozenset(node.id for node in view.find(Node, "volume", name))
+    if placement is not None:
+        if placement.closed or describe_placement_conflict(view, placement):
+            return NO_ELIGIBLE_NODE
+        if placement.released:
+            return frozenset()
+        if _pins_to_primary(view, placement):
+            return frozenset((placement.primary,))
+    candidates = find_candidate_copies(view, name, placement)
+    node_ids = frozenset(node.id for node, copy in candidates if copy.kind == VOLUME)
     recent = (task.node_id for task in view.latest(Task, "service", service_id) if task.node_id in node_ids)
-    return frozenset((latest,)) if len(node_ids) > 1 and (latest := next(recent, "")) else node_ids
+    if len(candidates) > 1 and (latest := next(recent, "")):
+        return frozenset((latest,))
+    return NO_ELIGIBLE_NODE if describe_candidate_conflict(name, candidates) else node_ids
+
+
+def _pins_to_primary(view: StoreView, placement: VolumePlacement) -> bool:
+    has_data = bool(placement.lineage or placement.chosen) and view.get(Node, placement.primary) is not None
+    return has_data or has_replica(view, placement) or _primary_has_volume(view, placement)
+
+
+def find_volume_conflict(view: StoreView, name: str) -> str:
+    """Explain why it is unclear which node has the volume's current data, and how to decide it. Return "" if it is clear."""
+    placement = find_volume_placement(view, name)
+    if placement is not None:
+        conflict = describe_placement_conflict(view, placement)
+        if conflict or placement.released or _pins_to_primary(view, placement):
+            return conflict
+    return describe_candidate_conflict(name, find_candidate_copies(view, name, placement))
 
 
 def slot_has_volume_data(view: StoreView, service: Service, task: Task) -> bool:
@@ -226,11 +254,7 @@ def slot_has_volume_data(view: StoreView, service: Service, task: Task) -> bool:
 
 def has_replica(view: StoreView, placement: VolumePlacement) -> bool:
     """Return whether another node has a replica, in which case the volume must not be recreated empty."""
-    return any(
-        state.taken_at != EPOCH and view.get(Node, id)
-        for id, state in placement.states.items()
-        if id != placement.primary
-    )
+    return bool(find_replica_states(view, placement))
 
 
 def _primary_has_volume(view: StoreView, placement: VolumePlacement) -> bool:
@@ -244,6 +268,8 @@ def _primary_has_volume(view: StoreView, placement: VolumePlacement) -> bool:
 def explain_volume_pinning(view: StoreView, name: str, ids: Iterable[str]) -> str:
     """Explain why a task cannot run elsewhere, as in "volume data is on node db1, which is down"."""
     placement = find_volume_placement(view, name)
+    if ids == NO_ELIGIBLE_NODE and (conflict := find_volume_conflict(view, name)):
+        return conflict
     if placement is not None and placement.closed:
         return f"volume {name} is moving to {describe_nodes(view, (placement.move_target,))}"
     if placement is not None and has_replica(view, placement) and view.get(Node, placement.primary) is None:
@@ -314,11 +340,15 @@ def assign_volume_primary(view: StoreView, name: str, node_id: str) -> VolumePla
             id=random_object_id(),
             spec=desired_placement_spec(view, name) or VolumePlacementSpec(name=name),
             primary=node_id,
+            epoch=next_primary_epoch(view, name, node_id, 1),
         )
     if before.primary == node_id:
         return None
     states = {before.primary: VolumeState(epoch=before.epoch), **before.states} if before.released else before.states
-    return replace(before, primary=node_id, epoch=before.epoch + 1, released=False, states=states)
+    if before.lineage and not before.released and not before.spec.reprovision:
+        before = record_volume_loss(view, before, "its node was removed")
+    epoch = next_primary_epoch(view, name, node_id, before.epoch + 1)
+    return replace(before, primary=node_id, epoch=epoch, lineage="", chosen=False, released=False, states=states)
 
 
 def awaits_volume_move(view: StoreView, service: Service, task: Task) -> bool:

@@ -221,6 +221,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "role": _index_on("spec.role")(lambda node: (node.spec.role,)),
         "taken": _index_on("description.taken_ports")(lambda node: node.description.taken_ports),
         "volume": _index_on("description.volumes")(lambda node: node.description.volumes or ()),
+        "volume_copy": _index_on("description.volume_copies")(lambda node: node.description.volume_copies or ()),
         "network": _index_on("attached_containers", "attachments")(
             lambda node: dict.fromkeys(entry.network_id for entry in (*node.attached_containers, *node.attachments))
         ),

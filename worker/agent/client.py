@@ -215,7 +215,7 @@ class ManagerSession:
             group.create_task(self._send_statuses(conn), name="send statuses")
             group.create_task(self.locator.report_blobs_to_manager(conn.send), name="shared cache")
             group.create_task(self.usage.send_reports(conn.send), name="send usage")
-            group.create_task(self.volumes.stream_volume_states(conn.send), name="send volume states")
+            group.create_task(self.volumes.stream_volume_states(conn.send_with_description), name="send volume states")
             group.create_task(self._ack_endpoints(conn, processor), name="acknowledge endpoints")
             async for message in conn.messages(processor.record_leader_ack):
                 self._handle_message(message, processor, logs, dialer)

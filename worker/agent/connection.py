@@ -94,6 +94,11 @@ class ManagerConnection:
                 self._heartbeat_now.set()
             self._heartbeat_interval, self._silence_timeout = beat.heartbeat, beat.silence_timeout
 
+    async def send_with_description(self, message: wire.Message) -> None:
+        """Send a message, followed by any urgent change of the node description, without waiting for the next heartbeat."""
+        await self.send(message)
+        self._heartbeat_now.set()
+
     async def send_heartbeats(
         self,
         timestamp: Callable[[], float],
@@ -110,8 +115,8 @@ class ManagerConnection:
         sent, last_urgent, checked_at = self._initial_description, None, loop.time()
         on_sent(sent)
         while True:
-            self._heartbeat_now.clear()
             await wait_event(self._heartbeat_interval, self._heartbeat_now)
+            self._heartbeat_now.clear()
             await self.send(wire.Heartbeat(at=timestamp()))
             if urgent() == last_urgent and loop.time() - checked_at < min(
                 DESCRIBE_INTERVAL, 2.5 * self._silence_timeout

@@ -16,11 +16,10 @@ from common.aio.keyed_tasks import KeyedTasks
 from common.aio.supervise import describe_failure
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import Unavailable
-from common.model import Task, TaskState, VolumePlacement, VolumeState
+from common.model import NodeDescription, Task, TaskState, VolumePlacement, VolumeState
 from common.model.shared import Mount
 from common.protocol import wire
 from common.specs.volume_labels import SLOT_TEMPLATE, volume_placement_labels
-from worker.agent.naming import TASK_NAME_LABEL
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.waiters import RecurringEvent
 from worker.storage.replication.free_space import FreeSpaceReporter, available_replica_space
@@ -85,9 +84,6 @@ class TaskVolumes:
         names = [name for name, placement in placed if name in pinned or placement.primary == self._node_id()]
         if not names:
             return  # the task must start even while replication is failing
-        await self._replicator.ensure_ready(())  # wait for the replica store to load after startup
-        for name in names:
-            self._check_not_lost(self._placements[name])
         await self._replicator.ensure_ready(names)
 
     async def _wait_for_cutover(self, task: Task, name: str) -> None:
@@ -100,18 +96,17 @@ class TaskVolumes:
         await self._replicator.ensure_demoted(name)
 
     async def wait_for_predecessor(self, container: Container) -> None:
-        """Wait until no earlier task of the same slot writes to the container's volumes.
+        """Wait until no task that is being shut down writes to the container's volumes.
 
-        Managers do not wait for tasks on an unreachable node to stop. When the node reconnects, it therefore receives the old task's
-        stop and the new task together. Raises Unavailable if the waiting task is itself shut down.
+        A node receives the old task's stop and the new task together if the service was renamed, or if the node was unreachable.
+        Raises Unavailable if the waiting task is itself shut down.
         """
         names = [point.name for point in container.record.mounts if point.rw and point.name in self._placements]
-        slot = _slot_name(container)
         predecessors = [
             other
             for name in names
             for other in self._quiescer.find_writers(name)
-            if other is not container and _slot_name(other) == slot and self._is_shutting_down(other)
+            if other is not container and TASK_LABEL in other.labels and self._is_shutting_down(other)
         ]
         if alive := [other for other in predecessors if other.is_alive]:
             exited = asyncio.create_task(_wait_for_exit(alive))
@@ -129,25 +124,14 @@ class TaskVolumes:
         task = self._tasks.get(container.labels.get(TASK_LABEL, ""))
         return task is None or task.desired_state.order >= TaskState.SHUTDOWN.order
 
-    def _check_not_lost(self, placement: VolumePlacement) -> None:
-        """Raise Unavailable if the primary's data was deleted or lost, so that a new, empty volume cannot overwrite the replicas."""
-        if (
-            placement.states
-            and not placement.revert_to
-            and placement.primary == self._node_id()
-            and not self._replicator.volume_states()[placement.spec.name].epoch
-        ):
-            name = placement.spec.name
-            raise Unavailable(
-                f"the data of volume {name} no longer exists on this node: waiting for failover to a replica",
-                ("volume", name),
-            )
-
     def request_report(self) -> None:
         """Trigger a state report, because a task may have created a volume."""
         self._replicator.changed.set()
 
     # -- reporting
+
+    def describe(self, node: NodeDescription) -> NodeDescription:
+        return replace(node, volume_copies=self._replicator.roles.inventory.report())
 
     async def stream_volume_states(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:
         """Send the state of all volumes, and then each change."""
@@ -241,10 +225,6 @@ async def _wait_for_exit(containers: Iterable[Container]) -> None:
     for container in containers:
         async for _ in container.iter_runs():
             pass
-
-
-def _slot_name(container: Container) -> str:
-    return container.labels.get(TASK_NAME_LABEL, "").rpartition(".")[0]  # the name is SERVICE.SLOT.ID
 
 
 def _pinned_volumes(task: Task) -> set[str]:

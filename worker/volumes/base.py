@@ -63,6 +63,9 @@ class VolumeStore(Protocol):
 
     def get(self, name: str) -> VolumeInfo: ...
 
+    def label_restored_volume(self, name: str, labels: Mapping[str, str]) -> None:
+        """Give a volume that was restored from a backup the labels of a mount, unless it has labels of its own."""
+
     def list(self) -> Sequence[VolumeInfo]:
         """Return the volumes sorted by name. The same object is returned until a volume is added or removed."""
 

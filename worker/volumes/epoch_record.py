@@ -1,7 +1,6 @@
 """Defines the file, stored next to a volume's data, that records the lineage and the epoch of that data.
 
-A lineage is one history of data. It starts with an empty volume, and its ID stays with every replica, set-aside copy and backup. The
-epoch orders the copies of one lineage: it increases whenever the primary changes.
+common/model/volume_copy.py explains both terms.
 """
 
 from __future__ import annotations

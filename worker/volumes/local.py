@@ -34,7 +34,7 @@ from worker.images.jobs import run_subprocess_job
 from worker.images.layout import remove_tree, translate_disk_full
 from worker.images.overlay import mounts_below
 from worker.runtime.syscalls import MNT_DETACH, UMOUNT_NOFOLLOW, open_in_root, syncfs, unmount
-from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo, check_volume_driver
+from worker.volumes.base import ANONYMOUS_LABEL, FIRST_CREATED, VolumeInfo, check_volume_driver
 from worker.volumes.epoch_record import (
     EPOCH_FILE,
     TRANSITION_DIR,
@@ -51,12 +51,17 @@ log = structlog.get_logger()
 
 class LocalVolumeStore:
     def __init__(self, settings: DaemonSettings, events: EventBus) -> None:
+        self.changed = asyncio.Event()  # set when a volume is created, renamed or removed
         self._directory = settings.root / "volumes"
         self._events = events
         self._volumes: dict[str, VolumeInfo] = {}
         self._list_cache: Sequence[VolumeInfo] | None = None  # reset when a volume is added or removed
         self._epoch_records: dict[str, VolumeEpochRecord] = {}
         self._primary_epochs: Mapping[str, int] = {}
+        self._established: Collection[str] = ()  # primaries whose lineage the managers have recorded
+        self._deleted_lineages: dict[str, str] = {}
+        self.being_restored: set[str] = set()
+        self._populated: set[str] = set()  # volumes that were seen to contain files
         self._load_errors: dict[str, str] = {}  # volumes whose records are unreadable; their data is left untouched
         self._users: dict[str, set[str]] = {}
         self._active_users: dict[str, set[str]] = {}  # users that need the volume mounted
@@ -143,9 +148,12 @@ class LocalVolumeStore:
         self._require_idle(name) if set_aside else self._require_name_free(name)
         staging = self._directory / f".new-{random_hex_id()[:12]}"
         try:
+            self.being_restored.add(name)
             await asyncio.to_thread((staging / "_data").mkdir, parents=True, mode=0o755)
             yield staging / "_data"
             if set_aside and name in self._volumes:
+                replaced = self._volumes[name].labels or {}
+                labels = {**{key: value for key, value in replaced.items() if key != FIRST_CREATED}, **(labels or {})}
                 await self.rename_stale_volume(name, self._primary_epochs.get(name) or 1)
             async with self._locks[name]:
                 self._require_name_free(name)
@@ -156,13 +164,42 @@ class LocalVolumeStore:
                 )
                 await self._create(name, {}, dict(labels or {}), record, staging)
         finally:
+            self.being_restored.discard(name)
+            self.changed.set()
             await remove_tree(staging)
+
+    def label_restored_volume(self, name: str, labels: Mapping[str, str]) -> None:
+        """Give a restored volume the labels of a mount, as if that mount had created it. Volumes with labels of their own keep them."""
+        info = self._volumes.get(name)
+        if info is not None and labels and (info.labels or {}).keys() == {FIRST_CREATED}:
+            info = msgspec.structs.replace(info, labels={**labels, **(info.labels or {})})
+            with translate_disk_full("the volume"):
+                write_file_atomically(self._directory / name / "volume.json", msgspec.json.encode(info))
+            self._volumes[name], self._list_cache = info, None
 
     # -- epochs, promotion and demotion
 
-    def set_primary_epochs(self, epochs: Mapping[str, int]) -> None:
-        """Set the epoch, by volume name, of each volume whose primary is this node. Volumes created later start at that epoch."""
-        self._primary_epochs = epochs
+    def set_primary_epochs(self, epochs: Mapping[str, int], established: Collection[str] = ()) -> None:
+        """Set the epoch, by volume name, of each volume whose primary is this node.
+
+        Volumes created later start at that epoch, except for the `established` names: their data exists, and a new volume is not it.
+        """
+        self._primary_epochs, self._established = epochs, established
+        self._deleted_lineages = {name: id for name, id in self._deleted_lineages.items() if name in epochs}
+
+    def deleted_lineages(self) -> Mapping[str, str]:
+        """Return, by name, the lineage of each primary's volume that was removed on request since the daemon started."""
+        return self._deleted_lineages
+
+    def is_empty(self, name: str) -> bool:
+        """Return whether the volume has no files. Once it was seen to have some, it is not checked again."""
+        if name in self._populated or self.get(name).options:
+            return False
+        with suppress(OSError), os.scandir(self._data_dir(name)) as entries:
+            if next(entries, None) is None:
+                return True
+        self._populated.add(name)
+        return False
 
     def epoch_records(self) -> Mapping[str, VolumeEpochRecord]:
         return self._epoch_records
@@ -181,21 +218,31 @@ class LocalVolumeStore:
             self._write_epoch_record(name, record)
         return VolumeIdentity(record.lineage, record.epoch)
 
-    def _new_record(self, name: str, lineage: str = "") -> VolumeEpochRecord | None:
-        epoch = self._primary_epochs.get(name)
-        return VolumeEpochRecord(epoch=epoch, lineage=lineage or new_lineage_id()) if epoch else None
+    def _new_record(self, name: str) -> VolumeEpochRecord | None:
+        epoch = 0 if name in self._established else self._primary_epochs.get(name, 0)
+        return VolumeEpochRecord(epoch=epoch, lineage=new_lineage_id()) if epoch else None
 
-    def record_epoch(self, name: str, epoch: int, handover: VolumeHandover | None = None) -> None:
-        record = VolumeEpochRecord(epoch=epoch, handover=handover, lineage=self.ensure_identity(name).lineage)
+    def record_epoch(self, name: str, epoch: int, handover: VolumeHandover | None = None, lineage: str = "") -> None:
+        """Record the epoch of the volume's data. A volume without a lineage joins `lineage`, or starts a new one."""
+        previous = self._epoch_records.get(name)
+        lineage = (previous.lineage if previous else "") or lineage or new_lineage_id()
+        record = VolumeEpochRecord(epoch=epoch, handover=handover, lineage=lineage)
         if self._epoch_records.get(name) != record:
             self._write_epoch_record(name, record)
+
+    def expire_restore(self, name: str) -> None:
+        """End a restored volume's precedence over the replica, because the volume has continued on another node."""
+        if (record := self._epoch_records.get(name)) and record.restored_at:
+            self._write_epoch_record(name, VolumeEpochRecord(epoch=0, lineage=record.lineage))
 
     def _write_epoch_record(self, name: str, record: VolumeEpochRecord) -> None:
         with translate_disk_full("the volume"):
             write_file_atomically(self._directory / name / EPOCH_FILE, msgspec.json.encode(record))
         self._epoch_records[name] = record
 
-    async def create_from_replica(self, name: str, content: Path, labels: Mapping[str, str], lineage: str) -> None:
+    async def create_from_replica(
+        self, name: str, content: Path, labels: Mapping[str, str], record: VolumeEpochRecord
+    ) -> None:
         """Atomically create a volume from `content`, a replica's data directory under `replicas_dir`. Raises Conflict."""
         async with self._locks[name]:
             self._require_name_free(name)
@@ -203,7 +250,7 @@ class LocalVolumeStore:
             await asyncio.to_thread(staging.mkdir, exist_ok=True)
             if content.exists():
                 os.rename(content, staging / "_data")
-            await self._create(name, {}, dict(labels), self._new_record(name, lineage), staging)
+            await self._create(name, {}, dict(labels), record, staging)
 
     async def move_out(self, name: str, destination: Path) -> None:
         """Atomically move the volume's whole directory to `destination`, which removes the volume. Raises Conflict if it is in use."""
@@ -222,14 +269,18 @@ class LocalVolumeStore:
         async with self._locks[name]:
             info = self.get(name)
             self._require_idle(name)
-            names = (f"{name[:230]}.before-{epoch}{suffix}" for suffix in ("", *(f"-{n}" for n in range(2, 1000))))
-            new_name = next(free for free in names if free not in self._volumes)
+            new_name = self.choose_set_aside_name(name, epoch)
             record = self._epoch_records.get(name) or VolumeEpochRecord(epoch=0)
             self._write_epoch_record(
                 name, VolumeEpochRecord(epoch=record.epoch, lineage=record.lineage, original_name=name)
             )
             self._rename(info, new_name)
         return new_name
+
+    def choose_set_aside_name(self, name: str, epoch: int) -> str:
+        """Return an unused name for data of the volume that predates the given epoch."""
+        names = (f"{name[:230]}.before-{epoch}{suffix}" for suffix in ("", *(f"-{n}" for n in range(2, 1000))))
+        return next(free for free in names if free not in self._volumes)
 
     async def reinstate_volume(self, aside: str, name: str, epoch: int) -> None:
         """Make the set-aside volume `aside` the volume `name` again, in the given epoch. Raises Conflict if it is in use."""
@@ -299,6 +350,7 @@ class LocalVolumeStore:
         if record:
             self._epoch_records[name] = record
         self._volumes[name], self._list_cache = info, None
+        self._populated.discard(name)
         self._publish_event("create", name)
         return info
 
@@ -379,7 +431,9 @@ class LocalVolumeStore:
             trash = self._directory / f".old-{random_hex_id()[:16]}"
             os.rename(self._directory / name, trash)
             del self._volumes[name]
-            self._epoch_records.pop(name, None)
+            self._populated.discard(name)
+            if (record := self._epoch_records.pop(name, None)) and record.epoch and not record.original_name:
+                self._deleted_lineages[name] = record.lineage
             self._list_cache = None
         self._publish_event("destroy", name)
         await remove_tree(trash)
@@ -421,6 +475,8 @@ class LocalVolumeStore:
 
     def _publish_event(self, action: str, name: str, **attributes: str) -> None:
         self._events.publish("volume", action, name, {"driver": "local", **attributes})
+        if action in ("create", "destroy"):
+            self.changed.set()
 
 
 def _sync_filesystem(directory: Path) -> None:

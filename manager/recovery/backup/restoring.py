@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import InvalidArgument, Unavailable
-from common.model import Cluster, Node
+from common.model import Cluster, Node, VolumePlacement
 from common.model.node import ManagerStatus
 from common.protocol.cluster_backup import ClusterBackupContent
 from manager.auth.ca import removal
@@ -72,11 +72,15 @@ def _restore_changes(view: StoreView, vault: Vault, node_id: str, address: str) 
     if vault.find_key(cluster.next_key) is None:  # the manager that took the backup did not have this key yet
         cluster = replace(cluster, next_key="")
     yield PutObject(removal.rotate_grant_salt(cluster))
-    for node in view.all(Node):
-        if node.id != node_id and removal.effective_role(node) == "manager":
+    # Volumes may have moved since the backup. Their tasks wait until the nodes have reported (manager/state/volume_lineage.py).
+    yield from (PutObject(replace(placement, unverified=True)) for placement in view.all(VolumePlacement))
+    nodes = {node.id: replace(node, description=replace(node.description, from_backup=True)) for node in view.all(Node)}
+    local = nodes.pop(node_id, None) or new_manager_node(node_id)
+    for node in nodes.values():
+        if removal.effective_role(node) == "manager":
             spec = replace(node.spec, role="worker")
-            yield PutObject(replace(node, spec=spec, manager_status=None, was_manager=False, demoted_at=view.now))
-    local = view.get(Node, node_id) or new_manager_node(node_id)
+            node = replace(node, spec=spec, manager_status=None, was_manager=False, demoted_at=view.now)
+        yield PutObject(node)
     status = ManagerStatus(leader=True, reachability="reachable", addr=address)
     yield PutObject(replace(local, spec=replace(local.spec, role="manager"), was_manager=True, manager_status=status))
 

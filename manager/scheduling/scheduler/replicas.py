@@ -15,6 +15,7 @@ from common.text.sizes import format_size
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.state.lookup import node_name, summarize_names
+from manager.state.volume_lineage import find_replica_states
 from manager.state.volume_topology import find_sole_manager
 from manager.state.volumes import colocated_volumes, is_node_ready, services_pinned_to_volume
 from manager.store.base import StoreView
@@ -146,9 +147,7 @@ def select_next_primary(view: StoreView, group: Sequence[VolumePlacement], exclu
 
 def failover_candidates(view: StoreView, placement: VolumePlacement) -> Iterator[Node]:
     """Yield the eligible nodes that have a replica, newest data first."""
-    replicas = {
-        id: state for id, state in placement.states.items() if id != placement.primary and state.taken_at != EPOCH
-    }
+    replicas = find_replica_states(view, placement)
     for id in sorted(replicas, key=lambda id: (replicas[id].epoch, replicas[id].taken_at, id), reverse=True):
         if (node := view.get(Node, id)) is not None and satisfies_constraints(view, placement, node):
             yield node

@@ -48,6 +48,7 @@ import manager.api.summaries
 import manager.api.swarm
 import manager.api.tokens
 import manager.api.users
+import manager.api.volume_choice
 import manager.api.volume_losses
 import manager.api.volumes
 import manager.auth.ca.external
@@ -378,6 +379,7 @@ API: dict[str, Any] = {
     "doctor response": common.protocol.checkup.CheckupReport,
     "node absence response": common.protocol.checkup.NodeStopImpact,
     "volume create request": worker.api.volumes.VolumeCreateRequest,
+    "volume choice request": manager.api.volume_choice.ChooseVolumeRequest,
     "volume move request": manager.api.volumes.MoveVolumeRequest,
     "volume revert request": manager.api.volume_losses.RevertVolumeRequest,
     "volume settings request": manager.api.volumes.VolumeSettingsRequest,

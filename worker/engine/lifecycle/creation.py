@@ -164,6 +164,8 @@ async def _create_subpath(directory: Path, point: MountPoint) -> None:
 
 async def _ensure_volume(deps: ContainerDeps, point: MountPoint) -> None:
     """Create the volume if it is missing. If the mount has driver options, they must match those of an existing volume."""
+    if not point.anonymous and EXTERNAL_LABEL not in point.labels:
+        deps.volumes.label_restored_volume(point.name, point.labels)
     if not point.anonymous and not point.driver_options:
         with suppress(NotFound):
             deps.volumes.get(point.name)

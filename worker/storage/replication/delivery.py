@@ -32,9 +32,12 @@ class VolumeReplicaClient:
         self._address = address
         self._path = f"{REPLICATION_PATH}{volume}"
 
-    async def get_snapshot_id(self) -> str:
-        """Return the ID of the snapshot that the replica holds, or "" if it has no complete snapshot."""
-        async with asyncio.timeout(_RESPONSE_TIMEOUT), self._request("GET", self._path) as response:
+    async def get_snapshot_id(self, lineage: str) -> str:
+        """Return the ID of the snapshot that the replica holds, or "" if it has no complete snapshot of `lineage`."""
+        async with (
+            asyncio.timeout(_RESPONSE_TIMEOUT),
+            self._request("GET", self._path, params={"lineage": lineage}) as response,
+        ):
             try:
                 return msgspec.json.decode(await response.read(), type=ReplicaStateResponse).id
             except msgspec.MsgspecError as error:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -18,7 +18,7 @@ from common.net.keepalive import enable_keepalive
 from worker.engine.container.waiters import RecurringEvent
 from worker.peers.server import PeerRoute
 from worker.storage.replication.manifest import FINGERPRINT_KEY_SIZE
-from worker.storage.replication.replica_store import ReplicaSyncCommit, VolumeReplicaStore
+from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaSyncCommit, VolumeReplicaStore
 
 REPLICATION_PATH = "/shoal/v1/copies/"
 _VOLUME_PATH = REPLICATION_PATH + "{name}"
@@ -36,12 +36,14 @@ class ReplicaStateResponse(msgspec.Struct):
 @dataclass(eq=False)
 class VolumeReplicaReceiver:
     """Handles sync requests from primaries.
-    `get_placement` returns a volume's placement if this node should hold a replica of it, otherwise None.
+    `get_placement` returns a volume's placement if this node should hold a replica of it, otherwise None. `begin_sync` takes a volume
+    name and the primary's lineage, and returns the snapshot that the sync starts from.
     """
 
     replica_store: VolumeReplicaStore
     get_placement: Callable[[str], VolumePlacement | None]
     placements_changed: RecurringEvent[None]
+    begin_sync: Callable[[str, str], Awaitable[ReplicaMetadata | None]]
     on_commit: Callable[[], None]
 
     def routes(self) -> Sequence[PeerRoute]:
@@ -69,8 +71,7 @@ class VolumeReplicaReceiver:
                 ) is None or placement.primary != peer.node_id:
                     await self.placements_changed.next_occurrence()
         name = self._authorize(request, peer)
-        async with self.replica_store.locks[name]:
-            metadata = await self.replica_store.prepare_for_sync(name)
+        metadata = await self.begin_sync(name, request.query.get("lineage", ""))
         return http.json_response(ReplicaStateResponse(metadata.id if metadata else ""))
 
     async def _handle_manifest(self, request: web.Request, peer: PeerIdentity) -> web.StreamResponse:

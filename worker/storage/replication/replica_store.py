@@ -94,6 +94,10 @@ class VolumeReplicaStore:
     def get(self, name: str) -> ReplicaMetadata | None:
         return self._replicas.get(name)
 
+    def was_contacted(self, name: str) -> bool:
+        """Return whether a primary has started to sync the replica since the daemon started."""
+        return name in self._open_for_sync
+
     async def recover(self, name: str) -> ReplicaMetadata | None:
         """Replay or discard interrupted syncs, and return the replica's metadata.
 

@@ -11,7 +11,7 @@ import os
 import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -23,7 +23,6 @@ from common.aio.supervise import describe_failure, run_with_restarts
 from common.aio.timeouts import wait_event
 from common.api.metrics import MetricsPage
 from common.errors import Unavailable
-from common.ids import random_hex_id
 from common.model import Task, VolumePlacement, VolumePlacementSpec, VolumeState
 from worker.engine.container.waiters import RecurringEvent
 from worker.host.locks import KeyedLocks
@@ -35,9 +34,9 @@ from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.receiver import VolumeReplicaReceiver, require_volume_primary
 from worker.storage.replication.replica_readers import VolumeReplicaReaders
 from worker.storage.replication.replica_store import ReplicaMetadata, VolumeReplicaStore
+from worker.storage.replication.roles import VolumeRoles
 from worker.storage.replication.slots import hold_slot
 from worker.storage.replication.sync import VolumeSync, VolumeSyncResult
-from worker.volumes.base import labels_for_replica
 from worker.volumes.epoch_record import VolumeHandover
 from worker.volumes.local import LocalVolumeStore
 
@@ -48,6 +47,7 @@ _HOOK_COOLDOWN_FACTOR = 20  # the same, for time spent in hooks
 _SYNC_SPACING_FACTOR = 5  # syncs start at least this multiple of their duration apart
 _SIZE_POLL_INTERVAL = 600.0  # seconds
 _RETRY_DELAY = 10.0  # seconds
+_ADOPTION_TIMEOUT = 60.0  # seconds for which a task waits for the managers to confirm its volume's data
 
 log = structlog.get_logger()
 
@@ -75,13 +75,12 @@ class VolumeReplicator:
         wait_for_lease: Callable[[], Awaitable[None]] = _no_wait,
         wait_until_promotable: Callable[[str], Awaitable[None]] = _no_wait,
     ) -> None:
-        self.changed = asyncio.Event()
+        self.changed = volumes.changed
         self._volumes = volumes
         self._quiescer = quiescer
         self._peers = peers
         self._node_id = node_id
         self._wait_for_lease = wait_for_lease
-        self._wait_until_promotable = wait_until_promotable
         self._replica_store = VolumeReplicaStore(volumes.replicas_dir, self._find_seed_data)
         self.replica_readers = VolumeReplicaReaders(self._replica_store)
         self._loaded = asyncio.Event()
@@ -97,23 +96,30 @@ class VolumeReplicator:
         self._errors: dict[str, str] = {}
         self._pinned_replicas: dict[str, str] = {}  # by volume: the node that is backing up its replica
         self._locks = KeyedLocks()  # serialize work on each local volume
+        self.roles = VolumeRoles(
+            volumes,
+            self._replica_store,
+            self._locks,
+            quiescer,
+            self._release_volume,
+            wait_until_promotable,
+            self.changed.set,
+        )
         self._sync_slots = asyncio.Semaphore(max(1, (os.cpu_count() or 1) // 2))
 
     def routes(self) -> Sequence[PeerRoute]:
         return VolumeReplicaReceiver(
-            self._replica_store, self._replica_placement, self._placements_changed, self.changed.set
+            self._replica_store, self._replica_placement, self._placements_changed, self.begin_sync, self.changed.set
         ).routes()
 
     def set_desired(self, placements: Mapping[str, VolumePlacement], tasks: Mapping[str, Task]) -> None:
         """Apply this node's assignments. The keys of `placements` are ignored. `tasks`, keyed by ID, declare the volumes' hooks."""
         self._tasks = tasks
         self._placements = {placement.spec.name: placement for placement in placements.values()}
+        own = {name: placement for name in self._placements if (placement := self._own_placement(name))}
         self._volumes.set_primary_epochs(
-            {
-                name: placement.epoch
-                for name, placement in self._placements.items()
-                if placement.primary == self._node_id()
-            }
+            {name: placement.epoch for name, placement in own.items()},
+            {name for name, placement in own.items() if placement.lineage},
         )
         self.replica_readers.interrupt_unless(
             lambda name: (placement := self._replica_placement(name)) is not None and not placement.closed
@@ -139,9 +145,14 @@ class VolumeReplicator:
         load_error = self._volumes.load_errors().get(name) or self._replica_store.load_errors.get(name, "")
         state = VolumeState(preserved_volumes=aside, error=self._errors.get(name) or load_error)
         if replica is not None:
-            return replace(state, epoch=replica.epoch, taken_at=replica.taken_at, size=replica.size)
+            restarted = not self._replica_store.was_contacted(name)
+            return replace(
+                state, epoch=replica.epoch, taken_at=replica.taken_at, size=replica.size, restarted=restarted
+            )
         if record is not None and not record.original_name:
             return replace(state, epoch=record.epoch, size=self._sizes.get(name, 0))
+        if name in self._volumes.being_restored and (placement := self._own_placement(name)):
+            return replace(state, epoch=placement.epoch)  # a report of no data would trigger a failover
         return state
 
     def collect_metrics(self) -> MetricsPage:
@@ -154,12 +165,14 @@ class VolumeReplicator:
         )
         return page
 
-    # -- promotion
-
     async def ensure_ready(self, names: Sequence[str]) -> None:
         """Wait until a task may use these volumes on this node, or raise Unavailable. Volumes without a placement are always ready."""
         await self._loaded.wait()
         for name in names:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_ADOPTION_TIMEOUT):
+                    while (placement := self._own_placement(name)) and self.roles.awaits_managers(placement):
+                        await self._placements_changed.next_occurrence()
             if placement := self._placements.get(name):
                 await self._ensure_volume_ready(placement)
 
@@ -169,76 +182,26 @@ class VolumeReplicator:
             raise Unavailable(f"the primary of volume {name} is another node", ("volume", name))
         if placement.closed:
             raise Unavailable(f"volume {name} is being moved to another node", ("volume", name))
-        record = self._volumes.epoch_records().get(name)
-        # take the lock only if necessary, because a sync may hold it
-        if record is None or record.epoch != placement.epoch or record.handover:
-            await self._become_primary(placement)
+        await self.roles.prepare_for_task(placement)
 
     async def ensure_demoted(self, name: str) -> None:
         """Demote the volume if this node is its former primary, so that no task starts on the stale data. Raises Conflict."""
-        if not self._needs_demotion(name):
-            return
-        await self._loaded.wait()
-        async with self._locks[name], self._replica_store.locks[name]:
-            if self._needs_demotion(name):
-                await self._demote(name, self._placements[name])
-                self._record_error(name, "")
+        if (
+            (placement := self._placements.get(name))
+            and not self._own_placement(name)
+            and self.roles.is_stale(placement)
+        ):
+            await self._loaded.wait()
+            await self.roles.demote(placement, self._sizes.get(name, 0))
+            self._record_error(name, "")
 
-    def _needs_demotion(self, name: str) -> bool:
-        placement, record = self._placements.get(name), self._volumes.epoch_records().get(name)
-        if placement is None or record is None or record.restored_at:
-            return False
-        return placement.primary != self._node_id() and 0 < record.epoch < placement.epoch
+    def _own_placement(self, name: str) -> VolumePlacement | None:
+        placement = self._placements.get(name)
+        return placement if placement is not None and placement.primary == self._node_id() else None
 
-    def _needs_revert(self, placement: VolumePlacement) -> bool:
-        """Return whether the managers have made this node the primary so that it reinstates a set-aside volume."""
-        return not placement.move_target and placement.revert_to in self._volumes.epoch_records()
-
-    def _needs_promotion(self, placement: VolumePlacement) -> bool:
-        """Return whether this node is the primary but its data is from an older epoch. Such data must not be replicated."""
-        record = self._volumes.epoch_records().get(placement.spec.name)
-        is_older = (
-            record.epoch < placement.epoch
-            if record is not None
-            else self._replica_store.get(placement.spec.name) is not None
-        )
-        return placement.primary == self._node_id() and (is_older or self._needs_revert(placement))
-
-    async def _become_primary(self, placement: VolumePlacement) -> None:
-        """Make the newest local data, whether the replica or the existing volume, the volume of the current epoch."""
-        name = placement.spec.name
-        async with self._locks[name], self._replica_store.locks[name]:
-            record = self._volumes.epoch_records().get(name)
-            if record is not None and record.epoch == placement.epoch:
-                self._volumes.record_epoch(name, placement.epoch)
-                return
-            replica = await self._replica_store.recover(name)
-            if self._needs_revert(placement):
-                await self._wait_until_promotable(name)
-                await self._vacate_name(placement)
-                await self._replica_store.delete(name)  # the previous primary sets the same data aside
-                await self._volumes.reinstate_volume(placement.revert_to, name, placement.epoch)
-            elif replica is not None and (record is None or (record.epoch < replica.epoch and not record.restored_at)):
-                await self._wait_until_promotable(name)
-                await self._promote_replica(placement, replica)
-            elif self._volume_exists(name):
-                self._volumes.record_epoch(name, placement.epoch)
-                await self._replica_store.delete(name)  # the replica is older than the volume, or incomplete
-        self.changed.set()
-
-    async def _promote_replica(self, placement: VolumePlacement, replica: ReplicaMetadata) -> None:
-        name = placement.spec.name
-        await self._vacate_name(placement)
-        await self._volumes.create_from_replica(
-            name, self._replica_store.data_dir(name), replica.labels, replica.lineage
-        )
-        await self._replica_store.delete(name)
-        log.info("promoted replica to primary", volume=name, home=placement.epoch, taken=replica.taken_at.isoformat())
-
-    async def _vacate_name(self, placement: VolumePlacement) -> None:
-        if self._volume_exists(name := placement.spec.name):
-            await self._release_volume(name)
-            await self._volumes.vacate_name(name, placement.epoch)
+    async def begin_sync(self, name: str, lineage: str) -> ReplicaMetadata | None:
+        """Prepare this node's replica for a sync of `lineage`, and return the snapshot that it holds. Raises Conflict."""
+        return await self.roles.prepare_replica(self._placements[name], lineage)
 
     async def _release_volume(self, name: str) -> None:
         await self._quiescer.wait_for_stopping_tasks(name, self._tasks)
@@ -276,8 +239,8 @@ class VolumeReplicator:
         placement = self._placements.get(name)
         if placement is None:
             raise Unavailable(f"volume {name} has no placement on this node", ("volume", name))
-        if self._needs_promotion(placement):
-            raise Unavailable(f"the replica of volume {name} has not been promoted on this node yet", ("volume", name))
+        if not await self.roles.prepare_for_sync(placement):
+            raise Unavailable(f"the current data of volume {name} has not been promoted on this node yet", ("volume", name))
         if placement.revert_to:  # nothing is sent, and without a handover record the data is set aside
             self._volumes.record_epoch(name, placement.epoch)
             return
@@ -400,7 +363,7 @@ class VolumeReplicator:
             placement, started, delay = self._placements.get(name), time.monotonic(), SYNC_INTERVAL
             moving = placement.move_target if placement else ""
             node_ids = [id for id in self._sync_destinations(placement) if id != self._pinned_replicas.get(name)]
-            if not self._volume_exists(name) or (placement and self._needs_promotion(placement)):
+            if placement and node_ids and not await self.roles.prepare_for_sync(placement):
                 delay = _RETRY_DELAY
             elif placement and node_ids:
                 self._record_error(name, error := await self._try_sync(placement, node_ids))
@@ -439,11 +402,8 @@ class VolumeReplicator:
         while (placement := self._placements.get(name)) is not None:
             is_reconciled = False
             try:
-                if self._needs_promotion(placement):
-                    await self._become_primary(placement)
-                    self._record_error(name, "")
-                await self._clean_up_volume(name, placement)
-                is_reconciled = not self._needs_promotion(placement)
+                await self.apply_placement(placement)
+                is_reconciled = not (self._own_placement(name) and self.roles.needs_promotion(placement))
             except Exception as error:  # noqa: BLE001 (one volume must not stop the others)
                 self._record_error(name, describe_failure(error))
             if self._placements.get(name) is placement:
@@ -451,47 +411,16 @@ class VolumeReplicator:
                     return
                 await asyncio.sleep(_RETRY_DELAY)
 
-    async def _clean_up_volume(self, name: str, placement: VolumePlacement) -> None:
-        if placement.primary == self._node_id():
-            if (
-                self._volume_exists(name)
-                and name not in self._volumes.epoch_records()
-                and self._replica_store.get(name) is None
-            ):
-                self._volumes.record_epoch(name, placement.epoch)  # the volume predates its placement
-                self.changed.set()
-            return
-        await self.ensure_demoted(name)
-        if name in self._replica_store.get_all() and not self._is_replica_node(placement):
-            async with self._replica_store.locks[name]:
-                replica = self._replica_store.get(name)
-                if replica is None or replica.epoch <= placement.epoch:
-                    await self._replica_store.delete(name)
-                    self.changed.set()
-
-    async def _demote(self, name: str, placement: VolumePlacement) -> None:
-        """Turn a former primary's volume into a replica if the new primary received all of its data. Otherwise, set it aside."""
-        volumes = self._volumes
-        await self._release_volume(name)
-        handover = volumes.epoch_records()[name].handover
-        if (
-            handover is None
-            or (handover.to, handover.epoch) != (placement.primary, placement.epoch)
-            or self._quiescer.has_writer_since(name, handover.at)
-        ):
-            aside = await volumes.rename_stale_volume(name, placement.epoch)
-            log.warning("set aside volume data from a former primary", volume=name, aside=aside)
-            return
-        labels, size = labels_for_replica(volumes.get(name)), self._sizes.get(name, 0)
-        metadata = ReplicaMetadata(
-            id=random_hex_id()[:16],
-            epoch=handover.epoch - 1,
-            taken_at=handover.at,
-            size=size,
-            labels=labels,
-            lineage=volumes.epoch_records()[name].lineage,
-        )
-        await self._replica_store.convert_volume_to_replica(name, metadata, lambda path: volumes.move_out(name, path))
+    async def apply_placement(self, placement: VolumePlacement) -> None:
+        """Make one attempt to bring the volume's local data in line with its placement. Raises ShoalError, OSError."""
+        name = placement.spec.name
+        if placement.primary != self._node_id():
+            await self.ensure_demoted(name)
+            if not self._is_replica_node(placement):
+                await self.roles.drop_replica(placement)
+        elif self.roles.needs_promotion(placement):
+            await self.roles.promote(placement)
+            self._record_error(name, "")
 
     async def _poll_sizes(self) -> None:
         """Periodically measure the volumes that have no replicas. Syncs report the sizes of the others."""

@@ -165,7 +165,7 @@ class VolumeSync:
     async def _get_replica_manifest(self, node: VolumeReplicaClient, key: bytes) -> Path | None:
         """Return the manifest of the node's replica, fetching it if it is not stored locally. Return None if the node fails."""
         try:
-            self._snapshot_ids[node.id] = snapshot_id = await node.get_snapshot_id()
+            self._snapshot_ids[node.id] = snapshot_id = await node.get_snapshot_id(self._lineage)
             if snapshot_id and (cached := self._manifests_dir / snapshot_id).exists():
                 return cached
             fetched = self._manifests_dir / f".{node.id}"

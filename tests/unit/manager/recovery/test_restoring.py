@@ -50,7 +50,7 @@ async def test_restore_demotes_former_managers_and_keeps_other_state() -> None:
         ADDRESS,
         True,
     )
-    assert worker_node.version.index <= content.revision
+    assert (worker_node.spec.role, worker_node.description.from_backup) == ("worker", True)
 
 
 def test_restoring_standalone_node_creates_joinable_cluster() -> None:

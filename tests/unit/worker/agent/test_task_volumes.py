@@ -143,17 +143,8 @@ async def test_global_task_waits_while_its_volume_is_handed_over(harness: Volume
     await ready
 
 
-async def test_lost_volume_is_not_recreated_while_replicas_exist(harness: VolumeHarness) -> None:
-    harness.task_volumes.set_desired(Assignments(homes={"home": make_placement(states={"b": VolumeState(epoch=1)})}))
-    harness.replicator.states["data"] = VolumeState()
-    with pytest.raises(
-        Unavailable, match="the data of volume data no longer exists on this node: waiting for failover to a replica"
-    ):
-        await harness.task_volumes.ensure_ready(task(), ["data"])
-
-
 def container_of(task_id: str, status: str) -> Container:
-    labels = {TASK_LABEL: task_id, TASK_NAME_LABEL: f"db.3.{task_id}"}
+    labels = {TASK_LABEL: task_id, TASK_NAME_LABEL: f"service-of-{task_id}.3.{task_id}"}
     mount = SimpleNamespace(rw=True, type="volume", name="data")
     record: Any = SimpleNamespace(id=task_id, config=SimpleNamespace(labels=labels), mounts=[mount])
     return Container(record, replace(ContainerState(), status=status), Mock())

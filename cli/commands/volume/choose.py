@@ -1,0 +1,26 @@
+"""Implements `shoal volume choose`."""
+
+from __future__ import annotations
+
+from cli.api.urls import object_path
+from cli.commands.volume.manage import CLUSTER_VOLUMES_PATH
+from cli.flags import grammar
+from cli.flags.grammar import command
+from cli.flags.shared import name_argument
+from cli.session import CliSession
+
+
+@command(
+    usage="VOLUME NODE", examples=["shoal volume choose shop_data node2", "shoal volume choose --empty shop_data node3"]
+)
+@grammar.option("--empty", is_flag=True, help="Start with an empty volume on a node that has no data")
+@name_argument("VOLUME")
+@grammar.argument("node", metavar="NODE")
+@grammar.pass_session
+def choose(session: CliSession, name: str, node: str, empty: bool) -> None:
+    """Use this when a task waits because it is unclear which node has the current data.
+
+    The volume or replica on NODE becomes the primary. Nothing is copied, and volumes of that name on other nodes are not deleted.
+    """
+    session.client.post(object_path(CLUSTER_VOLUMES_PATH, name, "choose"), {"Node": node, "Empty": empty})
+    print(f"{name} {'starts empty' if empty else 'continues with the data'} on {node}")

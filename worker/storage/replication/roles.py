@@ -1,0 +1,212 @@
+"""Changes the role of a volume's data on this node: promotes it, demotes it, sets it aside or deletes it.
+
+Data is deleted or overwritten only if it is a replica that later data of the same lineage supersedes. Anything else is set aside.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+import structlog
+
+from common.errors import Conflict, Unavailable
+from common.ids import random_hex_id
+from common.model import VolumePlacement
+from common.model.volume_copy import DELETED, REPLICA, VOLUME, VolumeCopy, awaits_adoption, select_primary_copy
+from worker.host.locks import KeyedLocks
+from worker.storage.replication.inventory import VolumeInventory, describe_replica
+from worker.storage.replication.quiesce import VolumeQuiescer
+from worker.storage.replication.replica_store import ReplicaMetadata, VolumeReplicaStore
+from worker.volumes.base import labels_for_replica
+from worker.volumes.epoch_record import VolumeEpochRecord, new_lineage_id
+from worker.volumes.local import LocalVolumeStore
+
+log = structlog.get_logger()
+
+
+class VolumeRoles:
+    """`locks` serialize work on each volume. `release_volume` waits until no stopping task uses a volume."""
+
+    def __init__(
+        self,
+        volumes: LocalVolumeStore,
+        replicas: VolumeReplicaStore,
+        locks: KeyedLocks,
+        quiescer: VolumeQuiescer,
+        release_volume: Callable[[str], Awaitable[None]],
+        wait_until_promotable: Callable[[str], Awaitable[None]],
+        on_change: Callable[[], None],
+    ) -> None:
+        self.inventory = VolumeInventory(volumes, replicas)
+        self._volumes = volumes
+        self._replicas = replicas
+        self._locks = locks
+        self._quiescer = quiescer
+        self._release_volume = release_volume
+        self._wait_until_promotable = wait_until_promotable
+        self._on_change = on_change
+
+    # -- on the primary
+
+    def _select_copy(self, placement: VolumePlacement) -> VolumeCopy | None:
+        return select_primary_copy(placement, self.inventory.find_copies(placement.spec.name))
+
+    def _needs_revert(self, placement: VolumePlacement) -> bool:
+        """Return whether the managers have made this node the primary so that it reinstates a set-aside volume."""
+        return not placement.move_target and placement.revert_to in self._volumes.epoch_records()
+
+    def awaits_managers(self, placement: VolumePlacement) -> bool:
+        """Return whether the placement is about to change, because the managers lack this node's report or that of another."""
+        if placement.unverified or not placement.tracks_lineage:
+            return placement.unverified
+        if (copy := self._select_copy(placement)) is not None:
+            return awaits_adoption(placement, copy)
+        deleted = VolumeCopy(kind=DELETED, lineage=placement.lineage)
+        may_restart = placement.spec.reprovision or deleted in self.inventory.find_copies(placement.spec.name)
+        return bool(placement.lineage) and may_restart and not placement.states and not placement.revert_to
+
+    async def prepare_for_sync(self, placement: VolumePlacement) -> bool:
+        """Return whether the local volume holds the placement's data, and record its epoch if so. No other data is replicated."""
+        copy = self._select_copy(placement)
+        if copy is None or copy.kind != VOLUME or self.awaits_managers(placement) or self._needs_revert(placement):
+            return False
+        if self.needs_promotion(placement):
+            await self.promote(placement)
+        return True
+
+    def needs_promotion(self, placement: VolumePlacement) -> bool:
+        """Return whether the primary has the volume's data, but not yet as a volume of the current epoch."""
+        if self._needs_revert(placement):
+            return True
+        copy = self._select_copy(placement)
+        if copy is None or self.awaits_managers(placement):
+            return False
+        return copy.kind == REPLICA or copy.epoch != placement.epoch or copy.restored or not copy.lineage
+
+    async def prepare_for_task(self, placement: VolumePlacement) -> None:
+        """Make the volume usable for a task on its primary. Raises Unavailable if the task would get empty or older data."""
+        name, copy = placement.spec.name, self._select_copy(placement)
+        if self.awaits_managers(placement):
+            raise Unavailable(
+                f"the managers have not confirmed that this node has the current data of volume {name}",
+                ("volume", name),
+            )
+        if copy is None and not self._needs_revert(placement) and (placement.lineage or placement.states):
+            remedy = ": waiting for failover to a replica" if placement.states else ""
+            raise Unavailable(f"the data of volume {name} no longer exists on this node{remedy}", ("volume", name))
+        if self.needs_promotion(placement) or (
+            copy and copy.handed_to
+        ):  # otherwise avoid the lock, which a sync may hold
+            await self.promote(placement)
+
+    async def promote(self, placement: VolumePlacement) -> None:
+        """Make the selected local copy the volume of the current epoch."""
+        name = placement.spec.name
+        async with self._locks[name], self._replicas.locks[name]:
+            replica = await self._replicas.recover(name)
+            copy = self._select_copy(placement)
+            if self._needs_revert(placement):
+                await self._vacate_name(placement)
+                await self._replicas.delete(name)  # the previous primary sets the same data aside
+                await self._volumes.reinstate_volume(placement.revert_to, name, placement.epoch)
+            elif replica is not None and copy is not None and copy.kind == REPLICA:
+                await self._vacate_name(placement)
+                record = VolumeEpochRecord(
+                    epoch=placement.epoch, lineage=replica.lineage or placement.lineage or new_lineage_id()
+                )
+                await self._convert_replica(name, name, replica, record)
+                log.info(
+                    "promoted replica to primary", volume=name, home=placement.epoch, taken=replica.taken_at.isoformat()
+                )
+            elif copy is not None:
+                if replica is not None and (
+                    copy.restored or not copy.belongs_to(replica.lineage) or copy.epoch < replica.epoch
+                ):
+                    await self._set_replica_aside(placement, replica)
+                await self._replicas.delete(name)  # it is older than the volume, or incomplete
+                self._volumes.record_epoch(name, placement.epoch, lineage=placement.lineage)
+        self._on_change()
+
+    async def _vacate_name(self, placement: VolumePlacement) -> None:
+        await self._wait_until_promotable(name := placement.spec.name)
+        if name in self._volumes.names():
+            await self._release_volume(name)
+            await self._volumes.vacate_name(name, placement.epoch)
+
+    async def _convert_replica(self, name: str, to: str, replica: ReplicaMetadata, record: VolumeEpochRecord) -> None:
+        await self._volumes.create_from_replica(to, self._replicas.data_dir(name), replica.labels, record)
+        await self._replicas.delete(name)
+
+    async def _set_replica_aside(self, placement: VolumePlacement, replica: ReplicaMetadata) -> None:
+        name = placement.spec.name
+        aside = self._volumes.choose_set_aside_name(name, placement.epoch)
+        record = VolumeEpochRecord(epoch=replica.epoch, lineage=replica.lineage, original_name=name)
+        await self._convert_replica(name, aside, replica, record)
+        log.warning("set aside a replica that the current data does not supersede", volume=name, aside=aside)
+
+    # -- on other nodes
+
+    def is_stale(self, placement: VolumePlacement) -> bool:
+        """Return whether this node has the volume from an epoch in which it was the primary, and that epoch has ended."""
+        record = self._volumes.epoch_records().get(placement.spec.name)
+        return record is not None and not record.restored_at and 0 < record.epoch < placement.epoch
+
+    async def demote(self, placement: VolumePlacement, size: int) -> None:
+        """Turn a former primary's volume into a replica if the new primary received all of its data. Otherwise, set it aside."""
+        name, volumes = placement.spec.name, self._volumes
+        async with self._locks[name], self._replicas.locks[name]:
+            if not self.is_stale(placement):
+                return
+            await self._release_volume(name)
+            record = volumes.epoch_records()[name]
+            handover = record.handover
+            if (
+                handover is None
+                or (handover.to, handover.epoch) != (placement.primary, placement.epoch)
+                or placement.chosen
+                or self._quiescer.has_writer_since(name, handover.at)
+            ):
+                aside = await volumes.rename_stale_volume(name, placement.epoch)
+                log.warning("set aside volume data from a former primary", volume=name, aside=aside)
+                return
+            metadata = ReplicaMetadata(
+                id=random_hex_id()[:16],
+                lineage=record.lineage,
+                epoch=record.epoch,
+                taken_at=handover.at,
+                size=size,
+                labels=labels_for_replica(volumes.get(name)),
+            )
+            await self._replicas.convert_volume_to_replica(name, metadata, lambda path: volumes.move_out(name, path))
+
+    async def prepare_replica(self, placement: VolumePlacement, lineage: str) -> ReplicaMetadata | None:
+        """Allow a sync of `lineage`, and return the snapshot that it starts from. Raises Conflict if the replica is newer."""
+        name = placement.spec.name
+        async with self._replicas.locks[name]:
+            replica = await self._replicas.prepare_for_sync(name)
+            self._volumes.expire_restore(name)
+            if replica is not None and not describe_replica(replica).belongs_to(lineage):
+                await self._set_replica_aside(placement, replica)
+                return await self._replicas.prepare_for_sync(name)
+            if replica is not None and replica.epoch > placement.epoch and placement.tracks_lineage:
+                raise Conflict(
+                    f"this node's replica of volume {name} is newer than the primary's data", ("volume", name)
+                )
+            return replica
+
+    async def drop_replica(self, placement: VolumePlacement) -> None:
+        """Remove the replica of a node that is no longer a replica node, unless the managers may still need it."""
+        name = placement.spec.name
+        if name not in self._replicas.get_all():
+            return
+        async with self._replicas.locks[name]:
+            replica = self._replicas.get(name)
+            if replica is None or placement.pending_removal:
+                await self._replicas.delete(name)
+            elif placement.unverified or (replica.lineage and placement.tracks_lineage and not placement.lineage):
+                return
+            elif not describe_replica(replica).belongs_to(placement.lineage):
+                await self._set_replica_aside(placement, await self._replicas.recover(name) or replica)
+            elif replica.epoch <= placement.epoch:
+                await self._replicas.delete(name)
+        self._on_change()
