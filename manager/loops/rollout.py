@@ -228,6 +228,8 @@ class Rollout:
         return max(healthy) if healthy and len(healthy) == len(times) else None
 
     def _slot_healthy_since(self, slot: SlotUpdateProgress) -> datetime | None:
+        if self._canary_state and any(self._is_serving(task) and task not in slot.recent for task in slot.new):
+            return self._canary_state.since  # the update restored a version that this task already ran
         done = (task.status.timestamp for task in slot.recent[-1:] if self._is_done(task))
         return next((task.settled_at for task in slot.new if task.settled_at), next(done, None))
 

@@ -6,8 +6,9 @@ import msgspec
 import pytest
 
 from common.model import SECOND, ServiceMode, ServiceSpec, Task, TaskState, UpdateConfig
-from common.model.service import Canary, Global, Replicated, TaskRestartPolicy
+from common.model.service import Canary, Dependency, Global, Replicated, TaskRestartPolicy
 from manager.state.canary import promote_canary
+from manager.state.health import assess_health
 from manager.store.base import PutObject
 from manager.validation.admission import admit_manual_rollback
 from tests.simulation.cluster import Simulation, template
@@ -346,3 +347,18 @@ def test_global_service_no_larger_than_its_canary_needs_no_approval(cluster: Sim
     specs = (replace(spec(image, tasks=3), mode=ServiceMode(global_=Global())) for image in ("web:1", "web:2"))
     deploy_versions(cluster, *specs)
     assert (running_images(cluster), update_state(cluster)) == (["web:2"] * 3, "completed")
+
+
+def test_quiet_period_ends_if_the_canary_is_a_task_from_before_the_update(cluster: Simulation) -> None:
+    deploy_versions(cluster, spec("web:1", replicas=2), spec("web:2", replicas=2, tasks=0, delay=3600 * SECOND))
+    cluster.update("web", spec("web:1", replicas=2, quiet=QUIET_PERIOD))
+    cluster.advance(330)
+    assert (running_images(cluster), update_state(cluster)) == (["web:1"] * 2, "completed")
+
+
+def test_dependent_service_reports_that_it_waits_for_the_approval(cluster: Simulation) -> None:
+    deploy_versions(cluster, spec("web:1"), spec("web:2"))
+    dependencies = [Dependency(service="web", condition="started")]
+    cluster.create("mail", ServiceSpec(name="mail", task_template=template(), depends_on=dependencies))
+    health = assess_health(cluster.view, cluster.service("mail"))
+    assert (health.awaits_approval, health.reason) == (True, f"waiting for web to start: {update_message(cluster)}")
