@@ -40,7 +40,7 @@ def main() -> list[BenchResult]:
 
 
 def measure(event: str) -> Iterator[BenchResult]:
-    with lab(1, 2) as testbed, TemporaryDirectory(dir="/var/tmp", prefix="shoal-loss-") as directory:
+    with TemporaryDirectory(dir="/var/tmp", prefix="shoal-loss-") as directory, lab(1, 2) as testbed:
         shared = Path(directory)
         _set_availability(testbed, "worker2", "pause")
         for name in SERVICES:

@@ -18,7 +18,19 @@ from common.notation.renamed import NOTIFICATION_TOPICS
 
 _RECEIVERS_PATH = "shoal/v1/cluster/receivers"
 _RECEIVER_TYPES = ("webhook", "slack", "ntfy", "mail")
-_TOPICS = ("services", "nodes", "quorum", "certificates", "disk", "web", "backups", "updates", "credentials")
+_TOPICS = (
+    "services",
+    "nodes",
+    "quorum",
+    "certificates",
+    "disk",
+    "web",
+    "backups",
+    "updates",
+    "credentials",
+    "losses",
+    "replication",
+)
 
 
 @command(
