@@ -79,19 +79,19 @@ class TaskVolumes:
         pinned, volumes = _pinned_volumes(task), [*volumes]
         for name in volumes:
             if name not in pinned and name in self._placements:
-                await self._wait_for_cutover(task, name)
+                await self._wait_for_cutover(name)
         placed = [(name, self._placements[name]) for name in volumes if name in self._placements]
         names = [name for name, placement in placed if name in pinned or placement.primary == self._node_id()]
         if not names:
             return  # the task must start even while replication is failing
         await self._replicator.ensure_ready(names)
 
-    async def _wait_for_cutover(self, task: Task, name: str) -> None:
-        """Hold back a task that does not follow the volume, such as a backup agent, while the data leaves this node."""
+    async def _wait_for_cutover(self, name: str) -> None:
+        """Hold back a task that does not follow the volume, such as a backup agent, while the data leaves this node.
+
+        The task waits even if it is shut down meanwhile: rejecting it would end a service that has no restart policy.
+        """
         while (placement := self._placements.get(name)) and self._needs_handover(placement):
-            current = self._tasks.get(task.id)
-            if current is None or current.desired_state.order >= TaskState.SHUTDOWN.order:
-                raise Unavailable(f"the task was shut down while volume {name} was being moved", ("volume", name))
             await self._wake_waiters.next_occurrence()
         await self._replicator.ensure_demoted(name)
 
