@@ -81,6 +81,7 @@ class NodeAssignments:
         self._subscriptions = subscriptions
         self._on_dirty = on_dirty
         self._supports_route_options = ROUTE_OPTIONS in features
+        self._supports_route_ports = ROUTE_PORTS in features
         self._sent: dict[str, dict[str, Any]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._dirty: dict[str, dict[str, None]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._task_dependencies: dict[str, frozenset[ObjectRef]] = {}  # by task ID
@@ -235,7 +236,7 @@ class NodeAssignments:
         )
         if service is not None:
             flags = {"confined": service.spec.confined, "fresh": service.spec.schedule is not None}
-            resolved = replace(resolved, route_ports=self._route_ports(view, service, task))
+            resolved = replace(resolved, route_ports=self._route_ports(service, task))
             resolved = replace(resolved, has_credentials=registry_auth.has_registry_credentials(view, service), **flags)
         sent = self._sent["tasks"].get(id)
         if resolved.spec is None and sent is not None:
@@ -243,12 +244,10 @@ class NodeAssignments:
             resolved = replace(resolved, spec=sent.spec)
         return resolved
 
-    def _route_ports(self, view: StoreView, service: Service, task: Task) -> tuple[int, ...]:
+    def _route_ports(self, service: Service, task: Task) -> tuple[int, ...]:
         """Return the ports that the worker waits for when the task starts and stops. A stopped service does not wait."""
-        if is_job(service) or service.stopped or not (ports := task_route_ports(service, task)):
-            return ()
-        node = view.get(Node, self.node_id)
-        return ports if node and ROUTE_PORTS in node.description.features else ()
+        waits = self._supports_route_ports and not (is_job(service) or service.stopped)
+        return task_route_ports(service, task) if waits else ()
 
     def _update_ref_counts(self, id: str, task: Task | None) -> None:
         old, new = self._task_dependencies.pop(id, frozenset()), _dependencies_of(task)

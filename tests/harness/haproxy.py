@@ -8,7 +8,7 @@ from pathlib import Path
 
 from worker.proxy.accesslog import LOG_FD_VARIABLE
 from worker.proxy.configuration import render_haproxy_files
-from worker.proxy.layout import CHROOT_DIR, INTERNAL_SOCKETS, certificate_path
+from worker.proxy.layout import CHROOT_DIR, HELD_BACKENDS_FILE, INTERNAL_SOCKETS, certificate_path
 from worker.proxy.local_ca import make_placeholder_certificate
 from worker.proxy.plan import ProxyConfigPlan, tls_hostnames
 from worker.proxy.slots import ServerSlots
@@ -17,7 +17,12 @@ from worker.proxy.slots import ServerSlots
 def haproxy_config_errors(plan: ProxyConfigPlan, servers: ServerSlots, directory: Path) -> str:
     """Return the errors from `haproxy -c`, or "" if the configuration is valid. `directory` must be empty."""
     pems = {certificate_path(name): make_placeholder_certificate(name) for name in tls_hostnames(plan.sites)}
-    for name, data in {**render_haproxy_files(plan, servers), **pems, f"{CHROOT_DIR}/none": b""}.items():
+    for name, data in {
+        **render_haproxy_files(plan, servers),
+        **pems,
+        HELD_BACKENDS_FILE: b"",
+        f"{CHROOT_DIR}/none": b"",
+    }.items():
         (directory / name).parent.mkdir(exist_ok=True)
         (directory / name).write_bytes(data)
     with socket.create_server(("127.0.0.1", 0)) as listener:

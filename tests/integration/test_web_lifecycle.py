@@ -23,7 +23,7 @@ from common.model import Certificate, NodeDescription, WebRoute
 from tests.harness.wait import eventually
 from tests.harness.webproxy import LOOPBACK_ADDRESS, PORT, ProxyTestbed, client_pinned_to, proxy_testbed, service
 from worker.proxy import process as processes
-from worker.proxy import proxy
+from worker.proxy import proxy, servers
 from worker.proxy.local_ca import LocalCA, make_placeholder_certificate
 from worker.proxy.plan import ProxyInputs
 
@@ -315,7 +315,7 @@ async def test_certificate_failure_affects_one_hostname_and_is_retried(
         await testbed.set_services(service("s1", local, new))
         assert [(await testbed.get(route.url)).status for route in (local, new)] == [0, 200]
         assert [*testbed.proxy.describe(NodeDescription()).route_errors] == [local.host]
-    await eventually(lambda: local.host in testbed.proxy._active_certificates)
+    await eventually(lambda: local.host in testbed.proxy.loader._active_certificates)
     assert (await testbed.get(local.url)).status == 200
     assert testbed.proxy.describe(NodeDescription()).route_errors == {}
 
@@ -324,7 +324,7 @@ async def test_proxy_restarts_after_an_unexpected_exception(tmp_path: Path, monk
     monkeypatch.setattr(supervise, "_RETRY_DELAYS", (0.05, 0.05))
     async with proxy_testbed(tmp_path) as testbed:
         with monkeypatch.context() as patched:
-            patched.setattr(proxy, "assign_server_slots", lambda *_: 1 / 0)
+            patched.setattr(servers, "assign_server_slots", lambda *_: 1 / 0)
             await testbed.set_services(service("s1", SHOP_ROUTE))
             assert "ZeroDivisionError" in testbed.proxy.error
         await eventually(lambda: not testbed.proxy.error)

@@ -318,8 +318,8 @@ async def test_raw_haproxy_lines_apply_and_invalid_ones_are_isolated(testbed: Pr
     await testbed.set_services(service("s1", good), service("s2", bad), service("s3", worse))
     assert (await testbed.get(SHOP_URL)).echoed["headers"]["x-raw"] == "yes"
     assert (await testbed.get("https://bad.example.com/")).status == 200
-    assert testbed.proxy.raw_config_errors.keys() == {"bad.example.com", "worse.example.com"}
-    assert testbed.proxy.raw_config_errors["bad.example.com"].startswith("'http-request' expects")
+    assert testbed.proxy.loader.raw_config_errors.keys() == {"bad.example.com", "worse.example.com"}
+    assert testbed.proxy.loader.raw_config_errors["bad.example.com"].startswith("'http-request' expects")
     assert testbed.proxy.error == ""  # the other routes are unaffected
     process = testbed.proxy.processes.pid
     await testbed.set_services(service("s1", good), service("s2", bad), service("s3", worse, tasks=TASK_ADDRESSES))

@@ -63,7 +63,7 @@ class UsageReporter:
         tasks = {task: (usage.cpu, usage.memory) for task, usage in counters.items()}
         metrics = dict(zip(request.metrics, values, strict=True))
         at = time.monotonic()
-        idle = await self._proxy.idle_seconds(request.idle_services) if request.idle_services else {}
+        idle = await self._proxy.traffic.idle_seconds(request.idle_services) if request.idle_services else {}
         return wire.LoadReport(id=request.id, at=at, tasks=tasks, metrics=metrics, idle=idle)
 
     async def send_reports(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:

@@ -9,6 +9,6 @@ from worker.proxy.proxy import WebProxy
 
 def routes(proxy: WebProxy) -> list[web.RouteDef]:
     async def get_ca_certificate(_: web.Request) -> web.Response:
-        return web.Response(text=proxy.local_ca.certificate, content_type="application/x-pem-file")
+        return web.Response(text=proxy.loader.local_ca.certificate, content_type="application/x-pem-file")
 
     return [web.get("/shoal/v1/web/authority", get_ca_certificate, allow_head=False)]

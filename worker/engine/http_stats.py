@@ -28,7 +28,7 @@ class HttpStats(msgspec.Struct, frozen=True, array_like=True):
 async def collect_http_stats(proxy: WebProxy) -> dict[str, HttpStats]:
     """Return the statistics by service name. They count from the start of the proxy process, which restarts when routes change."""
     try:
-        rows = await proxy.server_counters()
+        rows = await proxy.traffic.server_counters()
     except Unavailable:
         return {}
     by_service: defaultdict[str, list[HttpStats]] = defaultdict(list)

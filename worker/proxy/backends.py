@@ -13,7 +13,7 @@ from common.specs.route_checks import MAX_ROUTE_TIMEOUT
 from worker.proxy import access_rules, quoting
 from worker.proxy.cors import cors_header_rules, cors_preflight_rules
 from worker.proxy.frontends import HTTPS_ORIGIN
-from worker.proxy.layout import PAGES_DIR
+from worker.proxy.layout import HELD_BACKENDS_FILE, PAGES_DIR
 from worker.proxy.plan import ProxyConfigPlan
 from worker.proxy.sites import ProxySite, ServiceBackendPool
 from worker.proxy.slots import FREE_SLOT, HAProxyServerSlot
@@ -48,7 +48,7 @@ def render_http_backend(
             *access_rules.client_rules(plan, route),
             *cors_preflight_rules(route),
             *access_rules.request_rules(plan, route),
-            *_scale_from_zero_rules(site),
+            *_hold_rules(site),
             *_rewrite_rules(route),
             *_response_rules(plan, route),
             *_transport_rules(route),
@@ -77,15 +77,15 @@ def _https_redirect_rules(route: WebRoute) -> Iterator[str]:
         yield f"  http-request redirect prefix {HTTPS_ORIGIN} code 308 unless {_IS_HTTPS}"
 
 
-def _scale_from_zero_rules(site: ProxySite) -> Iterator[str]:
-    """Yield rules that hold a request until the service has scaled up from zero.
+def _hold_rules(site: ProxySite) -> Iterator[str]:
+    """Yield rules that hold a request while the service scales up from zero, or while its only task is being replaced.
 
     A draining HAProxy process receives no more task updates, so it redirects waiting clients to make them retry.
     """
-    if site.wakes_on_request and not site.route.redirect:
-        no_servers = f"{{ nbsrv({site.name}) eq 0 }}"
-        yield f"  http-request lua.wait {site.name} if {no_servers}"
-        yield f"  http-request redirect prefix %[var(txn.scheme)]://%[req.hdr(host)] code 307 if {no_servers} {{ stopping }}"
+    if not site.route.redirect:
+        is_held = f"{{ nbsrv({site.name}) eq 0 }} {{ be_name -m str -f {HELD_BACKENDS_FILE} }}"
+        yield f"  http-request lua.wait {site.name} if {is_held}"
+        yield f"  http-request redirect prefix %[var(txn.scheme)]://%[req.hdr(host)] code 307 if {{ stopping }} {is_held}"
 
 
 def _rewrite_rules(route: WebRoute) -> Iterator[str]:

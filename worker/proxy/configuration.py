@@ -62,7 +62,7 @@ def render_haproxy_files(
 
 def config_fingerprint(plan: ProxyConfigPlan) -> bytes:
     """Return the first line for CONFIG_FILE: a hash of everything in the plan that requires a reload to change."""
-    custom = [site for site in plan.sites if site.wakes_on_request or not route_has_default_settings(site.route)]
+    custom = [site for site in plan.sites if not route_has_default_settings(site.route)]
     sticky = {site.name: plan.servers.get(site.name, []) for site in custom if site.route.sticky}
     files = _static_files(plan) | {
         CONFIG_FILE: _render_config(replace(plan, servers=sticky), {}, (*custom, DEFAULT_SITE))
@@ -111,15 +111,7 @@ def _static_files(plan: ProxyConfigPlan) -> dict[str, bytes]:
     }
     files |= {f"{PAGES_DIR}/{quoting.sanitize_name(id)}": page for id, page in plan.pages.items()}
     files |= {client_ca_path(id): plan.client_cas[id] for id in plan.client_ca_by_host.values()}
-    return files | (_lua_files(plan) if _needs_lua(plan) else {})
-
-
-def _needs_lua(plan: ProxyConfigPlan) -> bool:
-    needed = any(
-        site.wakes_on_request or site.route.login or site.route.max_body or site.route.compress
-        for site in plan.http_sites
-    )
-    return needed or any(map(needs_lua_password_check, plan.userlists.values()))
+    return files | _lua_files(plan)
 
 
 def _lua_files(plan: ProxyConfigPlan) -> dict[str, bytes]:
@@ -193,7 +185,6 @@ def _global_section(plan: ProxyConfigPlan) -> str:
     buffer = max(_MIN_BUFFER_SIZE, plan.max_header_size + _HEADER_HEADROOM, page_buffer)
     # HAProxy resumes a TLS session under any hostname, which would carry a client certificate over to a host with another CA.
     sessions = "  tune.ssl.cachesize 0\n" if plan.client_ca_by_host else ""
-    lua = f"  lua-load {LUA_SCRIPT}\n" if _needs_lua(plan) else ""
     return f"""global
   expose-experimental-directives
   stats socket "fd@${{ADMIN}}" level admin
@@ -201,7 +192,8 @@ def _global_section(plan: ProxyConfigPlan) -> str:
   uid 65534
   gid 65534
   maxconn "${{CONNECTIONS}}"
-{lua}{sessions}  tune.bufsize {buffer}
+  lua-load {LUA_SCRIPT}
+{sessions}  tune.bufsize {buffer}
   tune.http.maxhdr {_MAX_HEADER_COUNT}
   ssl-default-bind-options prefer-client-ciphers ssl-min-ver TLSv1.2 no-tls-tickets
   ssl-default-bind-ciphers {_CIPHERS}"""

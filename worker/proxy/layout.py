@@ -11,6 +11,7 @@ LOGIN_SOCKET = "login.sock"
 INTERNAL_SOCKETS = {"INNER": TLS_SOCKET, "CLEAR": CLEARTEXT_SOCKET, "LOGIN": LOGIN_SOCKET}
 ROUTES_MAP, ACME_HOSTS_MAP = "routes", "proved"
 PASSTHROUGH_MAP, TRUSTED_PROXIES_FILE, BACKENDS_FILE = "through", "trusted", "backends"
+HELD_BACKENDS_FILE = "held"  # the backends in which requests wait for a task
 RAW_ERRORS_FILE, DISABLED_ROUTES_FILE = "refused", "disabled"
 CERTIFICATES_DIR, LUA_SCRIPT, USERLISTS_DIR = "certificates", "shoal.lua", "accounts"
 PAGES_DIR, CLIENT_CAS_DIR = "pages", "client-cas"

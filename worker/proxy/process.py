@@ -18,6 +18,8 @@ from collections.abc import Callable, Mapping
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
+import msgspec
+
 from common.errors import Unavailable
 from common.fs.durable import ensure_private_dir
 from worker.host.host import memory_bytes
@@ -101,6 +103,13 @@ class HAProxyProcesses:
         with suppress(OSError):
             return (self._directory / name).read_bytes()
         return b""
+
+    def read_json_table(self, name: str) -> dict[str, str]:
+        """Return a JSON object that a previous daemon saved. A missing or incomplete file counts as empty."""
+        try:
+            return msgspec.json.decode(self.read_file(name), type=dict[str, str])
+        except msgspec.DecodeError:
+            return {}
 
     def write_files(self, files: Mapping[str, bytes]) -> None:
         """Write files to HAProxy's directory, a tmpfs that only root can read."""

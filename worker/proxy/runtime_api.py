@@ -47,9 +47,9 @@ class HAProxyClient:
         rows = [line.split() for line in output.splitlines() if line.count(" ") > 18 and not line.startswith("#")]
         return {(row[1], row[3]): _parse_server(row) for row in rows if "." in row[3]}
 
-    async def get_counters(self, kind: int = SERVER_STATS) -> list[dict[str, str]]:
+    async def get_counters(self, kind: int = SERVER_STATS, backend: str = "") -> list[dict[str, str]]:
         """Return the counters of each server or backend, named as in the management guide, section 9.1."""
-        output = await self.request(f"show stat -1 {kind} -1")
+        output = await self.request(f"show stat {backend or -1} {kind} -1")
         return [*csv.DictReader(output.removeprefix("# ").strip().splitlines())]
 
     async def set_certificate(self, certificate: str, pem: bytes, host: str = "") -> None:

@@ -1,5 +1,5 @@
 -- Implements route features that HAProxy's configuration language lacks: forward authentication, htpasswd hash formats,
--- waiting for a task to start, and size limits for bodies without Content-Length. Loaded only if a route needs one.
+-- waiting for a task to start, and size limits for bodies without Content-Length.
 
 local ITOA64 = "./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 local APR1_BYTE_ORDER = {{0, 6, 12}, {1, 7, 13}, {2, 8, 14}, {3, 9, 15}, {4, 10, 5}}
@@ -134,7 +134,7 @@ core.register_action("login_cookies", { "http-res" }, function(txn)
   for _, cookie in pairs(txn:get_priv()) do txn.http:res_add_header("set-cookie", cookie) end
 end)
 
--- Holds a request for up to a minute until the backend has a task. Meanwhile the managers are notified and start one.
+-- Holds a request for up to a minute until the backend has a task.
 core.register_action("wait", { "http-req" }, function(txn, backend)
   for _ = 1, 600 do
     if txn.f:nbsrv(backend) > 0 or txn.sf:stopping() == "1" then return end

@@ -18,11 +18,10 @@ TaskWeights = dict[tuple[str, str], dict[str, int]]  # by site and service: "10.
 
 
 class ServiceBackendPool(msgspec.Struct, frozen=True):
-    """Represents one service on a route, with that service's route settings. `wakes` means that a request scales it up from zero."""
+    """Represents one service on a route, with that service's route settings."""
 
     service_id: str
     route: WebRoute
-    wakes: bool = False
 
 
 class ProxySite(msgspec.Struct, frozen=True):
@@ -35,17 +34,13 @@ class ProxySite(msgspec.Struct, frozen=True):
     def route(self) -> WebRoute:
         return self.pools[0].route
 
-    @property
-    def wakes_on_request(self) -> bool:
-        return any(pool.wakes for pool in self.pools)
-
 
 def build_proxy_sites(endpoints: Iterable[ServiceEndpoint]) -> tuple[ProxySite, ...]:
     """Group routes into sites. Services share a route only if all set a weight; otherwise the first unweighted one wins."""
     pools: defaultdict[str, list[ServiceBackendPool]] = defaultdict(list)
     for endpoint in sorted(endpoints, key=lambda endpoint: endpoint.service_id):
         for route in normalize_routes(endpoint.web):  # an older manager sends hostnames as they were typed
-            pools[route.host_path].append(ServiceBackendPool(endpoint.service_id, route, endpoint.scales_from_zero))
+            pools[route.host_path].append(ServiceBackendPool(endpoint.service_id, route))
     return tuple(ProxySite(_backend_name(key), _select_pools(pools[key])) for key in sorted(pools))
 
 
@@ -60,6 +55,12 @@ def _backend_name(host_path: str) -> str:
     if not slash:
         return quoting.unique_host_name(host)
     return quoting.sanitize_name(f"{host}_{path}"[:100]) + f"_{hashlib.sha256(host_path.encode()).hexdigest()[:8]}"
+
+
+def find_held_sites(sites: Iterable[ProxySite], endpoints: Iterable[ServiceEndpoint]) -> frozenset[str]:
+    """Return the names of the sites in which a request that finds no task waits for one, because one is about to start."""
+    services = {e.service_id for e in endpoints if e.scales_from_zero or e.awaits_replacement}
+    return frozenset(site.name for site in sites if any(pool.service_id in services for pool in site.pools))
 
 
 def compute_task_weights(

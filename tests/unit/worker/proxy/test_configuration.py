@@ -31,7 +31,9 @@ def test_generated_files_match_the_expected_output() -> None:
     )
     texts = {name: data.decode() for name, data in files.items()}
     assert texts.pop("haproxy.cfg") == (Path(__file__).with_name("shop.cfg")).read_text()
+    assert texts.pop("shoal.lua")
     assert texts == {
+        "accounts/list": "",
         "routes": "www.example.com/ https://shop.example.com\nshop.example.com/ shop.example.com\n",
         "through": "",
         "certificates/list": "certificates/shop.example.com.pem shop.example.com\n"
@@ -118,10 +120,7 @@ def test_user_input_cannot_inject_directives(addresses: list[WebRoute], account:
     web_settings = WebSettings(
         accounts={"a1": f"{account}:{page}\n".encode()}, pages={"p1": page.encode()}, thumbprint=account
     )
-    sites = [
-        ProxySite(f"site{number}", (ServiceBackendPool("s1", route, number % 2 == 1),))
-        for number, route in enumerate(addresses)
-    ]
+    sites = [ProxySite(f"site{number}", (ServiceBackendPool("s1", route),)) for number, route in enumerate(addresses)]
     proxy_plan = plan(*sites, settings=web_settings)
     with tempfile.TemporaryDirectory(dir="/dev/shm") as directory:
         assert haproxy_config_errors(proxy_plan, {}, Path(directory)) == ""

@@ -39,10 +39,10 @@ def test_rejected_line_is_attributed_to_its_route(line: str) -> None:
 
 @pytest.mark.parametrize("can_be_disabled", [True, False])
 def test_failure_to_build_a_site_affects_only_its_route(can_be_disabled: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    def make_pool(service_id: str, route: WebRoute, wakes: bool) -> ServiceBackendPool:
+    def make_pool(service_id: str, route: WebRoute) -> ServiceBackendPool:
         if route.path and not (can_be_disabled and route.maintenance):
             raise RuntimeError("unexpected")
-        return ServiceBackendPool(service_id, route, wakes)
+        return ServiceBackendPool(service_id, route)
 
     monkeypatch.setattr(sites, "ServiceBackendPool", make_pool)
     routes = [SHOP.route, WebRoute(host="shop.example.com", path="/admin", users=["tom:x"])]

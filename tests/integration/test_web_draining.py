@@ -1,0 +1,60 @@
+"""Tests how the proxy holds requests for a replacement task, and how it releases the connections to a removed one."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from common.model import WebRoute
+from common.net.tcp_sockets import ESTABLISHED, process_net_dir, read_tcp_sockets
+from tests.harness.wait import eventually
+from tests.harness.webproxy import LOOPBACK_ADDRESS, PORT, ProxyTestbed, client_pinned_to, proxy_testbed, service
+
+ROUTE, URL = WebRoute(host="shop.example.com"), "https://shop.example.com"
+OLD, NEW = "127.0.1.1", "127.0.1.2"
+
+
+@pytest.fixture
+async def testbed(tmp_path: Path) -> AsyncIterator[ProxyTestbed]:
+    async with proxy_testbed(tmp_path, OLD, NEW) as harness:
+        await harness.set_services(service("s1", ROUTE, tasks=(OLD,)))
+        yield harness
+
+
+def count_connections(testbed: ProxyTestbed, address: str) -> int:
+    sockets = read_tcp_sockets(process_net_dir(testbed.proxy.processes.pid), listening=False)
+    return sum((s.state, str(s.local_address), s.local_port) == (ESTABLISHED, address, PORT) for s in sockets)
+
+
+async def test_request_waits_only_while_a_replacement_is_starting(testbed: ProxyTestbed) -> None:
+    pid, unavailable = testbed.proxy.processes.pid, service("s1", ROUTE, tasks=())
+    await testbed.set_services(replace(unavailable, awaits_replacement=True))
+    request = asyncio.create_task(testbed.get(URL, "--data", "order"))
+    async with asyncio.timeout(10):
+        while await testbed.proxy.traffic.idle_seconds(["s1"]) != {"s1": 0}:  # noqa: ASYNC110 (polls HAProxy)
+            await asyncio.sleep(0.02)
+    await testbed.set_services(service("s1", ROUTE, tasks=(NEW,)))
+    assert (await request).echoed["task"] == NEW
+    await testbed.set_services(unavailable)
+    assert (await testbed.get(URL)).status == 503
+    assert testbed.proxy.processes.pid == pid
+
+
+async def test_connections_to_a_removed_task_close_when_their_requests_finish(testbed: ProxyTestbed) -> None:
+    async with client_pinned_to(LOOPBACK_ADDRESS) as client:
+        requests = asyncio.gather(*(client.get(f"{URL}/slow") for _ in range(20)))
+        await eventually(lambda: count_connections(testbed, OLD) == 20)
+        await testbed.set_services(service("s1", ROUTE, tasks=(NEW,)))
+        assert {(await response.json())["task"] for response in await requests} == {OLD}
+        async with asyncio.timeout(4):  # HAProxy would close only half of them after 5 seconds
+            await eventually(lambda: not count_connections(testbed, OLD))
+
+
+async def test_connection_of_a_replaced_haproxy_keeps_its_service_busy(testbed: ProxyTestbed) -> None:
+    async with client_pinned_to(LOOPBACK_ADDRESS) as client, client.ws_connect(f"{URL}/socket"):
+        other = service("s2", WebRoute(host="other.example.com", compress=True), tasks=(NEW,))
+        await testbed.set_services(service("s1", ROUTE, tasks=(OLD,)), other)
+        assert testbed.proxy.processes.draining
+        assert await testbed.proxy.traffic.idle_seconds(["s1", "s2"]) == {"s1": 0, "s2": float("inf")}

@@ -1,0 +1,122 @@
+"""Keeps the servers of the active HAProxy process in line with the ready tasks, through its runtime API.
+
+Draining processes need no updates, because they forward their last requests to the active one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from itertools import cycle
+
+from common.errors import Unavailable
+from worker.proxy.backends import haproxy_add_server_commands
+from worker.proxy.layout import HELD_BACKENDS_FILE
+from worker.proxy.process import HAProxyProcesses
+from worker.proxy.sites import ProxySite, TaskWeights
+from worker.proxy.slots import (
+    FREE_SLOT,
+    ServerSlots,
+    assign_server_slots,
+    removed_route_slots,
+    server_slot_update_commands,
+)
+
+IDLE_CLOSE_INTERVAL = 0.2  # seconds between attempts to close the connections to a removed task
+
+
+class ProxyServers:
+    """Tracks the server `slots`, and the backends that hold requests while they have no server."""
+
+    def __init__(self, processes: HAProxyProcesses) -> None:
+        self._processes = processes
+        self._held: frozenset[str] | None = frozenset()  # None if the active process's list is unknown
+        self._freed: set[tuple[str, str]] = set()  # slots that may still have connections to their last task
+        self._has_freed = asyncio.Event()
+        self._lock = asyncio.Lock()
+        self.slots: ServerSlots = {}
+
+    async def adopt(self) -> None:
+        """Read the slots of a process that a previous daemon started."""
+        self.slots, self._held = await self._processes.runtime_api(self._processes.pid).get_servers(), None
+
+    def clear(self) -> None:
+        self.slots, self._held = {}, frozenset()
+
+    @asynccontextmanager
+    async def update(self, sites: Sequence[ProxySite], tasks: TaskWeights, held: frozenset[str]) -> AsyncIterator[bool]:
+        """Apply the tasks, and yield whether the active process accepted them. The caller then applies the routes.
+
+        The servers of removed routes are disabled only afterward, when a shorter path may serve their requests.
+        """
+        async with self._lock:
+            before, self.slots = self.slots, assign_server_slots(tasks, self.slots)
+            removed = removed_route_slots(before, self.slots)
+            remaining = {key: server for key, server in before.items() if key not in removed}
+            self._processes.write_files({HELD_BACKENDS_FILE: "".join(f"{name}\n" for name in sorted(held)).encode()})
+            held_before, self._held = self._held, held
+            accepted = await self._send(
+                (
+                    *_add_held_commands(held_before, held),  # first, so that no request finds the backend empty
+                    *haproxy_add_server_commands(sites, before, self.slots),
+                    *server_slot_update_commands(remaining, self.slots),
+                    *(f"del acl {HELD_BACKENDS_FILE} {name}" for name in (held_before or held) - held),
+                )
+            )
+            self._freed.update(key for key, server in remaining.items() if server.target and self._is_free(key))
+            if self._freed:
+                self._has_freed.set()
+        try:
+            yield accepted
+        finally:
+            await self._send([*server_slot_update_commands(removed, {})])
+
+    async def send_tasks(self, tasks: TaskWeights) -> None:
+        """Send the tasks to the active process without recording them, for use while an `update` is delayed."""
+        slots = assign_server_slots(tasks, self.slots)
+        self._freed -= {key for key, server in slots.items() if server.target}
+        await self._send([*server_slot_update_commands(self.slots, slots)])
+
+    async def close_idle_connections(self) -> None:
+        """Close the connections to removed tasks as their requests finish, until canceled.
+
+        A task is not stopped while it has connections (worker/agent/draining.py), and HAProxy would keep them in its pool for many
+        seconds. It has no command for this, but it empties a server's pool whenever the server's address changes.
+        """
+        for port in cycle((2, 3)):
+            await self._has_freed.wait()
+            await asyncio.sleep(IDLE_CLOSE_INTERVAL)
+            async with self._lock:
+                freed = [*filter(self._is_free, self._freed)]
+                self._freed = await self._find_busy_slots(freed)
+                await self._send(f"set server {site}/{name} addr 0.0.0.0 port {port}" for site, name in freed)
+                if not self._freed:
+                    self._has_freed.clear()
+
+    def _is_free(self, key: tuple[str, str]) -> bool:
+        return self.slots.get(key) == FREE_SLOT
+
+    async def _find_busy_slots(self, keys: Collection[tuple[str, str]]) -> set[tuple[str, str]]:
+        busy: set[tuple[str, str]] = set()
+        with suppress(Unavailable):
+            for site in {site for site, _ in keys}:
+                rows = await self._processes.runtime_api(self._processes.pid).get_counters(backend=site)
+                busy.update((site, row["svname"]) for row in rows if int(row["scur"]))
+        return busy.intersection(keys)
+
+    async def _send(self, commands: Iterable[str]) -> bool:
+        """Send commands to the active process and return whether it accepted all of them."""
+        if not self._processes.pid:
+            return False
+        try:
+            errors = await self._processes.runtime_api(self._processes.pid).run_commands(commands)
+        except Unavailable:
+            return False
+        return not errors and bool(self._processes.pid)
+
+
+def _add_held_commands(before: frozenset[str] | None, after: frozenset[str]) -> Iterator[str]:
+    if before is None:
+        yield f"clear acl {HELD_BACKENDS_FILE}"
+    yield from (f"add acl {HELD_BACKENDS_FILE} {name}" for name in after - (before or frozenset()))
