@@ -64,11 +64,7 @@ export function Tags({ repository }: { repository: string }) {
               },
               {
                 title: "Used by",
-                cell: (tag) => (
-                  <ConsumerList
-                    consumers={consumersOf(tag)}
-                  />
-                ),
+                cell: (tag) => <ConsumerList consumers={consumersOf(tag)} />,
               },
               {
                 title: "",

@@ -14,7 +14,13 @@ import { runWithToast } from "../ui/toast";
 import { formatCount } from "../ui/units";
 import { type Consumer, ConsumerList } from "../ui/consumer-list";
 import "./resources.css";
-import { type ContainerReferences, type Reference, type ResourceKind, findConsumers, referencesPath } from "./consumers";
+import {
+  type ContainerReferences,
+  type Reference,
+  type ResourceKind,
+  findConsumers,
+  referencesPath,
+} from "./consumers";
 
 export interface Resource {
   id: string; // the identifier used by the API and in references
@@ -50,7 +56,10 @@ export function ResourceList<T extends Resource>({
   const [references, , reloadReferences] = useFetch<Reference[]>(referencesPath(singular));
   const [containers, , reloadContainers] = useFetch<ContainerReferences[]>("/containers/json?all=1");
   const [creating, setCreating] = useState(false);
-  const consumers = useMemo(() => findConsumers(kind, references ?? [], containers ?? []), [kind, references, containers]);
+  const consumers = useMemo(
+    () => findConsumers(kind, references ?? [], containers ?? []),
+    [kind, references, containers],
+  );
   const title = `${kind[0]!.toUpperCase()}${kind.slice(1)}`;
   useEvents([singular, "service", "container"], () => Promise.all([reload(), reloadReferences(), reloadContainers()]));
   const rows = [...(resources ?? [])]

@@ -61,7 +61,10 @@ function useConsumers(): (volume: Volume) => Consumer[] {
   const [references, , reloadReferences] = useFetch<Reference[]>(referencesPath("volume"));
   const [containers] = useFetch<ContainerReferences[]>("/containers/json?all=1");
   useEvents(["service", "volume"], reloadReferences);
-  const consumers = useMemo(() => findConsumers("volumes", references ?? [], containers ?? []), [references, containers]);
+  const consumers = useMemo(
+    () => findConsumers("volumes", references ?? [], containers ?? []),
+    [references, containers],
+  );
   return ({ Name }) => consumers.get(Name) ?? [];
 }
 
