@@ -1,4 +1,4 @@
-"""Pruning keeps the volumes of services that currently have no containers."""
+"""Pruning keeps the volumes and images of services that currently have no containers, and leaving names the abandoned volumes."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -54,10 +54,17 @@ def test_prune_keeps_volumes_of_stopped_service_until_it_is_removed(cluster: Dae
     assert worker.shoal("system", "prune", "-f", "--volumes").returncode == 0
     assert worker.shoal("volume", "prune", "-af").returncode == 0
     assert list_volumes(worker) == volumes
+    assert worker.shoal("image", "prune", "-af").returncode == 0
+    assert worker.shoal("image", "inspect", "busybox").returncode == 0
+    assert "shop_db" in manager.shoal("who-uses", "shop_data").stdout
+    (warning,) = worker.call_api("/shoal/v1/node-data")["Warnings"]
+    assert warning.startswith("volume shop_data exists only on node")
 
     assert manager.shoal("down", "-p", "shop").returncode == 0
     assert worker.shoal("volume", "prune", "-af").returncode == 0
     assert list_volumes(worker) == set()
+    assert worker.shoal("image", "prune", "-af").returncode == 0
+    assert worker.shoal("image", "inspect", "busybox").returncode != 0
 
 
 def test_prune_keeps_volumes_of_service_scaled_to_zero(cluster: DaemonCluster) -> None:
@@ -80,3 +87,5 @@ def test_prune_deletes_nothing_while_no_manager_is_reachable(cluster: DaemonClus
     pruned = worker.shoal("volume", "prune", "-af")
     assert (pruned.returncode != 0, "no volume was pruned" in pruned.stderr) == (True, True), pruned.stderr
     assert (list_volumes(worker), list_volumes(worker, dangling=["true"])) == ({"data"}, set())
+    left = worker.shoal("swarm", "leave")
+    assert (left.returncode, "no manager could report which volumes" in left.stderr) == (0, True), left.stderr
