@@ -1,27 +1,32 @@
-"""Asks before `shoal up` replaces the services of what may be another project in a directory of the same name."""
+"""Asks before `shoal up` or `shoal down` affects the services of what may be another project in a directory of the same name."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
-from cli.compose.find import ComposeProject
 from cli.escape import escape_control_chars
 from cli.show.prompt import confirm, is_interactive
 from cli.stack.request import stack_api_path
 
 
-def confirm_service_takeover(client: DaemonClient, project: ComposeProject) -> None:
-    """Prompt on a terminal. Scripts get a note in the plan instead. Raises SilentExit if the user declines."""
-    if not (project.keep_orphans and is_interactive()):
+def confirm_service_takeover(
+    client: DaemonClient, stack: str, directory: str, services: Iterable[str], verb: str
+) -> None:
+    """Prompt on a terminal if one of the services came from another directory. Raises SilentExit if the user declines.
+
+    `verb` is "replaces" or "removes". Scripts get a note from the manager instead.
+    """
+    if not is_interactive():
         return
     try:
-        origins: dict[str, str] = client.get(stack_api_path(project.name)).get("Directories") or {}
-    except ApiError:  # the stack is new, and the deploy reports any other error
+        origins: dict[str, str] = client.get(stack_api_path(stack)).get("Directories") or {}
+    except ApiError:  # the stack does not exist, and the command reports any other error
         return
-    here = project.directory
-    if replaced := [key for key in project.only or project.compose["services"] if origins.get(key, here) != here]:
+    if affected := [key for key in services if origins.get(key, directory) != directory]:
         warning = (
-            f"This replaces {', '.join(replaced)} of stack {project.name}, deployed from {origins[replaced[0]]}. "
+            f"This {verb} {', '.join(affected)} of stack {stack}, deployed from {origins[affected[0]]}. "
             "If that is another project, use -p to give this one its own name."
         )
-        confirm(False, escape_control_chars(warning), "Nothing was deployed.")
+        confirm(False, escape_control_chars(warning), "Nothing was changed.")

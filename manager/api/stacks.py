@@ -23,7 +23,11 @@ from manager.stacks.gitops import disable_gitops_sync, enable_gitops_sync, valid
 from manager.stacks.plan import DeployPlan, DeployRejected
 from manager.stacks.planner import PlannedDeploy, plan_deploy
 from manager.stacks.ports import check_port_conflicts
-from manager.stacks.project_directories import describe_foreign_services, find_foreign_services
+from manager.stacks.project_directories import (
+    describe_foreign_services,
+    describe_removed_foreign_services,
+    find_foreign_services,
+)
 from manager.stacks.revisions import deployment_from_revision, find_stack, get_stack_revision, untracked_services
 from manager.stacks.services import VolumeMismatch
 from manager.stacks.teardown import describe_kept_volumes, plan_stack_removal
@@ -125,6 +129,7 @@ class StacksApi(Endpoints):
             foreign = find_foreign_services(view, name, directory, own) if directory else {}
             changes, steps = plan_stack_removal(view, name, volumes=volumes, keep=foreign)
             notes = [describe_foreign_services(name, foreign)] if foreign else []
+            notes += describe_removed_foreign_services(view, name, directory, foreign) if directory else ()
             return changes, {"Steps": steps, "Notes": [*notes, *(describe_kept_volumes(view, name) if volumes else ())]}
 
         return http.json_response(await self._context.transact(build))

@@ -38,6 +38,13 @@ def describe_foreign_services(stack: str, foreign: dict[str, str]) -> str:
     )
 
 
+def describe_removed_foreign_services(view: StoreView, name: str, directory: str, kept: Collection[str]) -> list[str]:
+    """Return a note if removing the project in `directory` includes services that were deployed from another directory."""
+    removed = find_foreign_services(view, name, directory, kept)
+    names = summarize_names(sorted(removed))
+    return [f"removing {names} of stack {name}, deployed from {min(removed.values())}"] if removed else []
+
+
 def keep_foreign_services(view: StoreView, prepared: PreparedDeployment) -> PreparedDeployment:
     """Treat another project's services like those of an inactive profile, and note which of its services this deploy replaces."""
     name, deployment = prepared.name, prepared.deployment

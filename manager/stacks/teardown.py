@@ -22,7 +22,7 @@ from manager.stacks.plan import DeployPlanStep
 from manager.stacks.revisions import find_stack
 from manager.stacks.volumes import stack_volume_names
 from manager.state.references import STORED_RESOURCE_TYPES, Reference, ReferenceReason, describe_holder, find_references
-from manager.state.volumes import volumes_for_mount_source
+from manager.state.volumes import mounted_volume_names, volumes_for_mount_source
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 
 
@@ -48,7 +48,10 @@ def plan_stack_removal(
             if not any(_is_held_by(reference, kept) for reference in find_references(view, kind, object.id)):
                 changes.append(PutObject(replace(object, pending_delete=True)))
                 steps.append(DeployPlanStep(kind=kind, name=object.spec.name, action="remove"))
-    for volume in sorted(_owned_volumes(view, name)) if volumes else ():
+    owned = _owned_volumes(view, name) if volumes else set()
+    if kept:  # a volume that no service mounts may belong to the project that stays
+        owned &= {volume for service in services for volume in mounted_volume_names(view, service)}
+    for volume in sorted(owned):
         if not _remaining_references(view, volume, name, kept):
             changes += _request_volume_removal(view, volume, name, ids)
             steps.append(DeployPlanStep(kind="volume", name=volume, action="remove"))

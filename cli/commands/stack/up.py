@@ -108,7 +108,9 @@ def up(
             _compute_plan(node, project, find_built_images(node, project) if no_build else None), as_json=as_json
         )
         return
-    confirm_service_takeover(client, project)
+    if project.keep_orphans:
+        services = project.only or project.compose["services"]
+        confirm_service_takeover(client, project.name, project.directory, services, "replaces")
     watcher = _create_watch_session(client, project, builds=not no_build) if develop else None
     lines, started_at = StatusLines(project.only or project.compose["services"], quiet=as_json), time.time()
     built = find_built_images(node, project) if no_build else build_project_images(node, project, lines)
@@ -202,6 +204,8 @@ def down(session: CliSession, volumes: bool, remove_orphans: bool, **given: Any)
     options = project_options_from(given)
     name = project_name(options)
     scope = {} if remove_orphans else directory_scope(options, name)
+    if scope:
+        confirm_service_takeover(session.client, name, scope["directory"], scope["services"].split(","), "removes")
     try:
         remove_stack(session.client, name, volumes=volumes, scope=scope)
     except ApiError as error:

@@ -128,8 +128,15 @@ async def test_project_in_a_directory_of_the_same_name_leaves_the_other_one_alon
     await manager.call("DELETE", SHOP, volumes="1", directory="/b/shop", services="blog")
     assert (service_names(manager), deleted_volumes(manager)) == ({"shop_db"}, {"shop_posts"})
     assert not any(network.pending_delete for network in manager.store.view().all(Network))
-    await manager.call("DELETE", SHOP, volumes="1", directory="/moved/shop", services="db")
+    _, plan = await manager.call("DELETE", SHOP, volumes="1", directory="/moved/shop", services="db")
+    assert plan["Notes"] == ["removing db of stack shop, deployed from /a/shop"]
     assert (service_names(manager), "shop_rows" in deleted_volumes(manager)) == (set(), True)
+
+
+async def test_down_from_another_directory_keeps_an_unmounted_volume_of_the_first_project(manager: Api) -> None:
+    await deploy(manager, {"db": {}}, volumes={"archive": {}}, Directory="/a/shop", KeepOrphans=True)
+    await manager.call("DELETE", SHOP, volumes="1", directory="/b/shop", services="blog")
+    assert (service_names(manager), deleted_volumes(manager)) == ({"shop_db"}, set())
 
 
 @pytest.mark.parametrize(("directory", "keep"), [("/a/shop", True), ("/b/shop", False)])
