@@ -23,7 +23,7 @@ from common.model import Certificate, NodeDescription, WebRoute
 from tests.harness.wait import eventually
 from tests.harness.webproxy import LOOPBACK_ADDRESS, PORT, ProxyTestbed, client_pinned_to, proxy_testbed, service
 from worker.proxy import process as processes
-from worker.proxy import proxy, servers
+from worker.proxy import proxy, servers, version
 from worker.proxy.local_ca import LocalCA, make_placeholder_certificate
 from worker.proxy.plan import ProxyInputs
 
@@ -278,7 +278,7 @@ async def test_killed_proxy_restarts_without_refusing_connections(testbed: Proxy
 
 
 async def test_missing_haproxy_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(proxy, "PROGRAM", "no-such-program")
+    monkeypatch.setattr(version, "PROGRAM", "no-such-program")
     async with proxy_testbed(tmp_path) as testbed:
         await testbed.set_services(service("s1", SHOP_ROUTE))
         assert testbed.proxy.error == "no-such-program is not installed: run `shoald setup` to install it"

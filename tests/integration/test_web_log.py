@@ -8,6 +8,7 @@ from typing import Any
 from common.model import WebRoute
 from tests.harness.wait import eventually
 from tests.harness.webproxy import LOOPBACK_ADDRESS, proxy_testbed, service
+from worker.proxy.version import check_haproxy_version
 
 SHOP_URL = "https://shop.example.com"
 
@@ -43,14 +44,16 @@ async def test_each_request_logs_one_json_line_without_secrets(tmp_path: Path) -
         await testbed.get(f"{SHOP_URL}/{'x' * 5000}", "--http1.1")
         await testbed.set_services(service("s1", WebRoute(host="shop.example.com")))
         lines = await wait_for_log_lines(file, 5)
+    rejected = ("", "", "", 400, "", "")
+    accepts_any_host = await check_haproxy_version() < (3, 0)
     assert [key_fields(line) for line in lines] == [
         ("PURGE", "shop.example.com", '/a"b\\%0a%22{}', 404, "s1", "127.0.1.1"),
         ("GET", "shop.example.com", "/%c3%a9%ff", 308, "s1", ""),
-        ("GET", 'sh"o\\p é\\xff', "/", 404, "", ""),
-        ("", "", "", 400, "", ""),  # HAProxy rejects this path
+        ("GET", 'sh"o\\p é\\xff', "/", 404, "", "") if accepts_any_host else rejected,
+        rejected,  # HAProxy rejects this path
         ("GET", "shop.example.com", f"/{'x' * 1999}", 200, "s1", "127.0.1.1"),
     ]
     assert b"secret" not in file.read_bytes()
     assert {line["client"] for line in lines} == {LOOPBACK_ADDRESS}
-    assert [line["bytes"] > 0 for line in lines] == [True, True, True, False, True]
+    assert all(line["bytes"] > 0 for line in lines if line["method"])
     assert all(0 <= line["seconds"] < 20 and line["time"].endswith("Z") for line in lines)

@@ -240,7 +240,9 @@ class VolumeReplicator:
         if placement is None:
             raise Unavailable(f"volume {name} has no placement on this node", ("volume", name))
         if not await self.roles.prepare_for_sync(placement):
-            raise Unavailable(f"the current data of volume {name} has not been promoted on this node yet", ("volume", name))
+            raise Unavailable(
+                f"the current data of volume {name} has not been promoted on this node yet", ("volume", name)
+            )
         if placement.revert_to:  # nothing is sent, and without a handover record the data is set aside
             self._volumes.record_epoch(name, placement.epoch)
             return
