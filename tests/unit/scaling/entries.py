@@ -81,7 +81,7 @@ _ENTRIES: dict[str, Callable[[int], Any]] = {
     "CredentialUseReport.digests": lambda n: (f"v{n}", []),
     "CredentialUseReport.digests[]": lambda n: "AAAA",
     "NetworkAttachRequest.addresses": ip,
-    "VolumeReferenceQuery.volumes": lambda n: {"name": f"v{n}"},
+    "ReferenceQuery.candidates": lambda n: {"name": f"v{n}"},
     "PutManifest.blobs": lambda n: {"digest": digest(n + 1), "size": 1},
     "PutManifest.children": lambda n: digest(n + 1),
     "Target.nodes": lambda n: {"node_id": "", "host": "node0"},
