@@ -161,7 +161,9 @@ def _description_json(raw: Json) -> Json:
 
 
 def _task_status_json(view: StoreView, task: Task) -> Json:
-    raw = to_json(replace(task.status, err=task_status_message(view, task), healthy=True, up_since=None))
+    raw = to_json(
+        replace(task.status, err=task_status_message(view, task), healthy=True, up_since=None, stateless=False)
+    )
     raw.setdefault("State", task.status.state.value)
     raw.setdefault("Timestamp", msgspec.to_builtins(task.created_at))
     ports = raw.setdefault("PortStatus", {})

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from common.model import Node, Service, Task, TaskState, Version, VolumePlacement
+from common.model.task import PORT_WAIT_MESSAGE
 from manager.loops.restart_backoff import is_task_start_held, restart_due_at
 from manager.state.disruption import describe_sibling_task_wait, find_disruption_blocker
 from manager.state.health import describe_service_wait, previous_task_error
@@ -28,6 +29,7 @@ def task_status_message(view: StoreView, task: Task, wait_reason: Callable[..., 
         task.status.err
         or _retry_message(view, task)
         or reason
+        or _port_wait_message(task)
         or _stop_wait_message(view, task)
         or _port_conflict_message(view, task)
         or _data_loss_message(view, task)
@@ -41,6 +43,10 @@ def _retry_message(view: StoreView, task: Task) -> str:
         return ""
     error = previous_task_error(view, task)
     return f"{error}; retrying at {due_at:%H:%M:%S} UTC" if error else ""
+
+
+def _port_wait_message(task: Task) -> str:
+    return task.status.message if task.status.message.startswith(PORT_WAIT_MESSAGE) else ""
 
 
 def _stop_wait_message(view: StoreView, task: Task) -> str:

@@ -144,6 +144,40 @@ def test_update_and_scaling_drop_no_requests(shoald: Daemon, services: Services)
     assert {*codes.read_text().split("\n")[:-1]} == {"200"}
 
 
+SLOW_SERVER = """
+mkdir -p /www/cgi-bin; hostname >/www/index.html
+printf '#!/bin/sh\\ntouch /called; until [ -e /respond ]; do sleep 0.1; done; echo; echo whole' >/www/cgi-bin/slow
+chmod +x /www/cgi-bin/slow
+until [ -e /listen ]; do sleep 0.1; done; exec httpd -f -p $PORT -h /www
+"""
+
+
+def test_default_update_waits_for_the_new_port_and_for_requests_in_progress(shoald: Daemon, services: Services) -> None:
+    """The service has one replica and no health check, changes its port, and is stopped with SIGKILL."""
+
+    def until_waiting_for(port: int) -> dict[str, Any]:
+        message = f"waiting for port {port} to accept connections"
+        return until(lambda: [t for t in services.tasks("shop") if t["Status"].get("Err") == message], message)[0]
+
+    container = {"Command": ["sh", "-c", SLOW_SERVER], "Env": ["PORT=80"]}
+    services.create_through_api(container, Name="shop", Web=[SHOP_ROUTE])
+    old = until_waiting_for(80)
+    services.exec(old, "touch", "/listen")
+    until_tasks_respond(shoald, 1)
+
+    shoald.shoal("service", "update", "--detach", "--env-add", "PORT=81", "--web-add", "shop.example.com:81", "shop")
+    new = until_waiting_for(81)
+    command = shoald.inside(*CURL, "--max-time", "60", "--data", "x", "https://shop.example.com/cgi-bin/slow")
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as request:
+        until(lambda: "called" in services.exec(old, "ls", "/"), "the old task receives the request")
+        services.exec(new, "touch", "/listen")
+        until(lambda: [task["ID"] for task in services.running("shop")] == [new["ID"]], "the old task is stopping")
+        until_tasks_respond(shoald, 1)
+        services.exec(old, "touch", "/respond")
+        assert request.communicate()[0] == "whole\n"
+    services.until_update("shop", "completed")
+
+
 def test_request_scales_service_up_from_zero(shoald: Daemon, services: Services) -> None:
     """The request waits for the new task. A denied client does not trigger a scale-up."""
     scaled_to_zero = {"Mode": {"Replicated": {"Replicas": 0}}, "Autoscale": {"Min": 0, "Max": 1}}
