@@ -14,8 +14,9 @@ from common.model.service import NetworkAttachmentConfig
 from common.protocol.wire import Backend, ServiceEndpoint
 from common.web.route_support import disable_route, has_gated_access_control
 from common.web.service_routes import all_web_routes
+from manager.state.replacement import is_replacing_task
 from manager.state.scale import wakes_on_request
-from manager.state.slots import group_by_slot, is_on_lost_node, should_task_run
+from manager.state.slots import is_on_lost_node
 from manager.state.specs import target_port_overrides
 from manager.store.base import StoreView
 
@@ -52,7 +53,7 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
         exposed=[] if network.spec.ingress else list(service.endpoint.ports),
         web=web,
         scales_from_zero=bool(web) and wakes_on_request(service.spec) and not service.stopped,
-        awaits_replacement=is_unavailable and _is_replacing_task(view, service),
+        awaits_replacement=is_unavailable and is_replacing_task(view, service),
         backends=backends,
     )
 
@@ -117,18 +118,6 @@ def _backends(view: StoreView, service: Service, network_id: str, *, is_ingress:
             yield replace(
                 backend, ready=task.id in ready, started=task.id in started, aliases=aliases, target_ports=ports
             )
-
-
-def _is_replacing_task(view: StoreView, service: Service) -> bool:
-    """Return whether a task is starting in place of one that the cluster stopped, as in a stop-first update or a drain.
-
-    After a crash, requests fail immediately instead, because the next task is likely to crash too.
-    """
-    for *earlier, newest in group_by_slot(view.find(Task, "service", service.id)).values():
-        is_starting = should_task_run(newest) and newest.status.state.order < TaskState.RUNNING.order
-        if earlier and is_starting and not (_has_error(newest) or newest.consecutive_restarts):
-            return True
-    return False
 
 
 def _has_error(task: Task | None) -> bool:

@@ -22,7 +22,7 @@ from common.protocol.wire import ServiceEndpoint
 from manager.dispatcher.endpoints import build_service_endpoint
 from manager.state.specs import task_route_ports
 from manager.state.update_order import update_order
-from manager.store.base import PutObject
+from manager.store.base import Change, PutObject
 from tests.simulation.cluster import Simulation, template
 from worker.network.services.balance import IngressMesh
 from worker.network.services.service_ports import plan_published_ports
@@ -125,6 +125,44 @@ def test_requests_are_held_while_a_task_with_an_image_volume_is_replaced() -> No
     assert (served_ports(sim), endpoint(sim).awaits_replacement) == ([80], False)
     sim.report(sim.running("web")[0], TaskState.FAILED)
     sim.settle()
+    assert not endpoint(sim).awaits_replacement
+
+
+def large_spec(image: str) -> ServiceSpec:
+    resources = ResourceRequirements(reservations=Reservation(nano_cpus=3 * 10**9))
+    return web_spec(task_template=template(image, resources=resources))
+
+
+def record_unheld_gaps(sim: Simulation) -> list[ServiceEndpoint]:
+    """Return a list that collects each state in which a request would find no task and would not be held."""
+    gaps: list[ServiceEndpoint] = []
+    commit = sim.commit
+
+    def commit_and_check(*changes: Change) -> None:
+        commit(*changes)
+        if not served_ports(sim) and not endpoint(sim).awaits_replacement:
+            gaps.append(endpoint(sim))
+
+    sim.commit = commit_and_check  # type: ignore[method-assign]
+    return gaps
+
+
+def test_requests_are_held_while_the_new_task_waits_for_the_resources_of_the_old_one() -> None:
+    sim = deploy(large_spec("web:1"))
+    gaps = record_unheld_gaps(sim)
+    sim.update("web", large_spec("web:2"))
+    assert sim.tasks("web")[-1].status.err
+    sim.advance(10)
+    sim.add_node("second")
+    sim.set_node("first", availability="drain")
+    sim.advance(10)
+    assert (served_ports(sim), gaps) == ([80], [])
+
+
+def test_requests_are_not_held_for_a_task_that_fits_on_no_node() -> None:
+    sim = deploy(web_spec())
+    sim.set_node("first", availability="drain")
+    sim.advance(10)
     assert not endpoint(sim).awaits_replacement
 
 
