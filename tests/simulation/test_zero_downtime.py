@@ -8,6 +8,7 @@ from common.model import (
     ContainerSpec,
     EndpointSpec,
     PortConfig,
+    Service,
     ServiceMode,
     ServiceSpec,
     Task,
@@ -24,6 +25,7 @@ from manager.state.specs import task_route_ports
 from manager.state.update_order import update_order
 from manager.store.base import Change, PutObject
 from tests.simulation.cluster import Simulation, template
+from tests.simulation.volumes import SimulatedVolume, volume_service_spec
 from worker.network.services.balance import IngressMesh
 from worker.network.services.service_ports import plan_published_ports
 from worker.proxy.sites import build_proxy_sites, compute_task_weights
@@ -134,13 +136,14 @@ def large_spec(image: str) -> ServiceSpec:
 
 
 def record_unheld_gaps(sim: Simulation) -> list[ServiceEndpoint]:
-    """Return a list that collects each state in which a request would find no task and would not be held."""
+    """Return a list that collects each endpoint update after which a request would find no task and would not be held."""
     gaps: list[ServiceEndpoint] = []
     commit = sim.commit
 
     def commit_and_check(*changes: Change) -> None:
         commit(*changes)
-        if not served_ports(sim) and not endpoint(sim).awaits_replacement:
+        is_sent = any(isinstance(change.object, Task | Service) for change in changes)
+        if is_sent and not served_ports(sim) and not endpoint(sim).awaits_replacement:
             gaps.append(endpoint(sim))
 
     sim.commit = commit_and_check  # type: ignore[method-assign]
@@ -157,6 +160,19 @@ def test_requests_are_held_while_the_new_task_waits_for_the_resources_of_the_old
     sim.set_node("first", availability="drain")
     sim.advance(10)
     assert (served_ports(sim), gaps) == ([80], [])
+
+
+def test_requests_are_held_while_a_volume_moves_off_a_drained_node() -> None:
+    sim = deploy(web_spec(task_template=volume_service_spec(copies="0").task_template), stateless=False)
+    volume = SimulatedVolume(sim)
+    volume.run_round()
+    sim.add_node("second")
+    gaps = record_unheld_gaps(sim)
+    sim.set_node("first", availability="drain")
+    for _ in range(5):
+        volume.run_round()
+    assert [task.node_id for task in sim.running("web")] == ["second"]
+    assert not gaps
 
 
 def test_requests_are_not_held_for_a_task_that_fits_on_no_node() -> None:
