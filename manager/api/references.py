@@ -14,11 +14,11 @@ from common.errors import InvalidArgument
 from common.model import Node, Service, Stack
 from common.protocol import references
 from common.protocol.references import PruneCandidate, ReferenceQuery
-from common.specs.references import TEMPLATED_VOLUME_KEY, ResourceKind
 from manager.api.base import Endpoints
 from manager.state.lookup import find_object
 from manager.state.references import STORED_RESOURCE_TYPES, find_references
 from manager.store.base import StoreView
+from manager.store.resource_keys import TEMPLATED_VOLUME_KEY, ResourceKind
 
 PATH = "/shoal/v1/cluster/references"
 

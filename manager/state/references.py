@@ -18,19 +18,19 @@ from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.compose.names import STACK_LABEL
 from common.model import Config, Network, Node, Secret, Service, ServiceSpec, Stack, Task, TaskSpec
-from common.specs.references import (
-    TEMPLATED_VOLUME_KEY,
-    ResourceKind,
-    resource_key,
-    revision_volume_names,
-    template_resource_keys,
-)
 from common.specs.volume_labels import SLOT_TEMPLATE
 from manager.state.lookup import redact_if_hidden
 from manager.state.scoped_view import view_for_caller
 from manager.state.slots import should_task_run
 from manager.state.volumes import mounted_volume_names
 from manager.store.base import StoreView
+from manager.store.resource_keys import (
+    TEMPLATED_VOLUME_KEY,
+    ResourceKind,
+    resource_key,
+    revision_volume_names,
+    template_resource_keys,
+)
 
 STORED_RESOURCE_TYPES: dict[str, type[Network | Secret | Config]] = {
     "network": Network,

@@ -31,8 +31,8 @@ from common.model import (
     VolumePlacement,
 )
 from common.model.registry import repository_object_id
-from common.specs.references import revision_resource_keys, spec_resource_keys, template_resource_keys
 from common.web.service_routes import explicit_web_routes, route_secret_and_config_ids
+from manager.store.resource_keys import revision_resource_keys, spec_resource_keys, template_resource_keys
 
 KeyExtractor = Callable[[Any], Iterable[str]]
 

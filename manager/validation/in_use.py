@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from common.errors import Conflict, Forbidden, InvalidArgument
 from common.model import Config, Network, Secret, Service
-from common.specs.references import ResourceKind
 from manager.state.lookup import redact_if_hidden
 from manager.state.references import ReferenceReason, describe_holder, find_references, referencing_services
 from manager.store.base import StoreView
+from manager.store.resource_keys import ResourceKind
 
 
 def check_volume_unused(view: StoreView, name: str) -> None:

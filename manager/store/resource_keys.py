@@ -88,7 +88,7 @@ def _volume_key(source: str) -> str:
 
 
 def _image_keys(image: str) -> Iterator[str]:
-    """Yield the keys of the image's digest and tag, as far as it has them."""
+    """Yield the keys of the image's digest and tag, if present."""
     name, _, digest = image.partition("@")
     if digest:
         yield resource_key("image", image)
