@@ -87,7 +87,10 @@ def _redirect_regex(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
     )
     target = url[: match.start()] + replacement + url[match.end() :]
     if target.endswith(path) and target != url:
-        return replace(route, redirect=target.removesuffix(path))
+        base = target.removesuffix(path)
+        return replace(
+            route, redirect=f"{base}{route.path}" if base.count("/") > 2 else base
+        )  # a path replaces the route's
     fields.mark_unsupported("replacement")
     return route
 

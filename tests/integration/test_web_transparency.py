@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, closing, suppress
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -82,7 +83,8 @@ async def test_truncated_response_is_an_error_for_the_client(testbed: ProxyTestb
         assert await curl_exit_code(version, "--dump-header", str(output)) != 0
 
 
-async def test_task_sees_that_the_client_disconnected(testbed: ProxyTestbed) -> None:
+@pytest.mark.parametrize("compress", [False, True])
+async def test_task_sees_that_the_client_disconnected(testbed: ProxyTestbed, compress: bool) -> None:
     events = asyncio.Queue[str]()
 
     async def wait_for_close(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -91,7 +93,7 @@ async def test_task_sees_that_the_client_disconnected(testbed: ProxyTestbed) -> 
             await reader.read()
         events.put_nowait("closed")
 
-    await testbed.set_services(service("s1", WebRoute(host=HOST, port=RAW_PORT)))
+    await testbed.set_services(service("s1", WebRoute(host=HOST, port=RAW_PORT, compress=compress)))
     async with raw_task(wait_for_close):
         for version in HTTP_VERSIONS:
             curl = await asyncio.create_subprocess_exec(
@@ -115,7 +117,12 @@ async def test_compression_does_not_hold_back_a_streamed_chunk(testbed: ProxyTes
 
 
 async def test_chunked_page_is_compressed(testbed: ProxyTestbed) -> None:
+    """The first attempt gets no response, because inspecting responses must not prevent retries."""
+    attempts = count()
+
     async def send_page(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if not next(attempts):
+            return
         writer.write(CHUNKED_HEAD % b"text/html" + b"100\r\n%s\r\n" % (b"x" * 256) * 1000 + b"0\r\n\r\n")
         await reader.read()
 
