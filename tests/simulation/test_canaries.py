@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from common.model import SECOND, ServiceMode, ServiceSpec, Task, TaskState, UpdateConfig
-from common.model.service import Canary, Dependency, Global, Replicated, TaskRestartPolicy
+from common.model.service import Canary, Dependency, Global, Placement, Replicated, TaskRestartPolicy
 from manager.state.canary import promote_canary
 from manager.state.health import assess_health
 from manager.store.base import PutObject
@@ -362,3 +362,32 @@ def test_dependent_service_reports_that_it_waits_for_the_approval(cluster: Simul
     cluster.create("mail", ServiceSpec(name="mail", task_template=template(), depends_on=dependencies))
     health = assess_health(cluster.view, cluster.service("mail"))
     assert (health.awaits_approval, health.reason) == (True, f"waiting for web to start: {update_message(cluster)}")
+
+
+def test_failures_of_the_previous_version_are_reported_while_the_canary_waits(cluster: Simulation) -> None:
+    cluster.rejects = lambda task: task.spec_version.index == 1
+    deploy_versions(cluster, spec("web:1"), spec("web:2"))
+    assert cluster.health().state == "failing"
+    assert cluster.health().reason.startswith("tasks of the previous version cannot run")
+    assert cluster.health().reason.endswith("shoal service approve web")
+
+
+@pytest.mark.parametrize("tasks", [0, 1])
+def test_global_update_without_an_eligible_node_is_reported(cluster: Simulation, tasks: int) -> None:
+    before = replace(spec("web:1", quiet=QUIET_PERIOD, tasks=tasks), mode=ServiceMode(global_=Global()))
+    nowhere = template("web:2", placement=Placement(constraints=["node.hostname==typo"]))
+    deploy_versions(cluster, before, replace(before, task_template=nowhere))
+    assert cluster.health().state == "troubled"
+    assert cluster.health().reason.endswith("no available node satisfies its placement constraints")
+
+
+def test_update_proceeds_if_a_slot_holds_two_older_versions(cluster: Simulation) -> None:
+    """A start-first update that is interrupted by a canary update leaves two tasks in each slot."""
+    deploy_versions(cluster, spec("web:1"))
+    cluster.update("web", spec("web:2", tasks=0, order="start-first", parallelism=0))
+    started = [task for task in cluster.tasks("web") if task.spec_version.index == 2]
+    for task in started:
+        cluster.report(task, TaskState.RUNNING)
+    cluster.update("web", spec("web:3"))
+    cluster.advance(30)
+    assert running_images(cluster) == ["web:2", "web:2", "web:3"]

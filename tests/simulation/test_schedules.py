@@ -362,3 +362,20 @@ def test_interval_schedule_keeps_its_rhythm_across_an_outage() -> None:
 def test_invalid_interval_is_rejected(interval: str) -> None:
     with pytest.raises(InvalidArgument, match="use an interval in whole seconds"):
         JobSimulation(Schedule(cron=f"@every {interval}"), utc_time("2026-01-01 00:10"))
+
+
+def test_dependents_start_although_the_runs_always_overlap() -> None:
+    cluster = busy_job(overlap="")
+    cluster.advance(HOUR)
+    dependencies = [Dependency(service="job", condition="completed")]
+    cluster.create("web", ServiceSpec(name="web", task_template=template(), depends_on=dependencies))
+    cluster.report(min(cluster.tasks("job"), key=lambda task: task.created_at), TaskState.COMPLETE)
+    cluster.advance(60)
+    assert (cluster.states(), len(cluster.running("web"))) == ([COMPLETE, RUNNING], 1)
+
+
+def test_global_run_without_an_eligible_node_is_reported() -> None:
+    nowhere = template(placement=Placement(constraints=["node.hostname==typo"]))
+    cluster = busy_job(task_template=nowhere, mode=ServiceMode(global_job=GlobalJob()))
+    health = assess_health(cluster.view, cluster.service("job"))
+    assert (health.state, health.reason) == ("troubled", "no available node satisfies its placement constraints")
