@@ -35,6 +35,7 @@ BENCHMARKS = (
     "stall",
     "failover",
     "move",
+    "recover",
     "data_loss",
     "pull",
     "serve",

@@ -20,6 +20,7 @@ _PROGRAMS_BY_BENCHMARK = {
     "fanout": (*_LAB_PROGRAMS, "docker-registry", "skopeo", "mkfs.ext4"),
     "overlay": (*_LAB_PROGRAMS, "wg", "wireguard-go"),
     "web": (*_NODE_PROGRAMS, "haproxy", "ab", "curl"),
+    "recover": (*_LAB_PROGRAMS, "restic", "rsync", "mkfs.ext4"),
     "cp": (*_NODE_PROGRAMS, "mkfs.ext4"),
 }
 

@@ -189,8 +189,20 @@ SWARM_TABLE = {
     "update": CommandEntry(f"{_W}.member:update", "Update the swarm"),
 }
 
+_CBS = "cli.commands.cluster.backup_schedule"
+CLUSTER_BACKUP_SCHEDULE = {
+    "set": CommandEntry(f"{_CBS}:set_schedule", "Back up the cluster's state and images to a target at an interval"),
+    "show": CommandEntry(f"{_CBS}:show", "Show the schedule and the outcome of the last backup"),
+    "run": CommandEntry(f"{_CBS}:run", "Take a backup now"),
+    "rm": CommandEntry(f"{_CBS}:rm", "Remove the schedule; backups are kept"),
+}
+
 CLUSTER = {
     "backup": CommandEntry("cli.commands.cluster.backup:backup", "Back up the cluster's state and keys to a file"),
+    "backup-schedule": CommandEntry(CLUSTER_BACKUP_SCHEDULE, "Manage scheduled backups of the cluster"),
+    "recover": CommandEntry(
+        "cli.commands.cluster.recover:recover", "Recover a lost cluster's state, images and volumes on this node"
+    ),
     "restore": CommandEntry(
         "cli.commands.cluster.backup:restore", "Restore a cluster from a backup, with this node as its manager"
     ),

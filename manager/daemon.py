@@ -42,6 +42,7 @@ from manager.loops.all import create_control_loops
 from manager.loops.driver import ControlLoopDriver
 from manager.metrics import LatencyHistograms, MetricsEndpoint
 from manager.recovery.backup.endpoints import ClusterBackupEndpoints
+from manager.recovery.backup.restoring import capture_backup
 from manager.recovery.migration.endpoints import StoreMigrationEndpoints
 from manager.recovery.migration.store_location import StoreLocation
 from manager.recovery.migration.switchover import StoreRedirect, poll_store_location, serve_across_migrations
@@ -121,8 +122,8 @@ async def _serve(
         group.create_task(_compact_removed_kinds(store, backend.force_compaction), name="log compaction")
         group.create_task(dispatcher.run(), name="dispatcher")
         group.create_task(driver.run(), name="driver")
-        daemon = LocalDaemonClient(settings.socket)
-        controllers = partial(all_controllers, context, daemon, settings.replace_managers_after)
+        daemon, capture = LocalDaemonClient(settings.socket), partial(capture_backup, store, vault)
+        controllers = partial(all_controllers, context, daemon, capture, settings.replace_managers_after)
         group.create_task(run_controllers(store, controllers, histograms.observe_sync), name="controllers")
         if tls is None:
             group.create_task(_bootstrap(store, identity.node_id, settings.overlay_address_pools), name="bootstrap")

@@ -1,8 +1,9 @@
-"""Calls the daemon on the manager's own node, which makes requests to git servers and registries on the manager's behalf."""
+"""Calls the daemon on the manager's own node, which makes requests to git servers, registries and backup targets on its behalf."""
 
 from __future__ import annotations
 
 import asyncio
+import io
 import time
 from pathlib import Path
 
@@ -11,9 +12,11 @@ import msgspec
 
 from common.api.parse import parse_base64_json_header
 from common.errors import Unavailable, error_from_status
+from common.protocol.cluster_recovery import SAVE_BACKUP_PATH, SaveBackupRequest, SaveBackupResponse
 from common.protocol.gitops_api import REPOSITORY_PATH, FetchGitProjectRequest, FetchGitProjectResponse
 
 FETCH_TIMEOUT = 1800.0  # seconds
+BACKUP_TIMEOUT = 6 * 3600.0  # seconds; the first backup uploads all images
 LOGIN_TIMEOUT = 60.0  # seconds
 STARTUP_TIMEOUT = 30.0  # seconds to wait for the daemon to start listening
 RETRY_DELAY = 1.0
@@ -37,6 +40,10 @@ class LocalDaemonClient:
         )
         return str(msgspec.json.decode(response, type=dict[str, str]).get("IdentityToken", ""))
 
+    async def save_cluster_backup(self, request: SaveBackupRequest) -> SaveBackupResponse:
+        response = await self._post(SAVE_BACKUP_PATH, msgspec.json.encode(request), BACKUP_TIMEOUT)
+        return msgspec.json.decode(response, type=SaveBackupResponse)
+
     async def _post(self, path: str, body: bytes, timeout: float) -> bytes:
         limits = aiohttp.ClientTimeout(total=timeout)
         headers = {"Content-Type": "application/json"}
@@ -56,7 +63,7 @@ async def _post_when_listening(session: aiohttp.ClientSession, url: str, body: b
     deadline = time.monotonic() + STARTUP_TIMEOUT
     while True:
         try:
-            async with session.post(url, data=body) as response:
+            async with session.post(url, data=io.BytesIO(body)) as response:
                 return response.status, await response.read()
         except aiohttp.ClientConnectorError:
             if time.monotonic() > deadline:

@@ -33,6 +33,7 @@ from worker.api import (
     build,
     checkup,
     cluster,
+    cluster_recovery,
     dashboard,
     diskusage,
     doctor,
@@ -100,6 +101,9 @@ from worker.storage.backups.service import BackupService
 from worker.storage.fencing.lease import VolumeLease
 from worker.storage.fencing.peer_lease_client import VolumePeerLeaseClient
 from worker.storage.fencing.peer_lease_server import VolumePeerLeaseServer
+from worker.storage.recovery.planning import RecoveryPlanner
+from worker.storage.recovery.recovery import ClusterRecovery
+from worker.storage.recovery.saving import ClusterBackupWriter
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.replicator import VolumeReplicator
 from worker.volumes.local import LocalVolumeStore
@@ -304,7 +308,16 @@ class WorkerDaemon:
             *usage.ClusterUsageEndpoints(manager, pool).routes(),
             *backups.backup_routes(router),
             *backup_targets.BackupTargetEndpoints(operations, manager, self._membership).routes(),
+            *self._cluster_recovery_routes(),
         ]
+
+    def _cluster_recovery_routes(self) -> list[web.RouteDef]:
+        operations, layout, content = self._backups.backups, self._images.components.layout, self._registry.content
+        lifecycle = SwarmLifecycle(self._settings, self._membership, self._manager)
+        planner = RecoveryPlanner(operations, layout, self._manager)
+        recovery = ClusterRecovery(planner, operations, layout, content, lifecycle)
+        writer = ClusterBackupWriter(operations, layout, content)
+        return cluster_recovery.ClusterRecoveryEndpoints(writer, recovery).routes()
 
     def _render_volume_metrics(self) -> bytes:
         plans = self._backups.scheduler.active_plans()

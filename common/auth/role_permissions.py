@@ -40,6 +40,7 @@ plugins                       -       -       see  -    /plugins
 the swarm                     -       -       -    -    /swarm
 audit log and cluster backup  -       -       -    -    /shoal/v1/cluster/audit /shoal/v1/cluster/backup
 cluster state                 -       -       -    -    /shoal/v1/cluster/migrate /shoal/v1/cluster/restore /shoal/v1/cluster/store
+disaster recovery             -       -       -    -    /shoal/v1/cluster/recover
 downgrade preparation         -       -       -    -    /shoal/v1/cluster/forget
 node administration           -       -       -    -    /shoal/v1/address /shoal/v1/doctor /shoal/v1/usage
 data held by a node           -       -       -    -    /shoal/v1/cluster/node-data /shoal/v1/node-data

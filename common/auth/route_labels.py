@@ -22,6 +22,7 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/migrate": "migrate the cluster state",
     "/node-data": "view which data a node holds",
     "/project": "plan stacks",
+    "/recover": "recover the cluster",
     "/repository": "deploy from repositories",
     "/restore": "restore the cluster",
     "/session": "build images",

@@ -162,9 +162,15 @@ GET    /shoal/v1/cluster/audit                                           manager
 GET    /shoal/v1/cluster/balance                                         managers
 POST   /shoal/v1/cluster/balance                                         managers
 GET    /shoal/v1/cluster/backup                                          managers
+DELETE /shoal/v1/cluster/backup/schedule                                 managers
+GET    /shoal/v1/cluster/backup/schedule                                 managers
+POST   /shoal/v1/cluster/backup/schedule                                 managers
+POST   /shoal/v1/cluster/backup/schedule/run                             managers
+POST   /shoal/v1/cluster/backup/save
 POST   /shoal/v1/cluster/forget                                          managers
 POST   /shoal/v1/cluster/migrate                                         managers
 GET    /shoal/v1/cluster/references                  deploy view         managers
+POST   /shoal/v1/cluster/recover
 POST   /shoal/v1/cluster/restore
 GET    /shoal/v1/cluster/node-data/{id}                                  managers
 GET    /shoal/v1/cluster/nodes/{id}/absence                 view

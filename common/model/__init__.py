@@ -5,6 +5,7 @@ Import from this package, as in `from common.model import Task`. Container types
 
 from common.model.account import ClusterCredentials, ClusterCredentialsSpec
 from common.model.base import EPOCH, Object, Spec, Version
+from common.model.cluster_backups import ClusterBackupPlan, ClusterBackupStatus
 from common.model.network import IPAM, IPAMPool, Network, NetworkInspect, NetworkSpec
 from common.model.node import (
     AttachedContainer,
@@ -53,6 +54,8 @@ __all__ = [
     "BackupTargetSpec",
     "Certificate",
     "Cluster",
+    "ClusterBackupPlan",
+    "ClusterBackupStatus",
     "ClusterCredentials",
     "ClusterCredentialsSpec",
     "ClusterSpec",

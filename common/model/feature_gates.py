@@ -46,6 +46,7 @@ VOLUME_REVERT = "volume revert"  # an older manager or node would treat a revert
 ROUTE_OPTIONS = (
     "route options"  # an older manager or node would drop `deny`, `client_ca` and others (common/web/route_support.py)
 )
+CLUSTER_BACKUPS = "cluster backups"  # an older leader would not take the scheduled backups
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -68,6 +69,7 @@ SUPPORTED_FEATURES = [
     REBALANCING,
     ROUTE_OPTIONS,
     VOLUME_REVERT,
+    CLUSTER_BACKUPS,
 ]
 # assumed for older nodes that join without a feature list
 LEGACY_FEATURES = (

@@ -8,6 +8,7 @@ from typing import Annotated
 from msgspec import field
 
 from common.model.base import EPOCH, Object, Spec, Unsigned
+from common.model.cluster_backups import ClusterBackupPlan, ClusterBackupStatus
 from common.model.policy import (
     Mask,
     Policy,
@@ -263,6 +264,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     - `removed_nodes`: the certificate expiry of each node that was removed with a valid certificate (manager/auth/ca/removal.py).
     - `removed_at`: the removal time of recently removed nodes.
     - `grant_salt`: keeps former managers from deriving current grant keys (common/auth/grants.py).
+    - `recoveries`: how often the cluster was recovered from a backup target. Each recovery starts a new series of cluster backups.
     - `tls_info.trust_root`: the root certificate that nodes must trust, or both roots during a rotation.
     """
 
@@ -287,3 +289,6 @@ class Cluster(Object, frozen=True, kw_only=True):
     auto_rebalance: bool = field(name="Rebalances", default=False)
     rebalancing_since: datetime | None = field(name="Rebalancing", default=None)
     web: WebConfig = WebConfig()
+    backup_plan: ClusterBackupPlan | None = None
+    backup_status: ClusterBackupStatus = ClusterBackupStatus()
+    recoveries: int = 0

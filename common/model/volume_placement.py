@@ -81,6 +81,7 @@ class VolumeLoss(Spec, frozen=True, kw_only=True):
     - `node_id`, `node_name`: the node that held the abandoned data. The name outlives the node.
     - `epoch`: the placement epoch of the abandoned data.
     - `replica_taken_at`: the snapshot time of the replica that was promoted, or EPOCH if there was none.
+    - `from_backup`: a backup with that snapshot time took the place of a replica.
     """
 
     at: datetime = EPOCH
@@ -89,6 +90,7 @@ class VolumeLoss(Spec, frozen=True, kw_only=True):
     node_name: str = ""
     epoch: int = 0
     replica_taken_at: datetime = EPOCH
+    from_backup: bool = False
 
 
 class VolumePlacement(Object, frozen=True, kw_only=True):

@@ -2,19 +2,22 @@
 
     MAGIC · header length (4 bytes, big-endian) · header (MessagePack) · body · SHA-256 of everything before
 
-The CLI encrypts and decrypts, so daemons never see the passphrase and handle only unencrypted backups. A backup is as sensitive as a
-manager's disk, because it contains the key to all of the cluster's secrets.
+The CLI encrypts and decrypts backup files, so daemons never see their passphrase. Scheduled backups store the same format in a restic
+repository. A backup is as sensitive as a manager's disk, because it contains the key to all of the cluster's secrets.
 """
 
 from __future__ import annotations
 
 import hashlib
 import os
+from contextlib import suppress
+from datetime import datetime
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from common.errors import InvalidArgument, Unauthorized
+from common.model import Target
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -65,13 +68,34 @@ class StoreSnapshotOutline(msgspec.Struct, frozen=True, array_like=True, gc=Fals
     objects: list[tuple[str, msgspec.Raw]]
 
 
+class RecoveredVolume(msgspec.Struct, frozen=True, kw_only=True):
+    """Describes a volume that was restored from a snapshot taken at `taken_at`, and now has `epoch`."""
+
+    epoch: int
+    taken_at: datetime
+
+
+class RecoveredData(msgspec.Struct, frozen=True, kw_only=True):
+    """Lists what a node restored from `source` after the loss of all nodes: volumes by name, and registry blobs by digest."""
+
+    source: Target
+    hostname: str
+    volumes: dict[str, RecoveredVolume]
+    blobs: set[str]
+    stopped_services: set[str]
+
+
 class PrepareRestoreRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """Asks a daemon's own manager to prepare a restore. `address`, `csr` and `log_key` belong to the restoring node."""
+    """Asks a daemon's own manager to prepare a restore. `address`, `csr` and `log_key` belong to the restoring node.
+
+    With `recovered`, that node replaces all nodes of the cluster. Otherwise, they are expected to reconnect.
+    """
 
     address: str
     csr: str
     log_key: bytes
     backup: bytes
+    recovered: RecoveredData | None = None
 
 
 def pack_backup(cluster_id: str, created_at: str, content: ClusterBackupContent) -> bytes:
@@ -106,6 +130,14 @@ def decrypt_backup(data: bytes, passphrase: bytes) -> bytes:
     except InvalidTag:
         raise Unauthorized("cannot decrypt the backup: incorrect passphrase") from None
     return _assemble(msgspec.structs.replace(header, encryption=None), plain)
+
+
+def decrypt_backup_with_any(data: bytes, passphrases: list[bytes]) -> bytes:
+    """Decrypt a backup with the first passphrase that works. Raises Unauthorized."""
+    for passphrase in passphrases[:-1]:
+        with suppress(Unauthorized):
+            return decrypt_backup(data, passphrase)
+    return decrypt_backup(data, passphrases[-1])
 
 
 def unpack_backup(data: bytes) -> ClusterBackupContent:

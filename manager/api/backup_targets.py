@@ -8,7 +8,7 @@ from aiohttp import web
 
 from common.api import http
 from common.errors import Conflict, NotFound
-from common.model import BackupTarget, Node, Target
+from common.model import BackupTarget, Cluster, Node, Target
 from common.model.feature_gates import BACKUP_TARGETS as FIELD
 from common.net.tunnel_api import NodeLocation
 from common.protocol.backup_api import (
@@ -79,6 +79,10 @@ class BackupTargetsApi(Endpoints):
             ]:
                 raise Conflict(
                     f"backup target {name} is in use by volumes ({', '.join(volumes[:5])}): change their backup schedules first"
+                )
+            if any(cluster.backup_plan and cluster.backup_plan.schedule.to == name for cluster in view.all(Cluster)):
+                raise Conflict(
+                    f"backup target {name} is in use by the cluster's backups: run `shoal cluster backup-schedule rm` first"
                 )
             return [DeleteObject(target)], None
 

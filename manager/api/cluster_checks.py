@@ -10,6 +10,7 @@ from common.model import Cluster, ClusterCredentials, Node, Receiver, RegistryCo
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding, certificate_expiry_findings
 from manager.api import volume_checks
 from manager.api.web_details import PORT_CONFLICT_HINT
+from manager.recovery.backup.schedule import describe_cluster_backup_problem
 from manager.registry.replication import is_fully_replicated
 from manager.scheduling.allocator.nodes import ingress_exhaustion_warnings, subnet_overlap_warnings
 from manager.state.canary import awaits_approval
@@ -219,6 +220,13 @@ def check_registry(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
         yield DoctorFinding(level=WARNING, topic="registry", text=text, next=hint)
 
 
+def check_cluster_backups(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
+    for cluster in state.view.all(Cluster):
+        if problem := describe_cluster_backup_problem(cluster, state.view.now):
+            hint = "fix the cause, then run `shoal cluster backup-schedule run`"
+            yield DoctorFinding(level=WARNING, topic="backups", text=problem, next=hint)
+
+
 def check_data(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     yield from volume_checks.check_losses(state.view)
     yield from volume_checks.check_replicas(state.view)
@@ -244,5 +252,6 @@ CHECKS: tuple[Check, ...] = (
     check_addresses,
     check_web,
     check_registry,
+    check_cluster_backups,
     check_data,
 )

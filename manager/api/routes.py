@@ -10,6 +10,7 @@ from manager.api.backup_targets import BackupTargetsApi
 from manager.api.balance import RebalanceApi
 from manager.api.ca import NodeCertificateApi
 from manager.api.canary_approval import CanaryApprovalApi
+from manager.api.cluster_backups import ClusterBackupScheduleApi
 from manager.api.doctor import DoctorApi, NetworkDoctorApi
 from manager.api.downgrade import DowngradeApi
 from manager.api.events import EventsApi
@@ -79,6 +80,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         ReferencesApi,
         PruneCheckApi,
         BackupTargetsApi,
+        ClusterBackupScheduleApi,
         RebalanceApi,
     )
     return [route for api in apis for route in api(context).routes()]

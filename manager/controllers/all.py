@@ -5,6 +5,7 @@ from __future__ import annotations
 from manager.context import Context
 from manager.controllers.autoscale.autoscaler import Autoscaler
 from manager.controllers.certificates.controller import CertificateIssuer, CertificatePlanner
+from manager.controllers.cluster_backups import CaptureBackup, ClusterBackupController
 from manager.controllers.gitops import GitOpsController
 from manager.controllers.members import ManagerMembershipController
 from manager.controllers.notifications.delivery import send_notification
@@ -14,11 +15,14 @@ from manager.controllers.runner import Controller
 from manager.local_daemon import LocalDaemonClient
 
 
-def all_controllers(context: Context, daemon: LocalDaemonClient, replace_managers_after: float) -> list[Controller]:
+def all_controllers(
+    context: Context, daemon: LocalDaemonClient, capture: CaptureBackup, replace_managers_after: float
+) -> list[Controller]:
     return [
         ManagerMembershipController(context.store, context.group, replace_managers_after),
         GitOpsController(context, daemon.fetch_project),
         RegistryCredentialRefresher(context, daemon.log_in),
+        ClusterBackupController(context.store, context.vault, capture, daemon.save_cluster_backup),
         AlertRecorder(context),
         AlertNotifier(context, send_notification),
         CertificatePlanner(context.store),

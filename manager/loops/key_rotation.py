@@ -30,6 +30,7 @@ from common.model import (
     User,
     WebCertificate,
 )
+from common.model.cluster_backups import CLUSTER_BACKUP_PASSPHRASE_CONTEXT
 from common.model.node import JoinSecrets, RootCA
 from common.model.web import WEB_SECRET_CONTEXTS
 from manager.auth.ca import authority, removal, tokens
@@ -129,8 +130,11 @@ def _reencrypt_cluster(cluster: Cluster, vault: Vault, key: bytes) -> Cluster:
         role: vault.reseal(tokens.join_secret_seal_id(role), getattr(cluster.join_secrets, role), key)
         for role in tokens.JOIN_ROLES
     }
+    plan = cluster.backup_plan
     return replace(
         cluster,
+        backup_plan=plan
+        and replace(plan, passphrase=vault.reseal(CLUSTER_BACKUP_PASSPHRASE_CONTEXT, plan.passphrase, key)),
         join_secrets=JoinSecrets(**secrets),
         unlock_key=vault.reseal(cluster.id, cluster.unlock_key, key),
         root_ca=_reencrypt_root_ca(cluster.root_ca, vault, key),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 
 from common.model import RegistryBlob, RegistryManifest, RegistryTag
@@ -51,7 +51,15 @@ def is_unreferenced(view: StoreView, blob: RegistryBlob, deleted: set[str] | Non
 
 def _unreachable_manifests(view: StoreView, grace: timedelta) -> Iterator[RegistryManifest]:
     """Yield the manifests older than `grace` that are not reachable from a tag, a service or a stack revision."""
-    reached = {manifest.id for manifest in _root_manifests(view)}
+    reached = reachable_manifest_ids(view, _root_manifests(view))
+    for manifest in view.all(RegistryManifest):
+        if manifest.id not in reached and manifest.updated_at + grace <= view.now:
+            yield manifest
+
+
+def reachable_manifest_ids(view: StoreView, roots: Iterable[RegistryManifest]) -> set[str]:
+    """Return the IDs of the `roots` and, recursively, of their children and referrers."""
+    reached = {manifest.id for manifest in roots}
     queue = [*reached]
     while queue:
         manifest = view.get(RegistryManifest, queue.pop())
@@ -64,9 +72,7 @@ def _unreachable_manifests(view: StoreView, grace: timedelta) -> Iterator[Regist
             if id not in reached:
                 reached.add(id)
                 queue.append(id)
-    for manifest in view.all(RegistryManifest):
-        if manifest.id not in reached and manifest.updated_at + grace <= view.now:
-            yield manifest
+    return reached
 
 
 def _root_manifests(view: StoreView) -> Iterator[RegistryManifest]:

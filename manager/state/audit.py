@@ -59,6 +59,7 @@ _AUDITED_FIELDS: dict[type, tuple[str, ...]] = {  # user-controlled fields; the 
         "registry",
         "web",
         "places_all_volumes",
+        "backup_plan",
     ),
 }
 _action: ContextVar[str] = ContextVar("action", default="")

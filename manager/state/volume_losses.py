@@ -78,7 +78,8 @@ def describe_volume_loss(view: StoreView, placement: VolumePlacement, loss: Volu
     name, location = placement.spec.name, _describe_abandoned_data(view, placement, loss)
     if loss.replica_taken_at != EPOCH:
         taken = f"{loss.replica_taken_at:{_TIME_FORMAT}}"
-        return f"volume {name} resumed from a replica, as it was at {taken}, because {loss.cause}; later writes are {location}"
+        source = "backup" if loss.from_backup else "replica"
+        return f"volume {name} resumed from a {source}, as it was at {taken}, because {loss.cause}; later writes are {location}"
     return f"volume {name} lost its data at {loss.at:{_TIME_FORMAT}}, because {loss.cause}; that data is {location}"
 
 

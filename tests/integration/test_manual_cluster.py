@@ -14,6 +14,7 @@ from tests.harness.manual import DATABASE_DUMP, WELCOME_PAGE, Reader, manual_lab
 from tests.harness.wait import until
 
 SCRAPE = "curl --silent --unix-socket /run/shoal/shoal.sock http://localhost/metrics"
+READ_NOTE = "shoal exec shop_web cat /uploads/note.txt"
 
 
 @pytest.fixture(scope="module")
@@ -114,9 +115,8 @@ def _count_replicas_with(hosts: ClusterLab, text: str) -> int:
 
 def test_backup_guide_recovers_from_each_disaster(shared_directory: Path) -> None:
     offsite = {"s3:https://s3.example.com/backups": str(shared_directory / "offsite")}
-    read_note = "shoal exec shop_web cat /uploads/note.txt"
     with manual_lab(workers=2, form=True) as hosts:
-        cluster, (manager, worker1, worker2) = hosts.cluster, hosts.hosts
+        manager, worker1, worker2 = hosts.hosts
         with Reader(hosts, "docs/guides/backup.md") as reader:
             reader.run_through("shoal up --wait")
             # `volume check` needs an exclusive lock, which the first scheduled backup would compete for.
@@ -126,33 +126,40 @@ def test_backup_guide_recovers_from_each_disaster(shared_directory: Path) -> Non
             assert "no errors were found" in reader.run_through("shoal volume check")
             reader.run_block("cat > s3.env", offsite)
             reader.run("shoal volume move shop_uploads worker1; shoal volume backup shop_uploads --to offsite")
+            recovery = _follow_recovery_guide(hosts)
 
-            # A node with a volume is lost.
-            worker1.kill()
-            cluster.until_ready(2)
-            reader.run_block("--on worker2")
-            cluster.until_running("shop_web", 1, without=[worker1, manager])
-            assert reader.run(read_note) == "first version\n"
-            worker1.start()
-            cluster.until_ready()
-
-            # All managers are lost.
-            assert "shop_web" in reader.run_through("shoal cluster verify")
-            tasks = cluster.running("shop_web")
-            _reinstall(manager)
-            reader.run_block("shoal cluster restore")
-            cluster.until_ready()
-            assert cluster.running("shop_web") == tasks
-            assert reader.run(read_note) == "first version\n"
-
-        # The whole cluster is lost.
+        # The whole cluster is lost, and it had no cluster backup. tests/s3 covers the other case.
         worker1.kill()
         worker2.kill()
         _reinstall(manager)
         reader.run("sed -i 's/to: spare/to: offsite/' compose.yaml")
-        reader.run_block("--key-file offsite.key", offsite)
-        reader.run_block("--from offsite\nshoal up")
-        assert reader.run(read_note) == "first version\n"
+        recovery.run_block("s3.env --key-file offsite.key", offsite)
+        recovery.run_block("--from offsite\nshoal up")
+        assert reader.run(READ_NOTE) == "first version\n"
+
+
+def _follow_recovery_guide(hosts: ClusterLab) -> Reader:
+    """Lose a node and then the manager, in the backup guide's directory."""
+    cluster, (manager, worker1, _) = hosts.cluster, hosts.hosts
+    with Reader(hosts, "docs/guides/recovery.md", "/tmp/backup") as reader:
+        # A node with a volume is lost.
+        worker1.kill()
+        cluster.until_ready(2)
+        reader.run_block("--on worker2")
+        cluster.until_running("shop_web", 1, without=[worker1, manager])
+        assert reader.run(READ_NOTE) == "first version\n"
+        worker1.start()
+        cluster.until_ready()
+
+        # All managers are lost.
+        assert "shop_web" in reader.run_through("shoal cluster verify")
+        tasks = cluster.running("shop_web")
+        _reinstall(manager)
+        reader.run_block("shoal cluster restore")
+        cluster.until_ready()
+        assert cluster.running("shop_web") == tasks
+        assert reader.run(READ_NOTE) == "first version\n"
+    return reader
 
 
 def _reinstall(host: Host) -> None:

@@ -90,7 +90,7 @@ class UnavailableRemote:
         self.calls += 1
         raise Unavailable("timed out")
 
-    txn = fetch_project = log_in = __call__
+    txn = fetch_project = log_in = save_cluster_backup = __call__
 
 
 def leader_components(
@@ -102,7 +102,9 @@ def leader_components(
     replica = Replica(client, KEYS, store._machine, lambda *_: None)  # type: ignore[arg-type]
     replica.index = 1  # a snapshot is due
     return {
-        "controllers/runner.py": partial(run_controllers, store, partial(all_controllers, context, client, 30.0)),
+        "controllers/runner.py": partial(
+            run_controllers, store, partial(all_controllers, context, client, client, 30.0)
+        ),
         "dispatcher/heartbeat_acks.py": HeartbeatAcks(store, loop.time).run,
         "dispatcher/liveness.py": context.dispatcher.run,
         "store/etcd/compactor.py": partial(

@@ -176,7 +176,15 @@ class SwarmLifecycle:
 
     # -- restore
 
-    async def restore(self, data: bytes, listen: str, advertise: str, data_path: str) -> str:
+    async def restore(
+        self,
+        data: bytes,
+        listen: str,
+        advertise: str,
+        data_path: str,
+        *,
+        recovered: cluster_backup.RecoveredData | None = None,
+    ) -> str:
         """Restore a cluster from the decrypted backup `data`, with this node as its only manager. Return the node ID."""
         async with self._membership.transition_lock:
             if not self._membership.is_standalone:
@@ -188,7 +196,7 @@ class SwarmLifecycle:
             key, csr = await asyncio.to_thread(generate_key_and_csr)
             keys = NodeSecretKeys(log=new_encryption_key())
             request = cluster_backup.PrepareRestoreRequest(
-                address=addrs.advertise, csr=csr, log_key=keys.log, backup=data
+                address=addrs.advertise, csr=csr, log_key=keys.log, backup=data, recovered=recovered
             )
             body = await self._manager.call("POST", cluster_backup.RESTORE_PATH, msgspec.msgpack.encode(request))
             response = msgspec.json.decode(body, type=CertificateResponse)
@@ -199,6 +207,33 @@ class SwarmLifecycle:
             )
             await self._wait_for_manager()
             return current.node_id
+
+    async def check_can_recover(self, listen: str, advertise: str, data_path: str) -> NodeAddresses:
+        """Return the addresses for `recover`. Raises ShoalError unless this node is standalone or alone in an unused cluster."""
+        identity = self._membership.identity
+        if self._membership.is_standalone:
+            await self._wait_for_standalone_cluster()
+        elif not self._membership.runs_manager or await self._count_objects("nodes") > 1:
+            raise Conflict(
+                "cannot recover on a node that shares a cluster with other nodes: run `shoal swarm leave --force` on "
+                "each of them, recover on one, and then join the others to it"
+            )
+        else:
+            listen = listen or identity.listen
+            advertise = advertise or addresses.with_listen_port(identity.advertise, listen)
+            data_path = data_path or identity.data_path
+        await self._require_no_user_objects("recovering")
+        addrs = await self._resolve_addresses(listen, advertise, data_path)
+        if self._membership.is_standalone or addrs.listen != identity.listen:
+            await self._require_port_free(addrs)
+        return addrs
+
+    async def recover(self, data: bytes, addrs: NodeAddresses, recovered: cluster_backup.RecoveredData) -> str:
+        """Restore a cluster with this node as its only node, in place of an unused cluster if there is one. Return the node ID."""
+        await self.check_can_recover(addrs.listen, addrs.advertise, addrs.data_path)  # restoring the data took time
+        if not self._membership.is_standalone:
+            await self.leave(force=True)
+        return await self.restore(data, addrs.listen, addrs.advertise, addrs.data_path, recovered=recovered)
 
     # -- leave
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import sys
-from contextlib import suppress
 from pathlib import Path
 
 from cli.api.client import DaemonClient
@@ -13,7 +12,7 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.session import CliSession
 from cli.show.files import open_input, read_input_bytes
-from common.errors import ShoalError, Unauthorized
+from common.errors import ShoalError
 from common.fs.durable import write_file_atomically
 from common.fs.textfiles import decode_text
 from common.protocol import cluster_backup as files
@@ -24,6 +23,12 @@ PASSPHRASE_OPTION = grammar.option(
     default="",
     metavar="FILE",
     help="Read the passphrase from the first line of a file instead of prompting",
+)
+LISTEN_OPTION = grammar.option(
+    "--listen-addr", default="", help="Listen address, as ADDRESS[:PORT] (default 0.0.0.0:2377)"
+)
+DATA_PATH_OPTION = grammar.option(
+    "--data-path-addr", default="", help="Address or interface to use for data path traffic"
 )
 
 
@@ -74,13 +79,13 @@ def backup(session: CliSession, file: str, passphrase_file: str, unencrypted: bo
     examples=["shoal cluster restore cluster.backup", "shoal cluster restore --advertise-addr 10.0.0.1 cluster.backup"],
 )
 @PASSPHRASE_OPTION
-@grammar.option("--listen-addr", default="", help="Listen address, as ADDRESS[:PORT] (default 0.0.0.0:2377)")
+@LISTEN_OPTION
 @grammar.option(
     "--advertise-addr",
     default="",
     help="Address advertised to other nodes, preferably that of a former manager",
 )
-@grammar.option("--data-path-addr", default="", help="Address or interface to use for data path traffic")
+@DATA_PATH_OPTION
 @grammar.argument("file", metavar="FILE")
 @grammar.pass_session
 def restore(
@@ -107,9 +112,9 @@ def read_backup(file: str, passphrase_file: str) -> tuple[files.BackupHeader, by
         data = stream.read()
     try:
         header = files.read_backup_header(data)
-        return header, decrypt_backup(
-            data, read_passphrases(passphrase_file)
-        ) if header.encryption is not None else data
+        if header.encryption is not None:
+            data = files.decrypt_backup_with_any(data, read_passphrases(passphrase_file))
+        return header, data
     except ShoalError as error:
         raise CliError(f"{file}: {error.message}") from None
 
@@ -152,11 +157,3 @@ def _passphrase_candidates(data: bytes) -> list[bytes]:
     except ValueError:  # binary data is still a valid passphrase
         return [raw]
     return [typed] if typed == raw else [typed, raw]
-
-
-def decrypt_backup(data: bytes, passphrases: list[bytes]) -> bytes:
-    """Decrypt a backup with the first passphrase that works. Raises Unauthorized."""
-    for passphrase in passphrases[:-1]:
-        with suppress(Unauthorized):
-            return files.decrypt_backup(data, passphrase)
-    return files.decrypt_backup(data, passphrases[-1])

@@ -12,6 +12,7 @@ from manager.api.cluster_checks import (
     ClusterCheckInput,
     check_accounts,
     check_certificates,
+    check_cluster_backups,
     check_nodes,
     check_quorum,
     check_web,
@@ -49,7 +50,7 @@ _RESOLUTION_MESSAGES = {
     CERTIFICATES: "certificate problems are resolved",
     DISK: "disk space has recovered",
     WEB: "web routes are healthy again",
-    BACKUPS: "volume backups are succeeding again",
+    BACKUPS: "backups are succeeding again",
     ACCOUNTS: "the cluster's registry credentials are working again",
     LOSSES: "the data loss was acknowledged or reverted",
     REPLICATION: "the replicas are up to date again",
@@ -58,7 +59,7 @@ _RESOLUTION_MESSAGES = {
 
 def cluster_alerts(view: StoreView, uses_raft: bool) -> Iterator[Alert]:
     state = ClusterCheckInput(view, uses_raft=uses_raft)
-    for check in (check_quorum, check_nodes, check_certificates, check_web, check_accounts):
+    for check in (check_quorum, check_nodes, check_certificates, check_web, check_accounts, check_cluster_backups):
         yield from _alerts_from_findings(check(state))
     for placement in view.all(VolumePlacement):
         yield from _volume_alerts(view, placement)

@@ -1,4 +1,4 @@
-"""Serves `GET /shoal/v1/cluster/backup` for users, and the endpoint through which the local daemon starts a restore."""
+"""Serves `GET /shoal/v1/cluster/backup` for users, and the endpoints through which the local daemon starts a restore."""
 
 from __future__ import annotations
 
@@ -15,12 +15,20 @@ from common.identity.requests import CertificateResponse
 from common.identity.tls import PeerIdentity
 from common.model import Service
 from common.protocol import cluster_backup
+from common.protocol.cluster_recovery import INVENTORY_PATH, BackupInventory
 from common.settings import DaemonSettings
 from manager.auth.ca.authority import issue_certificate
-from manager.recovery.backup.restoring import RestoredClusterState, build_restored_state, capture_backup
+from manager.recovery.backup.inventory import list_backup_inventory
+from manager.recovery.backup.restoring import (
+    RestoredClusterState,
+    build_restored_state,
+    capture_backup,
+    load_backup_state,
+)
 from manager.recovery.migration.store_location import cluster_store_location
 from manager.state.vault import Vault
 from manager.store.store import StateStore
+from manager.store.view import LiveStoreView
 
 
 class ClusterBackupEndpoints:
@@ -31,14 +39,21 @@ class ClusterBackupEndpoints:
         self._node_id = node_id
 
     def routes(self) -> list[web.RouteDef]:
-        return [web.get(cluster_backup.BACKUP_PATH, self.download), web.post(cluster_backup.RESTORE_PATH, self.restore)]
+        return [
+            web.get(cluster_backup.BACKUP_PATH, self.download),
+            web.post(cluster_backup.RESTORE_PATH, self.restore),
+            web.post(INVENTORY_PATH, self.list_inventory),
+        ]
 
     async def download(self, _: web.Request) -> web.Response:
         """Respond with an unencrypted backup. Any caller of this endpoint already has root-equivalent access to the node."""
-        cluster, content = await capture_backup(self._store, self._vault)
-        created_at = datetime.now(UTC).isoformat(timespec="seconds")
-        packed = await asyncio.to_thread(cluster_backup.pack_backup, cluster.id, created_at, content)
-        return web.Response(body=packed, content_type="application/octet-stream")
+        captured = await capture_backup(self._store, self._vault)
+        return web.Response(body=captured.data, content_type="application/octet-stream")
+
+    async def list_inventory(self, request: web.Request) -> web.Response:
+        """Respond with the inventory of the unencrypted backup in the body, provided that this manager could restore it."""
+        self._check_can_restore()
+        return http.json_response(await asyncio.to_thread(_read_inventory, await http.read_large_body(request)))
 
     async def restore(self, request: web.Request) -> web.Response:
         """Stage the restored Raft log, and respond with this node's certificate for the restored cluster.
@@ -48,7 +63,7 @@ class ClusterBackupEndpoints:
         body = _parse_restore_request(await http.read_large_body(request))
         self._check_can_restore()
         content = await asyncio.to_thread(cluster_backup.unpack_backup, body.backup)
-        restored = await asyncio.to_thread(build_restored_state, content, self._node_id, body.address)
+        restored = await asyncio.to_thread(build_restored_state, content, self._node_id, body.address, body.recovered)
         vault = Vault(content.cluster_key, content.other_keys)
         peer = PeerIdentity(self._node_id, "manager", restored.cluster.id)
         chain = await issue_certificate(restored.cluster, vault, body.csr, peer)
@@ -82,6 +97,12 @@ class ClusterBackupEndpoints:
         remove_staged_raft_logs(directory)
         staged, members = staged_raft_log_path(directory, request.log_key), {self._node_id: request.address}
         seed_raft_log(staged, self._node_id, members, "restored", restored.index, restored.state, [request.log_key])
+
+
+def _read_inventory(backup: bytes) -> BackupInventory:
+    content = cluster_backup.unpack_backup(backup)
+    view = LiveStoreView(load_backup_state(content).tables, datetime.now(UTC))
+    return list_backup_inventory(view, Vault(content.cluster_key, content.other_keys))
 
 
 def _parse_restore_request(data: bytes) -> cluster_backup.PrepareRestoreRequest:

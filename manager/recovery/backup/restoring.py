@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 from datetime import UTC, datetime
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -16,9 +17,10 @@ from msgspec.structs import replace
 from common.errors import InvalidArgument, Unavailable
 from common.model import Cluster, Node, VolumePlacement
 from common.model.node import ManagerStatus
-from common.protocol.cluster_backup import ClusterBackupContent
+from common.protocol.cluster_backup import ClusterBackupContent, RecoveredData, pack_backup
 from manager.auth.ca import removal
 from manager.auth.ca.authority import initialize_ca
+from manager.recovery.backup.lost_nodes import replace_lost_nodes
 from manager.state.bootstrap import new_manager_node
 from manager.state.vault import Vault
 from manager.store.base import Change, PutObject, StoreView
@@ -37,31 +39,58 @@ class RestoredClusterState(msgspec.Struct, frozen=True):
     state: bytes
 
 
-async def capture_backup(store: StateStore, vault: Vault) -> tuple[Cluster, ClusterBackupContent]:
+class CapturedBackup(NamedTuple):
+    """Holds an unencrypted backup, and a frozen view of the state in it."""
+
+    data: bytes
+    view: StoreView
+
+
+async def capture_backup(store: StateStore, vault: Vault) -> CapturedBackup:
     """Capture everything committed before the call, at a single revision. Raises Unavailable."""
     await store.barrier()
     revision, encode = store.capture_snapshot()
-    cluster = _require_cluster(store.view())
+    view = store.frozen_view()
+    cluster = _require_cluster(view)
     if cluster.key and vault.find_key(cluster.key) is None:
         raise Unavailable("this manager has not received the new cluster key yet: try again, or use another manager")
     state = await asyncio.to_thread(encode)
-    return cluster, ClusterBackupContent(
+    content = ClusterBackupContent(
         cluster_key=vault.active_cluster_key, other_keys=vault.inactive_cluster_keys, revision=revision, state=state
     )
+    created_at = view.now.isoformat(timespec="seconds")
+    return CapturedBackup(await asyncio.to_thread(pack_backup, cluster.id, created_at, content), view)
 
 
-def build_restored_state(content: ClusterBackupContent, node_id: str, address: str) -> RestoredClusterState:
-    """Build the state in which `node_id`, listening at `address`, is the only manager. Slow and blocking. Raises InvalidArgument."""
+def load_backup_state(content: ClusterBackupContent) -> StoreStateMachine:
+    """Decode the state in a backup. Slow and blocking. Raises InvalidArgument."""
     machine = StoreStateMachine()
     try:
         machine.restore(content.revision, content.state)
     except msgspec.DecodeError as error:
         raise InvalidArgument(f"this release cannot read the cluster state in the backup: {error}") from None
+    return machine
+
+
+def build_restored_state(
+    content: ClusterBackupContent, node_id: str, address: str, recovered: RecoveredData | None = None
+) -> RestoredClusterState:
+    """Build the state in which `node_id`, listening at `address`, is the only manager. Slow and blocking. Raises InvalidArgument.
+
+    With `recovered`, it is also the only node.
+    """
+    machine, vault = load_backup_state(content), Vault(content.cluster_key, content.other_keys)
     now = datetime.now(UTC)
     view, index = LiveStoreView(machine.tables, now), content.revision + REVISION_GAP
-    changes = [*_restore_changes(view, Vault(content.cluster_key, content.other_keys), node_id, address)]
-    if refused := machine.apply(index, encode_transaction(changes, now, machine.unknown_fields)):
-        raise refused
+
+    def commit(changes: Iterable[Change]) -> None:
+        if refused := machine.apply(index, encode_transaction([*changes], now, machine.unknown_fields)):
+            raise refused
+
+    commit(_restore_changes(view, vault, node_id, address))
+    if recovered is not None:
+        index += 1
+        commit(replace_lost_nodes(view, vault, node_id, recovered))
     return RestoredClusterState(_require_cluster(view), index, machine.snapshot_for_new_log()())
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.commands.cluster.backup import decrypt_backup, read_passphrases
+from cli.commands.cluster.backup import read_passphrases
 from cli.main import run_command_line
 from common.errors import Unauthorized
 from common.model import Cluster, Node, NodeDescription, Secret, SecretSpec
@@ -76,9 +76,12 @@ def test_passphrase_file_is_equivalent_to_typed_passphrase(
     passphrases = read_passphrases(str(tmp_path / "file"))
     assert passphrases[0] == os.fsencode(typed_passphrase)
     for passphrase in (passphrases[0], content.partition(b"\n")[0].rstrip(b"\r\n")):
-        assert decrypt_backup(cluster_backup.encrypt_backup(plain, passphrase), passphrases) == plain
+        assert (
+            cluster_backup.decrypt_backup_with_any(cluster_backup.encrypt_backup(plain, passphrase), passphrases)
+            == plain
+        )
     with pytest.raises(Unauthorized):
-        decrypt_backup(cluster_backup.encrypt_backup(plain, b"other"), passphrases)
+        cluster_backup.decrypt_backup_with_any(cluster_backup.encrypt_backup(plain, b"other"), passphrases)
 
 
 def pack_backup(*objects: Cluster | Node | Secret, kind: bytes = b"Secret") -> bytes:

@@ -34,6 +34,7 @@ import common.protocol.attachment_api
 import common.protocol.backup_api
 import common.protocol.checkup
 import common.protocol.cluster_backup
+import common.protocol.cluster_recovery
 import common.protocol.doctor
 import common.protocol.gitops_api
 import common.protocol.node_data
@@ -186,6 +187,7 @@ import worker.storage.backups.snapshots
 import worker.storage.backups.timing
 import worker.storage.fencing.deadline_file
 import worker.storage.fencing.peer_lease_server
+import worker.storage.recovery.journal
 import worker.storage.replication.manifest
 import worker.storage.replication.receiver
 import worker.storage.replication.replica_store
@@ -278,6 +280,9 @@ MESSAGES: dict[str, Any] = {
     "manager start message": common.identity.manager_start.ManagerStartParams,
     "manager idle status": manager.api.swarm.LegacyIdleStatus,
     "cluster restore request": common.protocol.cluster_backup.PrepareRestoreRequest,
+    "cluster backup save request": common.protocol.cluster_recovery.SaveBackupRequest,
+    "cluster backup save response": common.protocol.cluster_recovery.SaveBackupResponse,
+    "cluster backup inventory": common.protocol.cluster_recovery.BackupInventory,
     "collected doctor findings": common.protocol.checkup.ClusterCheckup,
     "network attachment request": common.protocol.attachment_api.NetworkAttachRequest,
     "network attachment response": common.protocol.attachment_api.NetworkAttachResponse,
@@ -349,6 +354,7 @@ FILES: dict[str, Any] = {
     "replica file list entry": worker.storage.replication.manifest.FileManifestEntry,
     "granted leases file": worker.storage.fencing.peer_lease_server.StoredNoFailoverPromises,
     "fencing deadline file": worker.storage.fencing.deadline_file.FencingDeadline,
+    "recovery journal file": worker.storage.recovery.journal.RecoveryJournal,
     "backup plan status file": worker.storage.backups.timing.BackupStatus,
     "network sandbox file": worker.network.model.records.SandboxRecord,
     "WireGuard keyring file": worker.network.wireguard.keys.WireGuardKeyring,
@@ -383,6 +389,10 @@ API: dict[str, Any] = {
     "volume move request": manager.api.volumes.MoveVolumeRequest,
     "volume revert request": manager.api.volume_losses.RevertVolumeRequest,
     "volume settings request": manager.api.volumes.VolumeSettingsRequest,
+    "cluster backup schedule request": common.protocol.cluster_recovery.SetBackupScheduleRequest,
+    "cluster backup schedule": common.protocol.cluster_recovery.BackupScheduleResponse,
+    "cluster recovery request": common.protocol.cluster_recovery.RecoverRequest,
+    "cluster recovery summary": common.protocol.cluster_recovery.RecoverySummary,
     "volume backup request": worker.api.backups.BackupRequest,
     "volume snapshots request": worker.api.backups.ListBackupSnapshotsRequest,
     "volume snapshot": worker.storage.backups.snapshots.BackupSnapshot,

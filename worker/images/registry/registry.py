@@ -42,17 +42,17 @@ class ClusterRegistryServer:
         self._settings = settings
         self._retained = retained = components.garbage.retained
         self.metadata = RegistryMetadataClient(managers)
-        self._content = RegistryContentStore(components, retained, peers, self.metadata)
+        self.content = RegistryContentStore(components, retained, peers, self.metadata)
         self._uploads = BlobUploadStore(settings.root)
-        self._caches = PullThroughCache(settings, self.metadata, self._content)
-        self._replicator = BlobReplicator(self.metadata, self._content, retained, components)
+        self._caches = PullThroughCache(settings, self.metadata, self.content)
+        self._replicator = BlobReplicator(self.metadata, self.content, retained, components)
 
     def routes(self) -> list[web.RouteDef]:
         return [
-            *RegistryListingEndpoints(self.metadata, self._content).routes(),
-            *BlobUploadEndpoints(self.metadata, self._content, self._uploads, self._caches).routes(),
-            *RegistryBlobEndpoints(self.metadata, self._content, self._caches).routes(),
-            *RegistryManifestEndpoints(self.metadata, self._content, self._caches).routes(),
+            *RegistryListingEndpoints(self.metadata, self.content).routes(),
+            *BlobUploadEndpoints(self.metadata, self.content, self._uploads, self._caches).routes(),
+            *RegistryBlobEndpoints(self.metadata, self.content, self._caches).routes(),
+            *RegistryManifestEndpoints(self.metadata, self.content, self._caches).routes(),
         ]
 
     def serves_domain(self, domain: str) -> bool:
@@ -61,13 +61,13 @@ class ClusterRegistryServer:
     def blob_upstream(self, repository: str) -> BlobUpstream:
         """Return the source to use for a repository's blob if no node has the blob in its shared cache."""
         cached = self._caches.find(repository)
-        return self._caches.blob_upstream(cached) if cached else self._content.replica_upstream()
+        return self._caches.blob_upstream(cached) if cached else self.content.replica_upstream()
 
     async def add_local_blob(self, repository: str, digest: str, size: int) -> bool:
         """Add a local blob to a repository. The caller must pin the blob. Return False for a pull-through cache."""
         if self._caches.find(repository) is not None:
             return False
-        await self._content.fetch_and_retain(digest, size)
+        await self.content.fetch_and_retain(digest, size)
         await self.metadata.put_blob(repository, Blob(digest=digest, size=size))
         return True
 

@@ -93,8 +93,13 @@ class BackupRepository:
         yield {"status": f"Backed up volume {name} as snapshot {snapshot[:8]}"}
         yield {"aux": {"ID": snapshot, "Size": size, "Added": summary.get("data_added", 0)}}
 
-    async def extract(self, snapshot: BackupSnapshot, directory: Path, *, verify: bool = False) -> ProgressMessages:
-        """Write the snapshot's files into an empty directory. With `verify`, also read them back and compare their hashes."""
+    async def extract(
+        self, snapshot: BackupSnapshot, directory: Path, *, verify: bool = False, only: str = ""
+    ) -> ProgressMessages:
+        """Write the snapshot's files into an empty directory, or `only` the one with that relative path.
+
+        With `verify`, also read them back and compare their hashes.
+        """
         name = snapshot.volume
         options = [*(["--sparse"] if await supports_sparse_restore() else []), *(["--verify"] if verify else [])]
         arguments = (
@@ -104,7 +109,7 @@ class BackupRepository:
             "--target",
             "/",
             "--include",
-            f"{VOLUMES_ROOT}/{name}",
+            str(Path(VOLUMES_ROOT, name, only)),
             snapshot.id,
         )
         async with aclosing(self.restic.stream_json(*arguments, name=name, directory=directory)) as documents:

@@ -28,6 +28,7 @@ from common.model import (
     WebConfig,
 )
 from common.model.node import NodeStatus
+from common.protocol.cluster_backup import unpack_backup
 from manager.auth.ca import authority, tokens
 from manager.loops.base import Requeue
 from manager.loops.key_rotation import BATCH_SIZE, KeyRotationLoop
@@ -195,7 +196,7 @@ async def test_only_managers_receive_new_key_on_certificate_renewal(server: Mana
 
 async def test_backup_taken_during_rotation_resumes_it_on_restore(server: Manager) -> None:
     for vault, expected_key in ((server.context.vault, cluster_key_digest(NEW_KEY)), (Vault(OLD_KEY), "")):
-        _, content = await capture_backup(server.store, vault)
+        content = unpack_backup((await capture_backup(server.store, vault)).data)
         restored = build_restored_state(content, "new", "10.0.0.9:2377")
         assert restored.cluster.next_key == expected_key
         assert (

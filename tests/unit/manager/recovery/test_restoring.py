@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 from msgspec.structs import replace
 
 from common.model import Cluster, Node, Secret, SecretSpec
-from common.protocol.cluster_backup import ClusterBackupContent
+from common.protocol.cluster_backup import ClusterBackupContent, unpack_backup
 from manager.auth.ca.authority import unseal_root_key
 from manager.recovery.backup.restoring import REVISION_GAP, build_restored_state, capture_backup
 from manager.state.bootstrap import bootstrap_changes
@@ -23,7 +23,7 @@ async def test_restore_demotes_former_managers_and_keeps_other_state() -> None:
         worker = await server.join("worker")
         vault = server.context.vault
         await server.put(Secret(id="s", spec=SecretSpec(name="s", data=vault.seal("s", b"hush"))))
-        cluster, content = await capture_backup(server.store, vault)
+        cluster, content = server.cluster, unpack_backup((await capture_backup(server.store, vault)).data)
     restored = build_restored_state(content, "new", ADDRESS)
     revision, entries, migration, _ = decode_snapshot(restored.state)
     objects = {(type(o), o.id): o for o, _ in entries}

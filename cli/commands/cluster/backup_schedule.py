@@ -1,0 +1,120 @@
+"""Implements `shoal cluster backup-schedule`, which manages the scheduled backups of the cluster's state and images."""
+
+from __future__ import annotations
+
+import time
+
+import msgspec
+
+from cli.api.errors import CliError
+from cli.commands.cluster.backup import read_passphrases
+from cli.escape import escape_control_chars
+from cli.flags import grammar
+from cli.flags.grammar import command
+from cli.flags.shared import list_format_option, name_argument
+from cli.session import CliSession
+from cli.show.listing import Columns, print_list
+from cli.show.units import format_timestamp_age
+from common.notation.backups import parse_backup_schedule
+from common.notation.units import duration_text
+from common.protocol.cluster_recovery import BACKUP_SCHEDULE_PATH, BackupScheduleResponse, SetBackupScheduleRequest
+
+POLL_INTERVAL = 0.5  # seconds
+_SHARED_KEY_WARNING = (
+    "WARNING: the repository's key also decrypts the cluster's secrets, and every node that backs up a volume to this "
+    "target has that key. Pass --passphrase-file to keep the secrets from those nodes."
+)
+_detach_option = grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the backup")
+_COLUMNS: Columns = {
+    "Target": ("TARGET", lambda r: escape_control_chars(r.schedule.to)),
+    "Every": ("EVERY", lambda r: duration_text(r.schedule.every)),
+    "Keep": ("KEEP", lambda r: ",".join(f"{period}={count}" for period, count in r.schedule.keep.items()) or "all"),
+    "Encryption": ("ENCRYPTED WITH", lambda r: "passphrase" if r.has_passphrase else "repository key"),
+    "LastBackup": (
+        "LAST BACKUP",
+        lambda r: format_timestamp_age(r.status.last_success_at.isoformat()) if r.status.snapshot_id else "never",
+    ),
+    "Snapshot": ("SNAPSHOT", lambda r: r.status.snapshot_id[:8]),
+    "Error": ("ERROR", lambda r: escape_control_chars(r.status.error)),
+}
+
+
+@command(
+    usage="TARGET",
+    examples=[
+        "shoal cluster backup-schedule set offsite",
+        "shoal cluster backup-schedule set offsite --every 1h --keep hourly=24,daily=7 --passphrase-file passphrase",
+    ],
+)
+@grammar.option("--every", default="24h", metavar="DURATION", help="Interval between backups (default 24h)")
+@grammar.option(
+    "--keep",
+    multiple=True,
+    metavar="PERIOD=COUNT",
+    help="Backups to keep, by period: last, hourly, daily, weekly, monthly or yearly (default: all); repeatable",
+)
+@grammar.option(
+    "--passphrase-file",
+    default="",
+    metavar="FILE",
+    help="Encrypt the state with the first line of a file (default: the current passphrase, or else the repository key)",
+)
+@_detach_option
+@name_argument("TARGET", "target")
+@grammar.pass_session
+def set_schedule(
+    session: CliSession, target: str, every: str, keep: tuple[str, ...], passphrase_file: str, detach: bool
+) -> None:
+    """Replaces the current schedule and takes the first backup immediately.
+
+    A backup contains the cluster state and the registry images that services need. Volumes have their own schedules.
+    """
+    with grammar.as_usage_error():
+        schedule = parse_backup_schedule(" ".join([target, f"every={every}", *",".join(keep).split(",")]))
+    passphrase = read_passphrases(passphrase_file)[0] if passphrase_file else None
+    request = msgspec.to_builtins(SetBackupScheduleRequest(schedule=schedule, passphrase=passphrase))
+    response = msgspec.convert(session.client.post(BACKUP_SCHEDULE_PATH, request), BackupScheduleResponse)
+    if not response.has_passphrase:
+        grammar.echo(_SHARED_KEY_WARNING, err=True)
+    if not detach:
+        _wait_for_backup(session, response)
+
+
+@command()
+@list_format_option
+@grammar.pass_session
+def show(session: CliSession, form: str) -> None:
+    print_list([_fetch_schedule(session)], _COLUMNS, [*_COLUMNS], form=form, trunc=False)
+
+
+@command()
+@_detach_option
+@grammar.pass_session
+def run(session: CliSession, detach: bool) -> None:
+    response = msgspec.convert(session.client.post(f"{BACKUP_SCHEDULE_PATH}/run"), BackupScheduleResponse)
+    if not detach:
+        _wait_for_backup(session, response)
+
+
+@command()
+@grammar.pass_session
+def rm(session: CliSession) -> None:
+    session.client.delete(BACKUP_SCHEDULE_PATH)
+
+
+def _fetch_schedule(session: CliSession) -> BackupScheduleResponse:
+    return msgspec.convert(session.client.get(BACKUP_SCHEDULE_PATH), BackupScheduleResponse)
+
+
+def _wait_for_backup(session: CliSession, requested: BackupScheduleResponse) -> None:
+    """Wait for the requested backup and print its outcome. Raises CliError if it failed."""
+    status = requested.status
+    while status.served_requests < requested.requests:
+        time.sleep(POLL_INTERVAL)
+        status = _fetch_schedule(session).status
+    error = escape_control_chars(status.error)
+    if status.failures:
+        raise CliError(f"the cluster backup failed and will be retried: {error}")
+    if error:
+        grammar.echo(f"WARNING: {error}", err=True)
+    print(f"Backed up the cluster to {requested.schedule.to} as snapshot {status.snapshot_id[:8]}.")

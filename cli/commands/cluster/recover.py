@@ -1,0 +1,132 @@
+"""Implements `shoal cluster recover`, which restores a lost cluster's state, images and volumes from a backup target."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from datetime import UTC, datetime
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from cli.commands.cluster.backup import DATA_PATH_OPTION, LISTEN_OPTION, read_passphrases
+from cli.commands.volume.backup import read_backup_key_file
+from cli.escape import escape_control_chars
+from cli.flags import grammar
+from cli.flags.grammar import command
+from cli.flags.shared import force_option
+from cli.session import CliSession
+from cli.show.progress import print_progress_messages
+from cli.show.prompt import confirm, is_interactive
+from cli.show.table import print_table
+from common.notation.pairs import collect_credentials
+from common.protocol.cluster_recovery import RECOVER_PATH, PlannedVolume, RecoverRequest, RecoverySummary
+from common.text.sizes import format_size
+
+_WARNING = "This node will replace all nodes of that cluster. Make sure that none of them is still running."
+
+
+@command(
+    usage="--from REPOSITORY --key-file FILE",
+    examples=[
+        "shoal cluster recover --from s3:https://s3.example.com/backups --env-file s3.env --key-file offsite.key",
+        "shoal cluster recover --from /mnt/backups --key-file backups.key --at 24h --dry-run",
+    ],
+)
+@grammar.option("--from", "repository", required=True, metavar="REPOSITORY", help="Directory or restic repository")
+@grammar.option("--key-file", required=True, metavar="FILE", help="Read the repository key from a file, or - for STDIN")
+@grammar.option(
+    "--passphrase-file", default="", metavar="FILE", help="Read the backup schedule's passphrase, if any, from a file"
+)
+@grammar.option(
+    "-e",
+    "--env",
+    multiple=True,
+    metavar="NAME[=VALUE]",
+    help="Environment variable for restic (e.g. AWS_ACCESS_KEY_ID); repeatable",
+)
+@grammar.option("--env-file", multiple=True, metavar="FILE", help="Read restic's environment variables from a file")
+@grammar.option("--cluster", default="", metavar="ID", help="Cluster to recover, if the repository has several")
+@grammar.option(
+    "--at",
+    default="",
+    metavar="TIME",
+    help="Point in time to recover, as a date or a duration before now (default: the latest backups)",
+)
+@grammar.option("--exclude-volume", multiple=True, metavar="VOLUME", help="Do not restore this volume; repeatable")
+@grammar.option("--dry-run", is_flag=True, help="Only show what would be restored")
+@force_option
+@LISTEN_OPTION
+@grammar.option("--advertise-addr", default="", help="Address advertised to other nodes")
+@DATA_PATH_OPTION
+@grammar.pass_session
+def recover(
+    session: CliSession,
+    key_file: str,
+    passphrase_file: str,
+    env: tuple[str, ...],
+    env_file: tuple[str, ...],
+    exclude_volume: tuple[str, ...],
+    force: bool,
+    **fields: Any,
+) -> None:
+    """Run this on a new node after all nodes were lost. It becomes the cluster's only node, and no task starts before all data is
+    restored. A service whose data has no backup stays stopped.
+
+    If the command is interrupted, run it again to continue.
+    """
+    with grammar.as_usage_error():
+        variables = collect_credentials(env_file, env)
+    request = RecoverRequest(
+        key=read_backup_key_file(key_file).get("Key", ""),
+        env=variables,
+        passphrases=read_passphrases(passphrase_file) if passphrase_file else [],
+        exclude_volumes=[*exclude_volume],
+        **fields,
+    )
+    should_prompt = is_interactive() and not (force or request.dry_run)
+    if should_prompt:
+        if not _send_request(session, replace(request, dry_run=True), show_summary=True):
+            return
+        confirm(False, _WARNING, "Nothing was changed.")
+    _send_request(session, request, show_summary=not should_prompt)
+
+
+def _send_request(session: CliSession, request: RecoverRequest, *, show_summary: bool) -> bool:
+    """Send the request and print its progress. Return whether there was anything to recover."""
+    summaries: list[RecoverySummary] = []
+
+    def extract_summary(messages: Iterable[dict[str, Any]]) -> Iterator[dict[str, Any]]:
+        for message in messages:
+            if "aux" in message:
+                summaries.append(msgspec.convert(message["aux"], RecoverySummary))
+                if show_summary:
+                    _print_summary(summaries[0])
+            yield message
+
+    body = msgspec.json.encode(request)
+    with session.client.stream("POST", RECOVER_PATH, body=body, content_type="application/json") as response:
+        print_progress_messages(extract_summary(response.iter_json()))
+    return bool(summaries)
+
+
+def _print_summary(summary: RecoverySummary) -> None:
+    contents = ", ".join(f"{kind}: {count}" for kind, count in summary.counts.items())
+    print(f"Found cluster {escape_control_chars(summary.cluster_id)} as of {_format_time(summary.time)} ({contents}).")
+    if summary.volumes:
+        print()
+        print_table([("VOLUME", "SNAPSHOT", "DATA AS OF"), *map(_volume_row, summary.volumes)], trunc=False)
+    if summary.stopped_services:
+        print("\nThese services stay stopped until you restore their data and run `shoal start SERVICE`:")
+        for name, reason in summary.stopped_services.items():
+            print(escape_control_chars(f"  {name}: {reason}"))
+    print(f"\nData to restore: {format_size(summary.size)}", flush=True)
+
+
+def _volume_row(volume: PlannedVolume) -> tuple[str, str, str]:
+    outcome = f"not restored: {volume.skip_reason}" if volume.skip_reason else _format_time(volume.time)
+    return escape_control_chars(volume.name), volume.snapshot[:8] or "-", escape_control_chars(outcome)
+
+
+def _format_time(time: datetime) -> str:
+    return f"{time.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"

@@ -1,0 +1,40 @@
+"""Defines the cluster's backup plan, which saves the cluster state and the registry's images to a backup target."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from common.model.base import EPOCH, Spec
+from common.model.volume_placement import BackupSchedule
+
+CLUSTER_BACKUP_PASSPHRASE_CONTEXT = "cluster backup passphrase"  # the associated data of the encrypted passphrase
+
+
+class ClusterBackupStatus(Spec, frozen=True, kw_only=True):
+    """Records the outcome of the scheduled cluster backups. Only the leader writes it.
+
+    - `served_requests`: the plan's `requests` when the last attempt started.
+    - `last_success_at`, `snapshot_id`: the start and the restic snapshot of the last successful backup.
+    - `failures`: the number of failed attempts since then.
+    - `error`: why the last attempt failed or, if `failures` is 0, what it could not do.
+    """
+
+    served_requests: int = 0
+    last_success_at: datetime = EPOCH
+    snapshot_id: str = ""
+    failures: int = 0
+    error: str = ""
+
+
+class ClusterBackupPlan(Spec, frozen=True, kw_only=True):
+    """Schedules cluster backups.
+
+    - `passphrase`: encrypts the state, and is itself encrypted by the Vault. If it is empty, the repository's key is used.
+    - `since`: when the plan took effect.
+    - `requests`: the number of times that a user has requested an immediate backup.
+    """
+
+    schedule: BackupSchedule
+    passphrase: bytes = b""
+    since: datetime = EPOCH
+    requests: int = 0

@@ -1,0 +1,122 @@
+"""Defines the messages of scheduled cluster backups and of `shoal cluster recover`.
+
+The manager understands the cluster state, and its local daemon runs restic. For a backup, the leader sends the state to its daemon.
+For a recovery, the daemon reads the state from the repository, and has its manager list what else must be restored.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+import msgspec
+
+from common.model import BackupSchedule, ClusterBackupStatus, Target
+from common.model.base import EPOCH, EngineSpec, Spec
+
+BACKUP_SCHEDULE_PATH = "/shoal/v1/cluster/backup/schedule"
+RECOVER_PATH = "/shoal/v1/cluster/recover"
+SAVE_BACKUP_PATH = "/shoal/v1/cluster/backup/save"  # the daemon's endpoint for its manager
+INVENTORY_PATH = "/shoal/v1/restore/inventory"  # the manager's endpoint for its daemon
+
+
+class SetBackupScheduleRequest(Spec, frozen=True, kw_only=True):
+    """Sets the cluster's backup schedule. A `passphrase` of None keeps the current one, and an empty one removes it."""
+
+    schedule: BackupSchedule
+    passphrase: bytes | None = None
+
+
+class BackupScheduleResponse(Spec, omit_defaults=False, frozen=True, kw_only=True):
+    """Describes the cluster's backup schedule. A requested backup is pending while `requests` exceeds the status's count."""
+
+    schedule: BackupSchedule
+    has_passphrase: bool
+    requests: int
+    status: ClusterBackupStatus
+
+
+class SaveBackupRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """Requests a snapshot of the unencrypted cluster `backup` and of the registry `blobs` (sizes by digest).
+
+    `target` is None for a target that only the daemon knows. Retention applies to the snapshots of the same `series`.
+    """
+
+    schedule: BackupSchedule
+    target: Target | None
+    passphrase: bytes
+    series: int
+    backup: bytes
+    blobs: dict[str, int]
+
+
+class SaveBackupResponse(msgspec.Struct, frozen=True, kw_only=True):
+    """Reports a saved backup. `warning` describes images that are missing from it, or a failure of retention."""
+
+    snapshot_id: str
+    warning: str = ""
+
+
+class InventoryVolume(msgspec.Struct, frozen=True, kw_only=True):
+    """Describes a volume of the lost cluster. `services` cannot run without its data, and `target` is that of its schedule."""
+
+    name: str
+    lineage: str = ""
+    target: str = ""
+    services: list[str] = []
+
+
+class BackupInventory(msgspec.Struct, frozen=True, kw_only=True):
+    """Lists the contents of a cluster backup.
+
+    - `counts`: the number of objects, by plural noun.
+    - `other_targets`: the targets that may have survived the cluster, other than that of the cluster's own backups, by name.
+    - `host_paths`: the writable bind mounts, which no backup contains, by service name.
+    """
+
+    counts: dict[str, int]
+    volumes: list[InventoryVolume]
+    other_targets: dict[str, Target]
+    host_paths: dict[str, list[str]]
+
+
+class RecoverRequest(EngineSpec, frozen=True, kw_only=True):
+    """Requests the recovery of a cluster from `repository`.
+
+    `env` holds NAME=VALUE entries for restic. `passphrases` are tried in order, and default to the repository's `key`. `cluster` is an ID
+    prefix, and `at` limits all snapshots to those taken up to that time. The addresses are those of `swarm init`.
+    """
+
+    repository: str
+    key: str
+    env: list[str] = []
+    passphrases: list[bytes] = []
+    cluster: str = ""
+    at: str = ""
+    exclude_volumes: list[str] = []
+    dry_run: bool = False
+    listen_addr: str = ""
+    advertise_addr: str = ""
+    data_path_addr: str = ""
+
+
+class PlannedVolume(EngineSpec, frozen=True, kw_only=True):
+    """Describes the snapshot from which a volume is restored or, if `skip_reason` is set, why it is not."""
+
+    name: str
+    snapshot: str = ""
+    time: datetime = EPOCH
+    skip_reason: str = ""
+
+
+class RecoverySummary(EngineSpec, frozen=True, kw_only=True):
+    """Describes what a recovery found. It is the `aux` of the first message of the response.
+
+    `size` is the number of bytes to restore. `stopped_services` explains, by name, why a service is not started.
+    """
+
+    cluster_id: str
+    time: datetime
+    counts: dict[str, int]
+    size: int
+    volumes: list[PlannedVolume]
+    stopped_services: dict[str, str]

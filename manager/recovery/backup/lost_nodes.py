@@ -1,0 +1,113 @@
+"""Replaces all nodes of a restored cluster with the node that recovered its data.
+
+Afterward, the state refers only to data that this node has: it is the primary of the restored volumes, and the registry lists only
+the restored images. Services whose data was not restored are stopped, so that they do not start on empty volumes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from common.model import (
+    Cluster,
+    ClusterBackupStatus,
+    Node,
+    RegistryBlob,
+    RegistryContent,
+    RegistryManifest,
+    RegistryTag,
+    Service,
+    Task,
+    VolumePlacement,
+)
+from common.model.registry import repository_object_id
+from common.protocol.cluster_backup import RecoveredData
+from manager.auth.ca.removal import node_removal_changes
+from manager.state.backup_targets import find_backup_target, seal_backup_target
+from manager.state.vault import Vault
+from manager.state.volume_lineage import choose_volume_data
+from manager.state.volume_losses import record_volume_loss
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
+
+LOSS_CAUSE = "all nodes were lost"
+
+
+def replace_lost_nodes(view: StoreView, vault: Vault, node_id: str, recovered: RecoveredData) -> Iterator[Change]:
+    """Yield the changes that leave `node_id`, which must be in the view, as the only node."""
+    lost = [node for node in view.all(Node) if node.id != node_id]
+    for change in node_removal_changes(view, *lost):
+        if isinstance(change.object, Cluster):
+            yield from _resume_cluster_backups(view, vault, change.object, recovered)
+        else:
+            yield change
+    yield from _inherit_labels(view, node_id, lost, recovered.hostname)
+    # Finished tasks stay, because they record which jobs have completed.
+    yield from (DeleteObject(task) for task in view.all(Task) if not task.status.state.terminal)
+    for service in view.all(Service):
+        if service.spec.name in recovered.stopped_services:
+            yield PutObject(replace(service, stopped=True))
+        elif service.spec.depends_on:  # wait for the dependencies again
+            yield PutObject(replace(service, unblocked_generation=(0, 0)))
+    for placement in view.all(VolumePlacement):
+        yield PutObject(_reassign_volume(view, placement, node_id, recovered))
+    yield from _reassign_registry_content(view, node_id, recovered.blobs)
+
+
+def _resume_cluster_backups(
+    view: StoreView, vault: Vault, cluster: Cluster, recovered: RecoveredData
+) -> Iterator[Change]:
+    """Start a new series of backups in the repository that the user named, which may be a copy or have new credentials."""
+    plan = cluster.backup_plan
+    yield PutObject(
+        replace(
+            cluster,
+            backup_plan=plan and replace(plan, since=view.now),
+            backup_status=ClusterBackupStatus(),
+            recoveries=cluster.recoveries + 1,
+        )
+    )
+    if plan is not None:
+        if old := find_backup_target(view, plan.schedule.to):
+            yield DeleteObject(old)
+        yield PutObject(seal_backup_target(vault, replace(recovered.source, name=plan.schedule.to)))
+
+
+def _inherit_labels(view: StoreView, node_id: str, lost: Sequence[Node], hostname: str) -> Iterator[Change]:
+    """Give the node the labels of the lost node with the same host name, so that placement constraints still match."""
+    node, namesakes = view.get(Node, node_id), (node for node in lost if node.description.hostname == hostname)
+    if node and (predecessor := max(namesakes, key=lambda node: node.created_at, default=None)):
+        yield PutObject(replace(node, spec=replace(node.spec, labels=predecessor.spec.labels)))
+
+
+def _reassign_volume(
+    view: StoreView, placement: VolumePlacement, node_id: str, recovered: RecoveredData
+) -> VolumePlacement:
+    if volume := recovered.volumes.get(placement.spec.name):
+        losses = record_volume_loss(view, placement, LOSS_CAUSE, volume.taken_at).losses
+        losses = [replace(loss, from_backup=True) if loss.epoch == placement.epoch else loss for loss in losses]
+        placement = choose_volume_data(view, placement, node_id)
+        placement = replace(placement, epoch=max(placement.epoch, volume.epoch), losses=losses)
+    elif not placement.spec.reprovision:
+        placement = record_volume_loss(view, placement, LOSS_CAUSE)
+    return replace(placement, replicas=[], states={}, move_target="", revert_to="", closed=False, unverified=False)
+
+
+def _reassign_registry_content(view: StoreView, node_id: str, restored: set[str]) -> Iterator[Change]:
+    """Delete the records of content that was lost. Otherwise, a push would skip blobs that no node can serve."""
+    lost = set[str]()
+    for content in view.all(RegistryContent):
+        if content.id in restored:
+            yield PutObject(replace(content, holders=[node_id], assigned_nodes=[node_id]))
+        elif content.holders:  # the other content is fetched on demand by a pull-through cache
+            lost.add(content.id)
+            yield DeleteObject(content)
+    blobs = {blob.id: blob for blob in view.all(RegistryBlob) if blob.content in lost}
+    yield from map(DeleteObject, blobs.values())
+    for manifest in view.all(RegistryManifest):
+        if manifest.content in lost or any(
+            repository_object_id(manifest.repository, digest) in blobs for digest in manifest.blobs
+        ):
+            yield DeleteObject(manifest)
+            yield from map(DeleteObject, view.find(RegistryTag, "manifest", manifest.id))

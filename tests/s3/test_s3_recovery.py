@@ -1,0 +1,146 @@
+"""Follows the disaster recovery guide against SeaweedFS, a real S3 server, after destroying every node of a cluster."""
+
+import json
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from examples.lab.cluster import Cluster
+from examples.lab.host import REPO, Host
+from examples.lab.layout import LabError
+from tests.harness.lab import call_host_api, lab
+from tests.harness.manual import Reader
+from tests.harness.wait import until
+
+ACCESS_KEY, SECRET_KEY = "your-key-id", "your-secret-key"  # as in the backup guide
+IMAGE = "localhost:5000/shop/db:1"
+PROJECT = f"""
+name: shop
+services:
+  db:
+    image: {IMAGE}
+    command: [sh, -c, "cat /run/secrets/password >>/data/starts; exec sleep 100000"]
+    stop_signal: SIGKILL
+    restart: always
+    secrets: [password]
+    volumes: ["data:/data"]
+volumes:
+  data: {{x-shoal: {{copies: 1, backup: {{to: offsite}}}}}}
+secrets:
+  password: {{file: password}}
+"""
+CHECKSUM = "shoal exec shop_db sha256sum /data/rows"
+
+
+@pytest.fixture(scope="module")
+def weed() -> str:
+    """Return the path of the SeaweedFS program, which Debian does not package."""
+    prefix = REPO / ".venv" / "seaweedfs"
+    if found := shutil.which("weed") or shutil.which("weed", path=prefix / "bin"):
+        return found
+    assert shutil.which("micromamba"), "this test needs SeaweedFS: put `weed` or `micromamba` on the PATH"
+    subprocess.run(["micromamba", "create", "-y", "-q", "-p", prefix, "-c", "conda-forge", "seaweedfs"], check=True)
+    return str(prefix / "bin" / "weed")
+
+
+@contextmanager
+def s3_server(weed: str, host: Host) -> Iterator[str]:
+    """Run SeaweedFS on a host, and yield the restic URL of a bucket. The host is powered off afterward."""
+    credentials = [{"accessKey": ACCESS_KEY, "secretKey": SECRET_KEY}]
+    config = {"identities": [{"name": "shoal", "credentials": credentials, "actions": ["Admin", "Read", "Write"]}]}
+    host.run("sh", "-c", "mkdir /var/lib/shoal/s3 && cat >/tmp/s3.json", stdin=json.dumps(config))
+    options = f"-ip={host.ip}", "-dir=/var/lib/shoal/s3", "-s3.config=/tmp/s3.json", "-master.telemetry=false"
+    command = host.command(weed, "server", "-s3", *options, "-master.volumeSizeLimitMB=64", "-volume.max=30")
+    with (host.folder / "weed.log").open("wb") as log, subprocess.Popen(command, stdout=log, stderr=log):
+        try:
+            probe = f"curl --silent --output /dev/null http://{host.ip}:8333 && echo up || true"
+            until(lambda: host.run("sh", "-c", probe), "the S3 server responds", timeout=120, every=1)
+            yield f"s3:http://{host.ip}:8333/backups"
+        finally:
+            host.kill()
+
+
+def test_cluster_recovers_from_s3_after_the_loss_of_all_nodes(weed: str) -> None:
+    with lab(managers=1, workers=4, form=False) as hosts:
+        manager, worker, replacement, newcomer, storage = hosts.hosts
+        reader = Reader(hosts, "docs/guides/recovery.md", "/tmp/recovery")
+        with s3_server(weed, storage) as repository:
+            offsite = {"s3:https://s3.example.com/backups": repository}
+            Cluster([manager, worker]).form()
+            Reader(hosts, "docs/guides/backup.md", "/tmp/recovery").run_block("cat > s3.env", offsite)
+            checksum = _deploy_and_back_up(reader, worker)
+            cluster_id = call_host_api(manager, "/swarm")["ID"]
+            saved = reader.run("tar -c s3.env offsite.key passphrase | base64")
+            manager.kill()
+            worker.kill()
+
+            reader.run("base64 -d | tar -x", replacement, stdin=saved)
+            flags = "--from", repository, "--env-file", "s3.env", "--key-file", "offsite.key"
+            recover = " ".join(("shoal cluster recover", *flags, "--passphrase-file passphrase"))
+            _check_errors_change_nothing(reader, replacement, recover, storage)
+            _interrupt_recovery(replacement, recover)
+            assert "Recovered cluster" in reader.run(recover, replacement)
+
+            cluster = Cluster([replacement, newcomer])
+            until(lambda: "Running" in replacement.shoal("service", "ps", "shop_db"), "the task runs", timeout=120)
+            until(
+                lambda: reader.run("shoal exec shop_db cat /data/starts || true", replacement) == "hush\nhush\n",
+                "it wrote",
+            )
+            assert reader.run(CHECKSUM, replacement) == checksum
+            assert call_host_api(replacement, "/swarm")["ID"] == cluster_id
+            assert [node["Description"]["Hostname"] for node in call_host_api(replacement, "/nodes")] == [
+                replacement.name
+            ]
+
+            # The recovered cluster accepts nodes, replicates the volume and resumes its backups.
+            cluster.join(newcomer, by=replacement)
+            until(lambda: replacement.docker("node", "ls").count("Ready") == 2, "the new node is ready", timeout=60)
+            replacement.shoal("volume", "move", "shop_data", newcomer.name, timeout=300)
+            until(lambda: reader.run(f"{CHECKSUM} || true", replacement) == checksum, "the task has moved", timeout=120)
+            assert "Backed up the cluster" in replacement.shoal("cluster", "backup-schedule", "run", timeout=300)
+
+
+def _deploy_and_back_up(reader: Reader, worker: Host) -> str:
+    """Deploy a stack whose image and data start on the worker, and return the checksum of the data."""
+    worker.docker("tag", "busybox", IMAGE)
+    worker.docker("push", IMAGE)
+    reader.write_file("compose.yaml", PROJECT)
+    reader.run("echo hush >password; shoal up --wait")
+    reader.run("shoal exec shop_db dd if=/dev/urandom of=/data/rows bs=1M count=100; shoal volume backup shop_data")
+    reader.run_block("openssl rand")
+    assert "Backed up the cluster" in reader.run_block("backup-schedule set")
+    return reader.run(CHECKSUM)
+
+
+def _check_errors_change_nothing(reader: Reader, host: Host, recover: str, storage: Host) -> None:
+    def fail(command: str) -> str:
+        return reader.run(f"echo wrong >wrong; ! {command}", host)
+
+    assert "wrong key" in fail(recover.replace("offsite.key", "wrong"))
+    assert "it has a passphrase" in fail(recover.removesuffix("--passphrase-file passphrase"))
+    assert "reachable" in fail(recover.replace(f"{storage.ip}:8333", f"{storage.ip}:8334"))
+    host.fill(leave=80 << 20)
+    assert "not enough disk space" in fail(recover)
+    host.unfill()
+    assert "Data to restore" in reader.run(f"{recover} --dry-run", host)
+    assert not call_host_api(host, "/volumes")["Volumes"]
+    with pytest.raises(LabError):
+        host.docker("service", "inspect", "shop_db")
+
+
+def _interrupt_recovery(host: Host, recover: str) -> None:
+    """Cut the host's power while it restores the volume."""
+    script = f"cd /tmp/recovery; exec {sys.executable} -um {recover}"
+    with subprocess.Popen(host.command("sh", "-c", script), stdout=subprocess.PIPE, text=True) as process:
+        assert process.stdout is not None
+        assert any("shop_data: Restoring" in line for line in process.stdout)
+        host.kill()
+        process.send_signal(signal.SIGKILL)
+    host.start()
+    assert not call_host_api(host, "/services")
