@@ -18,6 +18,7 @@ from common.model import Autoscale, BackupSchedule, Cluster, Node, Service, Serv
 from common.model.node import NodeDescription, NodeStatus
 from common.model.service import JobRun, JobStatus, ReplicatedJob, ScalingStatus, Schedule
 from common.model.task import TaskStatus
+from common.model.web import ProxyListenConfig
 from common.settings import DaemonSettings
 from manager.controllers.members import StandaloneConsensusGroup
 from manager.dispatcher.dispatcher import Dispatcher
@@ -69,7 +70,7 @@ async def node_metrics(directory: Path, identity: NodeIdentity, refused: int = 0
     async def empty_response(*_: object, **__: object) -> bytes:
         return b""
 
-    network = LoopbackNetwork()
+    network = LoopbackNetwork(ProxyListenConfig())
     doctor = SimpleNamespace(repairs={}, comparison_count=0, unrepaired_count=2)
     components: dict[str, Any] = {
         "settings": DaemonSettings(root=directory, tls_cert=certificate),
