@@ -229,6 +229,7 @@ def check_cluster_backups(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
 
 def check_data(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     yield from volume_checks.check_losses(state.view)
+    yield from volume_checks.check_conflicts(state.view)
     yield from volume_checks.check_replicas(state.view)
     yield from volume_checks.check_sole_manager(state.view)
     yield from volume_checks.check_stranded_volumes(state.view)

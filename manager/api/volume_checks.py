@@ -11,7 +11,12 @@ from manager.scheduling.scheduler.replicas import has_current_replica, replica_s
 from manager.state.lookup import node_name, summarize_names
 from manager.state.volume_losses import describe_volume_loss, suggest_loss_remedy
 from manager.state.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
-from manager.state.volumes import find_stranded_volumes
+from manager.state.volumes import (
+    find_stranded_volumes,
+    find_volume_conflict,
+    mounted_volume_names,
+    services_pinned_to_volume,
+)
 from manager.store.base import StoreView
 
 INITIAL_REPLICATION_GRACE = timedelta(minutes=15)  # time a new volume has to create its replicas
@@ -30,6 +35,14 @@ def loss_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Docto
     for loss in reversed(placement.losses):
         text, hint = describe_volume_loss(view, placement, loss), suggest_loss_remedy(view, placement, loss)
         yield DoctorFinding(level=ERROR, topic="volumes", text=text, next=hint)
+
+
+def check_conflicts(view: StoreView) -> Iterator[DoctorFinding]:
+    """Report the pinned volumes for which it is unclear which node has the current data."""
+    names = {name for service in view.all(Service) for name in mounted_volume_names(view, service)}
+    for name in sorted(names):
+        if any(services_pinned_to_volume(view, name)) and (conflict := find_volume_conflict(view, name)):
+            yield DoctorFinding(level=ERROR, topic="volumes", text=conflict, next="`shoal volume ls --cluster`")
 
 
 def check_replicas(view: StoreView) -> Iterator[DoctorFinding]:

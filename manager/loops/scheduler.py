@@ -14,7 +14,7 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from common.model import Node, Service, Task, TaskSpec, TaskState, VolumePlacement
+from common.model import EPOCH, Node, Service, Task, TaskSpec, TaskState, VolumePlacement
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.model.service import Reservation
 from manager.loops.base import Requeue
@@ -248,7 +248,10 @@ def _node_changed(change: ObjectChange) -> bool:
     return (before.spec, before.status, before.description) != (after.spec, after.status, after.description)
 
 
-_location_fields = attrgetter("primary", "epoch", "lineage", "chosen", "unverified", "closed", "released")
+def _location_fields(placement: VolumePlacement) -> object:
+    holders = {id: state.taken_at == EPOCH for id, state in placement.states.items() if state.epoch}
+    flags = placement.chosen, placement.unverified, placement.closed, placement.released
+    return placement.primary, placement.epoch, placement.lineage, flags, holders
 
 
 def _placement_changed(change: ObjectChange) -> bool:

@@ -20,6 +20,7 @@ from common.model import (
     Cluster,
     Node,
     Service,
+    ServiceSpec,
     Task,
     TaskSpec,
     TaskState,
@@ -53,6 +54,19 @@ def pinned_volume_names(view: StoreView, service: Service, task: Task, spec: Tas
     """Return the names of the task's volumes that pin it to a primary node."""
     mounts = spec.container_spec.mounts if spec.container_spec else ()
     return _resolve_names(task, (mount for mount in mounts if _is_pinned(view, service, mount)))
+
+
+def shared_volume_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
+    """Warn about each pinned volume that several tasks of the service can write to concurrently."""
+    container, replicated = spec.task_template.container_spec, spec.mode.replicated
+    count = spec.autoscale.max if spec.autoscale else (replicated.replicas or 0) if replicated else 0
+    mounts = single_writer_mounts(spec.mode, container.mounts if container and count > 1 else ())
+    service = Service(id="", spec=spec)
+    for name in dict.fromkeys(m.source for m in mounts if "{{" not in m.source and _is_pinned(view, service, m)):
+        yield (
+            f"{'up to ' if spec.autoscale else ''}{count} tasks write to volume {name} concurrently on its node, which corrupts most "
+            f"databases. To give each task its own volume, set the volume's name to {name}-{{{{.Task.Slot}}}}"
+        )
 
 
 def single_writer_volume(view: StoreView, service: Service) -> str:
@@ -212,7 +226,8 @@ def desired_placement_spec(view: StoreView, name: str) -> VolumePlacementSpec | 
 def nodes_with_volume(view: StoreView, name: str, service_id: str) -> frozenset[str]:
     """Return the IDs of the nodes that have the volume's data, an empty set if there is no data yet, or NO_ELIGIBLE_NODE.
 
-    If several nodes have a candidate and no placement applies, prefer the node where the service last ran.
+    If several nodes have a candidate and no placement applies, prefer the node where the service last ran, unless a user has
+    restored one of them.
     """
     placement = find_volume_placement(view, name)
     if placement is not None:
@@ -225,7 +240,7 @@ def nodes_with_volume(view: StoreView, name: str, service_id: str) -> frozenset[
     candidates = find_candidate_copies(view, name, placement)
     node_ids = frozenset(node.id for node, copy in candidates if copy.kind == VOLUME)
     recent = (task.node_id for task in view.latest(Task, "service", service_id) if task.node_id in node_ids)
-    if len(candidates) > 1 and (latest := next(recent, "")):
+    if len(candidates) > 1 and not any(copy.restored for _, copy in candidates) and (latest := next(recent, "")):
         return frozenset((latest,))
     return NO_ELIGIBLE_NODE if describe_candidate_conflict(name, candidates) else node_ids
 

@@ -9,6 +9,7 @@ from common.model import ServiceSpec
 from common.web.service_routes import traefik_routes
 from manager.scheduling.scheduler.placement import spread_preference_warnings
 from manager.state.volume_topology import replication_warnings
+from manager.state.volumes import shared_volume_warnings
 from manager.store.base import StoreView
 from manager.validation.ignored_settings import ignored_setting_warnings
 
@@ -19,6 +20,7 @@ def spec_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     yield from ignored_setting_warnings(view, spec)
     yield from _restart_policy_warnings(spec)
     yield from replication_warnings(view, spec)
+    yield from shared_volume_warnings(view, spec)
     yield from _traefik_label_warnings(spec)
 
 

@@ -10,7 +10,9 @@ from common.model.service import Global, Replicated, UpdateConfig
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Driver, Mount, VolumeOptions
 from manager.state.volumes import find_stranded_volumes
 from manager.store.base import DeleteObject, PutObject
+from manager.validation.spec_warnings import spec_warnings
 from tests.simulation.cluster import Simulation
+from tests.simulation.volumes import volume_service_spec
 
 
 @pytest.fixture
@@ -239,3 +241,11 @@ def test_volume_names_are_case_sensitive(cluster: Simulation) -> None:
     [placement] = cluster.view.find(VolumePlacement, "name", "ShopData")
     assert running_nodes(cluster) == {placement.primary}
     assert cluster.view.find(VolumePlacement, "name", "shopdata") == []
+
+
+@pytest.mark.parametrize(
+    ("volume", "count", "warns"), [("data", 3, True), ("data", 1, False), ("data-{{.Task.Slot}}", 3, False)]
+)
+def test_several_writers_on_one_pinned_volume_get_a_warning(volume: str, count: int, warns: bool) -> None:
+    warnings = spec_warnings(Simulation().view, volume_service_spec(volume=volume, count=count))
+    assert any("3 tasks write to volume data" in warning for warning in warnings) is warns

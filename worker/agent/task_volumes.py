@@ -62,6 +62,7 @@ class TaskVolumes:
     def set_desired(self, assignments: wire.Assignments) -> wire.Assignments:
         """Apply the placements. Return the assignments, with tasks set to SHUTDOWN if their volume's primary is another node."""
         self._placements = {placement.spec.name: placement for placement in assignments.homes.values()}
+        self._forget_finished_handovers()
         self._replicator.set_desired(assignments.homes, assignments.tasks)
         self._placements_changed.set()
         self._wake_waiters.fire(None)
@@ -139,7 +140,7 @@ class TaskVolumes:
         sent: dict[str, tuple[VolumeState, bool]] = {}
         while True:
             self._replicator.changed.clear()
-            current = {name: (state, name in self._placements) for name, state in self._collect_states().items()}
+            current = {name: (state, name in self._placements) for name, state in self.collect_volume_states().items()}
             removed = {name: VolumeState() for name in sent.keys() - current.keys()}
             changed = {name: state for name, (state, placed) in current.items() if sent.get(name) != (state, placed)}
             if changed or removed or not sent:
@@ -148,7 +149,7 @@ class TaskVolumes:
             await self._replicator.changed.wait()
             await asyncio.sleep(REPORT_BATCH_DELAY)
 
-    def _collect_states(self) -> Mapping[str, VolumeState]:
+    def collect_volume_states(self) -> Mapping[str, VolumeState]:
         backups = self._get_backup_states()
         return {
             name: self._merge_state(name, state, backups.get(name, VolumeState()))
@@ -187,19 +188,19 @@ class TaskVolumes:
         if (placement := self._placements.get(name)) is None or placement.close_count != close_count:
             return
         try:
-            while not await self._try_handover(placement):  # noqa: ASYNC110 (retries)
+            while not await self.try_handover(placement):  # noqa: ASYNC110 (retries)
                 await asyncio.sleep(HANDOVER_RETRY_DELAY if self._handover_errors.get(name) else HANDOVER_POLL_INTERVAL)
-            self._completed_handovers[name] = placement.close_count
             log.info("volume handover completed", volume=name, node=placement.move_target)
         finally:
             self._handover_errors.pop(name, None)
             self._replicator.changed.set()
         await asyncio.Future()  # keep the key until the move ends, so that the handover is not repeated
 
-    async def _try_handover(self, placement: VolumePlacement) -> bool:
+    async def try_handover(self, placement: VolumePlacement) -> bool:
         """Run the final sync if no container uses the volume. Return whether the next primary now has all its data."""
         name = placement.spec.name
         if name not in {info.name for info in self._volumes.list()}:
+            self._completed_handovers[name] = placement.close_count
             return True
         if writers := [container for container in self._quiescer.find_writers(name) if container.is_alive]:
             others = sorted(container.name for container in writers if TASK_LABEL not in container.labels)
@@ -212,7 +213,19 @@ class TaskVolumes:
         except Exception as error:  # noqa: BLE001 (one volume must not stop the others)
             self._record_handover_error(name, describe_failure(error))
             return False
+        self._completed_handovers[name] = placement.close_count
         return True
+
+    def _forget_finished_handovers(self) -> None:
+        """Stop reporting the handovers of moves that have ended.
+
+        A placement that is created again or restored from a backup reuses close counts, so a later move would skip its final sync.
+        """
+        for name, close_count in [*self._completed_handovers.items()]:
+            placement = self._placements.get(name)
+            if placement is None or not self._needs_handover(placement) or placement.close_count != close_count:
+                del self._completed_handovers[name]
+                self._replicator.changed.set()
 
     def _record_handover_error(self, name: str, error: str) -> None:
         if error and self._handover_errors.get(name) != error:

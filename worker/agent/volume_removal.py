@@ -67,9 +67,14 @@ class VolumeRemover:
     async def run(self) -> None:
         while True:
             self._changed.clear()
-            removals = self._requests
-            self.completed_ids = tuple([id for id, removal in removals.items() if await self._try_fulfill(removal)])
-            await wait_event(RETRY_DELAY if len(self.completed_ids) < len(removals) else None, self._changed)
+            is_done = await self.process_requests()
+            await wait_event(None if is_done else RETRY_DELAY, self._changed)
+
+    async def process_requests(self) -> bool:
+        """Attempt each removal request once, and return whether all of them are fulfilled."""
+        removals = self._requests
+        self.completed_ids = tuple([id for id, removal in removals.items() if await self._try_fulfill(removal)])
+        return len(self.completed_ids) == len(removals)
 
     async def _try_fulfill(self, removal: Volume) -> bool:
         names = [removal.spec.name]

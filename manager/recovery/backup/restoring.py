@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import InvalidArgument, Unavailable
-from common.model import Cluster, Node, VolumePlacement
+from common.model import Cluster, Node, Volume, VolumePlacement
 from common.model.node import ManagerStatus
 from common.protocol.cluster_backup import ClusterBackupContent, RecoveredData, pack_backup
 from manager.auth.ca import removal
@@ -23,7 +23,7 @@ from manager.auth.ca.authority import initialize_ca
 from manager.recovery.backup.lost_nodes import replace_lost_nodes
 from manager.state.bootstrap import new_manager_node
 from manager.state.vault import Vault
-from manager.store.base import Change, PutObject, StoreView
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.store.codec import encode_transaction
 from manager.store.store import StateStore, StoreStateMachine
 from manager.store.view import LiveStoreView
@@ -102,7 +102,10 @@ def _restore_changes(view: StoreView, vault: Vault, node_id: str, address: str) 
         cluster = replace(cluster, next_key="")
     yield PutObject(removal.rotate_grant_salt(cluster))
     # Volumes may have moved since the backup. Their tasks wait until the nodes have reported (manager/state/volume_lineage.py).
-    yield from (PutObject(replace(placement, unverified=True)) for placement in view.all(VolumePlacement))
+    yield from (
+        PutObject(replace(placement, unverified=True, pending_removal=False)) for placement in view.all(VolumePlacement)
+    )
+    yield from map(DeleteObject, view.all(Volume))  # these removal requests may have been canceled since
     nodes = {node.id: replace(node, description=replace(node.description, from_backup=True)) for node in view.all(Node)}
     local = nodes.pop(node_id, None) or new_manager_node(node_id)
     for node in nodes.values():

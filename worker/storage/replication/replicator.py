@@ -314,15 +314,18 @@ class VolumeReplicator:
 
     # -- background work
 
+    async def load(self) -> None:
+        await run_with_restarts("replica store", self._replica_store.load)
+        self._loaded.set()
+        self._placements_changed.fire(None)
+
     async def run(self) -> None:
         """Run until canceled, restarting any loop that fails.
 
         The replica store is loaded only once, because loading discards syncs in progress. Restarts do not affect fencing, which runs
         separately: a restarted loop still waits for the lease, or for this node's promises to expire.
         """
-        await run_with_restarts("replica store", self._replica_store.load)
-        self._loaded.set()
-        self._placements_changed.fire(None)
+        await self.load()
         async with asyncio.TaskGroup() as group:
             group.create_task(run_with_restarts("volume sizes", self._poll_sizes), name="volume sizes")
             await run_with_restarts("volume replication", self._run_volume_tasks)
