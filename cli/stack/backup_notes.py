@@ -11,24 +11,30 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.escape import escape_control_chars
 from cli.stack.node import DeployTargetNode
+from common.compose.errors import ComposeError
+from common.compose.names import StackContext
 from common.notation.backups import format_backup_label
 
 _VOLUMES_PATH = "/shoal/v1/volumes"
 
 
-def find_backup_notes(node: DeployTargetNode, volumes: Mapping[str, Any]) -> list[str]:
-    """Return the notes for a normalized project's volumes. Users who are not allowed to read backups get none."""
+def find_backup_notes(node: DeployTargetNode, stack: str, volumes: Mapping[str, Any]) -> list[str]:
+    """Return the notes for a normalized project's volumes. There are none for roles that cannot read backups."""
     with suppress(ApiError):
-        if targets := dict(_scheduled_targets(volumes)):
+        if targets := dict(_scheduled_targets(stack, volumes)):
             return [*map(escape_control_chars, _check_schedules(node, targets))]
     return []
 
 
-def _scheduled_targets(volumes: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+def _scheduled_targets(stack: str, volumes: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield the name and the target of each volume with a backup schedule."""
-    for volume in volumes.values():
-        with suppress(KeyError, TypeError, ValueError):  # no schedule, or an invalid one that the managers report
-            yield volume["name"], format_backup_label(volume["x-shoal"]["backup"]).partition(" ")[0]
+    context = StackContext(stack, {"volumes": volumes})
+    for key, volume in volumes.items():
+        with suppress(
+            KeyError, TypeError, ValueError, ComposeError
+        ):  # no schedule, or an error that the managers report
+            target = format_backup_label(volume["x-shoal"]["backup"]).partition(" ")[0]
+            yield context.resolve_name("volumes", key, f"volumes.{key}"), target
 
 
 def _check_schedules(node: DeployTargetNode, targets: Mapping[str, str]) -> Iterator[str]:

@@ -15,6 +15,7 @@ from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, raise_compose_errors, 
 from cli.compose.find import ComposeProject
 from cli.credentials import image_auth_headers, stack_auth_headers
 from cli.service.pinning import resolve_image_digest
+from cli.stack.backup_notes import find_backup_notes
 from cli.stack.node import DeployTargetNode
 from cli.stack.shared_images import find_image_building_services
 from common.compose.errors import ComposeError
@@ -120,6 +121,7 @@ def send_deployment(
 ) -> DeploymentBody:
     """Send a deployment and return the plan. Raises CliError that lists every error with its line."""
     body, headers = add_user_and_registry_auth(node, project.name, body)
+    backup_notes = find_backup_notes(node, project.name, (body.get("Project") or {}).get("volumes") or {})
     try:
         plan: DeploymentBody = node.client.post(
             stack_api_path(project.name) + ("?dry-run=1" if dry_run else ""), body, headers
@@ -134,7 +136,7 @@ def send_deployment(
             raise
         raise_compose_errors([_parse_compose_error(entry) for entry in errors], project.compose, exit_code)
         raise
-    return plan
+    return {**plan, "Notes": [*(plan.get("Notes") or ()), *backup_notes]} if backup_notes else plan
 
 
 def _parse_compose_error(entry: dict[str, str]) -> ComposeError:

@@ -24,7 +24,7 @@ MAX_RETAINED = 10_000
 _SYNTAX_HINT = "expected a target and options, such as `offsite every=6h daily=7 weekly=4`"
 
 
-def format_backup_label(value: Mapping[str, Any] | str) -> str:
+def format_backup_label(value: Mapping[str, Any] | str | bool) -> str:
     """Convert the compose value to the label's syntax. Raises ValueError."""
     if value is False or value == "off":
         raise ValueError(

@@ -85,6 +85,10 @@ def test_backup_of_live_database_restores_consistently(shoald: Daemon, bank: str
     assert restored.returncode == 0, restored.stderr
     assert is_consistent(volume_path(shoald, "before") / "bank.db")
     assert "no errors were found" in shoald.shoal("volume", "check", target).stdout
+    verified = shoald.shoal("volume", "check", "--restore", target, "data")
+    assert (verified.returncode, f"Verified snapshot {snapshot_ids[1]}" in verified.stdout) == (0, True), (
+        verified.stderr
+    )
 
     restore_args = ("volume", "restore", "data", "--from", target, "--set-aside")
     assert "is in use" in shoald.shoal(*restore_args).stderr

@@ -28,7 +28,7 @@ def find_notes(
         return [snapshot]
 
     node = DeployTargetNode(cast(Any, SimpleNamespace(get=responses.get, post=list_snapshots)))
-    return find_backup_notes(node, {"data": {"name": "shop_data", "x-shoal": {"backup": {"to": target}}}, "cache": {}})
+    return find_backup_notes(node, "shop", {"data": {"x-shoal": {"backup": {"to": target}}}, "cache": {}})
 
 
 def test_new_volume_with_earlier_backups_is_reported() -> None:

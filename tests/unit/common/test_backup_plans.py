@@ -31,6 +31,8 @@ def test_backup_plans_are_parsed(value: Any, plan: BackupSchedule) -> None:
     [
         ("", "has no target"),
         ("every=6h", "has no target"),
+        ("off", "remove the key"),
+        (False, "remove the key"),
         ({"every": "6h"}, "has no target"),
         (["offsite"], "expected a target and options"),
         ({"to": "a", "kept": {}}, "unknown backup option 'kept'"),
