@@ -9,6 +9,8 @@ from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path
 from cli.escape import escape_control_chars
+from cli.flags.grammar import echo
+from cli.service.health import fetch_service_health
 from cli.show.logs import stream_logs
 
 JobRun = dict[str, Any]
@@ -32,6 +34,7 @@ def job_runs(service: dict[str, Any]) -> list[JobRun]:
 def follow_job_run(client: DaemonClient, service_id: str, number: int) -> int:
     """Print a run's logs until it finishes, and return its exit code. Raises CliError if there is no exit code."""
     printed: set[str] = set()
+    obstacle = ""
     while True:
         service = client.get(object_path("services", service_id))
         run = next((run for run in job_runs(service) if run.get("Number", 0) == number), None)
@@ -43,6 +46,10 @@ def follow_job_run(client: DaemonClient, service_id: str, number: int) -> int:
             raise CliError(f"run {number} is no longer in the job's history")
         if run["State"] != "running":
             return _run_exit_code(run)
+        for _, health in fetch_service_health(client, id=[service["ID"]]):
+            if (health.state == "troubled" or health.awaits_approval) and health.reason != obstacle:
+                obstacle = health.reason
+                echo(f"run {number} is blocked: {escape_control_chars(obstacle)}", err=True)
         time.sleep(POLL_INTERVAL)
 
 

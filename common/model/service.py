@@ -449,11 +449,15 @@ class UpdateStatus(Spec, frozen=True, kw_only=True):
 
 
 class CanaryState(Spec, frozen=True, kw_only=True):
-    """Tracks an update in its canary phase. The other tasks still run `previous_spec_version`."""
+    """Tracks an update in its canary phase. The other tasks still run `previous_spec_version`.
+
+    `superseded_versions` are those of earlier canaries that were never approved and still have tasks.
+    """
 
     previous_spec_version: int = field(name="Before")
     since: datetime
     approval_requested_at: datetime | None = field(name="AskedAt", default=None)
+    superseded_versions: list[int] = []
 
 
 class JobRun(Spec, frozen=True, kw_only=True):

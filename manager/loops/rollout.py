@@ -123,9 +123,9 @@ class Rollout:
 
     def _is_canary_slot(self, slot: SlotUpdateProgress) -> bool:
         assert self._canary_state is not None
-        newest = max((task.spec_version.index for task in slot.old), default=0)
+        inherited = any(task.spec_version.index in self._canary_state.superseded_versions for task in slot.old)
         done = any(map(self._is_done, slot.recent[-1:]))
-        return bool(slot.new) or slot.has_failed or done or newest > self._canary_state.previous_spec_version
+        return bool(slot.new) or slot.has_failed or done or inherited
 
     @property
     def in_progress_slots(self) -> list[SlotUpdateProgress]:

@@ -53,7 +53,9 @@ def _start_canary(view: StoreView, before: Service, after: Service) -> CanarySta
     replicas = desired_replicas(after.spec.mode)
     if after.spec.canary and 0 < (len(slots) if replicas is None else replicas) <= after.spec.canary.tasks:
         return None
-    return CanaryState(previous_spec_version=old_version, since=view.now)
+    unapproved = {before.spec_version.index, *before.canary_state.superseded_versions} if before.canary_state else set()
+    live = {task.spec_version.index for tasks in slots.values() for task in tasks}
+    return CanaryState(previous_spec_version=old_version, since=view.now, superseded_versions=sorted(unapproved & live))
 
 
 def requires_approval(service: Service) -> bool:

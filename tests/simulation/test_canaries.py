@@ -391,3 +391,11 @@ def test_update_proceeds_if_a_slot_holds_two_older_versions(cluster: Simulation)
     cluster.update("web", spec("web:3"))
     cluster.advance(30)
     assert running_images(cluster) == ["web:2", "web:2", "web:3"]
+
+
+def test_canary_does_not_spread_to_the_tasks_that_a_rollback_has_not_replaced_yet(cluster: Simulation) -> None:
+    deploy_versions(cluster, spec("web:1"), spec("web:2", tasks=0))
+    cluster.commit(PutObject(admit_manual_rollback(cluster.view, cluster.service("web"))))
+    cluster.update("web", spec("web:3"))
+    cluster.advance(30)
+    assert (running_images(cluster).count("web:3"), update_state(cluster)) == (1, "paused")
