@@ -20,6 +20,8 @@ from manager.store.leadership import run_while_leader
 from manager.store.retry import COMMIT_RETRY_DELAY
 from manager.store.store import StateStore
 
+TIME_SLICE = 0.01  # seconds that batches without changes may run before other tasks get a turn
+
 log = structlog.get_logger()
 
 
@@ -61,11 +63,15 @@ class ControlLoopDriver:
             self._store_changed.set()
 
     async def _process_queue(self, queue: ReconcileQueue) -> None:
+        clock, yield_at = asyncio.get_running_loop().time, 0.0
         while True:
+            if clock() >= yield_at:
+                await asyncio.sleep(0)
+                yield_at = clock() + TIME_SLICE
             view = self._store.view()
             if self._observed_revision < view.revision:
                 await self._wait_for_change(None)
-            elif batch := queue.next_batch(view):
+            elif batch := queue.reconcile_next(view):
                 await self._commit(queue, batch)
             else:
                 wake = queue.wake_at

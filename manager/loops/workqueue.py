@@ -60,13 +60,12 @@ class ReconcileQueue:
 
     def next_batch(self, view: StoreView) -> ReconcileBatch | None:
         """Return the next batch that has changes, or None if no key is due."""
+        return next((batch for batch in iter(lambda: self.reconcile_next(view), None) if batch.changes), None)
+
+    def reconcile_next(self, view: StoreView) -> ReconcileBatch | None:
+        """Reconcile some keys of the first loop that has any. Return the batch, which may be empty, or None if no key is due."""
         self._fire_timers(view.now)
-        for number in range(len(self._loops)):
-            while self._keys[number]:
-                batch = self._build_batch(number, view)
-                if batch.changes:
-                    return batch
-        return None
+        return next((self._build_batch(number, view) for number, keys in enumerate(self._keys) if keys), None)
 
     def backlog(self) -> dict[str, int]:
         return {loop.name: len(queue) for loop, queue in zip(self._loops, self._keys, strict=True)}

@@ -13,7 +13,7 @@ import socket
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from copy import copy
 from ipaddress import IPv4Network, IPv6Network, ip_network
-from itertools import chain
+from itertools import chain, filterfalse
 
 from common.errors import Conflict, Forbidden, InvalidArgument
 from common.model import IPAMPool, Network, Node, Service, Task
@@ -74,12 +74,11 @@ class AddressPool:
 
     def allocate(self) -> str | None:
         """Allocate the next free address. Return None if the pool is exhausted."""
-        for candidate in chain(range(self._cursor, self._high + 1), range(self._low, self._cursor)):
-            if candidate not in self.allocated:
-                self.allocated.add(candidate)
-                self._cursor = candidate + 1 if candidate < self._high else self._low
-                return f"{_format_address(candidate, self.subnet.version)}/{self.subnet.prefixlen}"
-        return None
+        candidates = chain(range(self._cursor, self._high + 1), range(self._low, self._cursor))
+        if (address := next(filterfalse(self.allocated.__contains__, candidates), None)) is None:
+            return None
+        self._cursor = address + 1 if address < self._high else self._low
+        return self.allocate_exact(address)
 
 
 class AddressAllocator:

@@ -1,5 +1,6 @@
 """Serves the manager API from an in-memory store for endpoint tests, without workers or background control loops."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from itertools import chain
@@ -66,9 +67,11 @@ class Api:
         queue = ReconcileQueue(create_control_loops())
         queue.start(self.store.view())
         events = self.store.watch()
-        while (batch := queue.next_batch(self.store.view())) is not None:
-            await self.store.commit(batch.changes)
-            queue.observe(await anext(events))
+        while (batch := queue.reconcile_next(self.store.view())) is not None:
+            await asyncio.sleep(0)  # as with Raft, a batch is built and applied in separate callbacks
+            if batch.changes:
+                await self.store.commit(batch.changes)
+                queue.observe(await anext(events))
 
 
 async def fake_registry_login(header: str) -> str:

@@ -133,3 +133,20 @@ async def test_exception_in_loop_stops_the_driver() -> None:
             async with asyncio.timeout(5):
                 await ControlLoopDriver(store, [FailingLoop()]).run()
     assert failure.group_contains(ControlLoopError)
+
+
+async def test_other_tasks_run_between_batches_without_changes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(driver, "TIME_SLICE", 0)
+    reconciled: list[str] = []
+
+    class IdleLoop(LabelingLoop):
+        serial = True
+
+        def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
+            reconciled.append(key)
+            return []
+
+    async with run_driver(IdleLoop(), "a", "b", "c"), asyncio.timeout(30):
+        for _ in iter(lambda: bool(reconciled), True):
+            await asyncio.sleep(0)
+        assert reconciled == ["a"]
