@@ -8,6 +8,7 @@ from typing import Any
 from common.settings import DaemonSettings
 from worker.agent.base import SessionMembership, TaskContainerHost
 from worker.agent.client import ManagerSession
+from worker.agent.connection import CurrentConnection
 from worker.agent.metrics import SessionMetrics
 from worker.agent.service_networks import ServiceNetworkProgrammer
 
@@ -46,6 +47,7 @@ class BareSession(ManagerSession):
             consumers=(),
             reporters=(),
             wait_for_proxy=_skip,
+            current=CurrentConnection(),
             metrics=SessionMetrics(),
             locator=_stub(report_blobs_to_manager=_skip, receive=_ignore),
             peer_server=_stub(address="", wait_for_address=_skip, apply_update=_ignore),

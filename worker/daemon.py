@@ -18,6 +18,7 @@ from common.aio.supervise import run_with_restarts
 from common.api.http import Handler
 from common.settings import DaemonSettings
 from worker.agent.client import ManagerSession
+from worker.agent.connection import CurrentConnection
 from worker.agent.hooks import LifecycleHooks
 from worker.agent.host import EngineTaskHost
 from worker.agent.metrics import SessionMetrics
@@ -154,7 +155,7 @@ class WorkerDaemon:
         self._distribution = RegistryOperations(settings, images, self._sharing, self._registry)
         self._builder = LocalImageBuilder(settings, runtime, images, networks, self._distribution, snapshots)
         self._sampler = UsageSampler(settings.root, runtime, networks, self._proxy, self._containers)
-        self._session_metrics = SessionMetrics()
+        self._connection, self._session_metrics = CurrentConnection(), SessionMetrics()
         self._users = UserAuthenticator(manager, membership)
 
     async def start_up(self, stack: AsyncExitStack) -> None:
@@ -173,7 +174,7 @@ class WorkerDaemon:
             await start_up()
         self._create_storage()
         self._checker = NodeDoctor(self._settings, self._membership, extra_findings=self._backups.findings)
-        self._session: ManagerSession = self._create_session()
+        self._session = self._create_session()
 
     def _node_id(self) -> str:
         return self._membership.node_id
@@ -185,8 +186,7 @@ class WorkerDaemon:
             settings.root / "session" / "promises",
             self._node_id,
             lambda: lease.placements,
-            # late binding breaks a cycle: session > replicator > lease server
-            lambda: self._session.is_manager_reachable,
+            self._connection.is_responsive,
         )
         quiescer = VolumeQuiescer(volumes, self._containers, self._execs)
         self._replicator = replicator = VolumeReplicator(
@@ -217,6 +217,7 @@ class WorkerDaemon:
             consumers=[self._registry, self._volume_remover, self._backups, self._proxy],
             reporters=[self._volume_remover, self._task_volumes, self._proxy],
             wait_for_proxy=self._proxy.wait_applied,
+            current=self._connection,
             metrics=self._session_metrics,
             locator=self._sharing.locator,
             peer_server=self._peer_server,

@@ -23,7 +23,7 @@ from worker.agent.agent import TaskAgent
 from worker.agent.assignment_processor import AssignmentProcessor
 from worker.agent.assignments import AssignmentSequenceGap, AssignmentSet
 from worker.agent.base import AssignmentConsumer, NodeReporter, ObservedContainer, SessionMembership, TaskContainerHost
-from worker.agent.connection import ManagerConnection, SessionRefused, connect_to_manager
+from worker.agent.connection import CurrentConnection, ManagerConnection, SessionRefused, connect_to_manager
 from worker.agent.description import describe_local_node
 from worker.agent.diagnosis import build_doctor_report
 from worker.agent.dialer import SESSION_ERRORS, ManagerDialer
@@ -54,6 +54,7 @@ class ManagerSession:
     consumers: Sequence[AssignmentConsumer]
     reporters: Sequence[NodeReporter]
     wait_for_proxy: Callable[[], Awaitable[None]]
+    current: CurrentConnection
     metrics: SessionMetrics
     locator: BlobLocator
     peer_server: PeerServer
@@ -71,12 +72,7 @@ class ManagerSession:
         self._drainer = ConnectionDrainer(self._wait_programmed, self._outbox.wait_sent)
         self._last_error = ""  # why the last session ended
         self._data_path = ""
-        self._connection: ManagerConnection | None = None
         self._agent: TaskAgent | None = None
-
-    @property
-    def is_manager_reachable(self) -> bool:
-        return self._connection is not None and self._connection.is_responsive
 
     async def report_and_drain(self, task_id: str, observed: ObservedContainer) -> None:
         """Report a state change that a user caused, and wait until load balancing reflects it."""
@@ -127,13 +123,13 @@ class ManagerSession:
                 log.info("session established", manager=conn.address)
                 self.metrics.sessions += 1
                 self.metrics.connected = True
-                self._connection = conn
+                self.current.connection = conn
                 await self._run_session(conn, agent, processor, dialer)
             except* SESSION_ERRORS as errors:
                 self._log_session_end(conn, errors.exceptions[0], node_id)
             finally:
                 self.metrics.connected = False
-                self._connection = None
+                self.current.connection = None
                 self._drainer.end_session()
                 await conn.close()
             _reraise_cancellation()

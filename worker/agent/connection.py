@@ -152,6 +152,15 @@ def _set_tcp_user_timeout(connection: socket.socket | None, *, limited: bool) ->
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(1000 * timeout))
 
 
+class CurrentConnection:
+    """Holds the session's connection, if there is one, so that other components can observe it."""
+
+    connection: ManagerConnection | None = None
+
+    def is_responsive(self) -> bool:
+        return self.connection is not None and self.connection.is_responsive
+
+
 async def connect_to_manager(
     address: str, hello: wire.Hello, context: ssl.SSLContext | None, timeout: float
 ) -> ManagerConnection:
