@@ -45,6 +45,7 @@ from manager.validation.references import (
 from manager.validation.service import check_service_spec, is_same_service_mode
 from manager.validation.service_limits import check_service_limits, check_service_size
 from manager.validation.version_skew import check_service_features
+from manager.validation.volume_hooks import check_hooks_can_run
 from manager.validation.web import check_web_routes_unclaimed
 
 
@@ -75,6 +76,7 @@ def _admit_spec(view: StoreView, spec: ServiceSpec, current: Service | None, ide
         _check_immutable_fields(spec, old)
     else:
         _check_name_available(view, spec.name)
+        check_hooks_can_run(visible, spec)
 
     # 5. Confine and authorize a deploy user's spec.
     if identity.role == DEPLOY:

@@ -15,6 +15,7 @@ STACK = "/shoal/v1/cluster/stacks/shop"
 HOST = "shop.internal"
 USERS = ["ann:$2y$05$x"]
 PASSTHROUGH = {"Host": HOST, "TLS": "passthrough"}
+HOOK = {"shoal.pre_copy": "sync"}
 
 
 def with_mount_labels(labels: dict[str, str]) -> dict[str, Any]:
@@ -155,3 +156,14 @@ async def test_path_on_a_passthrough_host_is_reported(
     status, body = await manager.call("POST", "/services/create", make_service_spec("second", Web=[second]))
     assert status == expected_status
     assert "use another hostname, or remove tls: passthrough" in str(body)
+
+
+@pytest.mark.parametrize(("writer_labels", "replicas", "expected_status"), [({}, 0, 400), ({}, 1, 201), (HOOK, 0, 201)])
+async def test_hook_that_no_task_would_run_is_rejected(
+    manager: Api, writer_labels: dict[str, str], replicas: int, expected_status: int
+) -> None:
+    await manager.post("/services/create", make_service_spec("db", **with_mount_labels(writer_labels)))
+    spec = make_service_spec("plan", Mode={"Replicated": {"Replicas": replicas}}, **with_mount_labels(HOOK))
+    status, body = await manager.call("POST", "/services/create", spec)
+    assert status == expected_status
+    assert ("the pre_copy hook of volume data would never run" in str(body)) == (status == 400)
