@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from common.errors import InvalidArgument
 from common.ids import random_object_id
 from common.masking import mask_credentials
-from common.model import BackupTarget, BackupTargetSpec, Node, Target, VolumePlacement
+from common.model import BackupTarget, BackupTargetSpec, Cluster, Node, Target, VolumePlacement
 from common.model.target import NODES_PREFIX
 from common.net.tunnel_api import NodeLocation
 from manager.state.lookup import node_name, require_object
@@ -62,6 +62,11 @@ def with_node_names(view: StoreView, spec: BackupTargetSpec) -> BackupTargetSpec
 
 def find_backup_target(view: StoreView, name: str) -> BackupTarget | None:
     return next((target for target in view.find(BackupTarget, "name", name) if target.spec.name == name), None)
+
+
+def is_backup_target_missing(view: StoreView, name: str) -> bool:
+    """Return whether the target is known not to exist. A standalone node, which has no CA, keeps its targets outside the store."""
+    return any(cluster.root_ca for cluster in view.all(Cluster)) and not find_backup_target(view, name)
 
 
 def volumes_using_backup_target(view: StoreView, name: str) -> list[VolumePlacement]:

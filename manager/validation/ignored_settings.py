@@ -24,7 +24,7 @@ from common.specs.volume_labels import LABEL_PREFIX, PLACEMENT_LABELS, volume_pl
 from common.specs.volume_placement import has_volume_affinity
 from common.text.suggest import did_you_mean, is_near_miss
 from common.web.service_routes import explicit_web_routes
-from manager.state.backup_targets import find_backup_target
+from manager.state.backup_targets import is_backup_target_missing
 from manager.state.lookup import redact_if_hidden
 from manager.store.base import StoreView
 from manager.validation.web import describe_unreachable_forward_auth
@@ -207,9 +207,9 @@ def _mount_warnings(view: StoreView, spec: ServiceSpec, mount: Mount) -> Iterato
     yield from _label_warnings("label", labels, _MOUNT_LABELS)
     if volume_placement_labels(labels) and not has_volume_affinity(spec.mode, mount):
         yield "replication and backup settings have no effect, because a global service has a separate volume on each node"
-    elif (target := labels.get(BACKUP_LABEL, "").partition(" ")[0]) and not find_backup_target(view, target):
+    elif (target := labels.get(BACKUP_LABEL, "").partition(" ")[0]) and is_backup_target_missing(view, target):
         yield (
-            f"backup target {target} does not exist, so no backups are made: check `shoal volume target ls`, "
+            f"backup target {target} does not exist in the cluster, so no backups are made: check `shoal volume target ls`, "
             f"or run `shoal volume target add {target} REPOSITORY`"
         )
 

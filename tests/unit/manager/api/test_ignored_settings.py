@@ -5,7 +5,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.model import BackupTarget, BackupTargetSpec, Service
+from common.model import BackupTarget, BackupTargetSpec, Cluster, Service
+from common.model.node import RootCA
 from manager.api.web import PATH
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
@@ -67,7 +68,6 @@ async def test_access_control_without_effect_is_rejected(manager: Api, fields: d
         ({"Labels": {"shoal.copies": "1"}}, "set it on the mount"),
         ({"TaskTemplate": {"ContainerSpec": {"Image": "x", "Labels": {"shoal.web": HOST}}}}, "as a service label"),
         (with_mount_labels({"shoal.copys": "1"}), "did you mean 'shoal.copies'?"),
-        (with_mount_labels({"shoal.backup": "ofsite every=6h"}), "backup target ofsite does not exist"),
         ({**with_mount_labels({"shoal.copies": "1"}), "Mode": {"Global": {}}}, "a global service"),
     ],
 )
@@ -118,6 +118,9 @@ async def test_deploy_compares_the_new_settings_of_a_shared_route(manager: Api) 
 
 async def test_plan_warns_until_the_backup_target_exists(manager: Api) -> None:
     project = volume_project({"x-shoal": {"backup": "offsite"}})
+    assert (await manager.post(STACK, project))["Notes"] == [], "a standalone node's targets are not in the store"
+    [cluster] = manager.store.view().all(Cluster)
+    await manager.store.commit([PutObject(replace(cluster, root_ca=RootCA(certificate="pem")))])
     [note] = (await manager.post(STACK, project))["Notes"]
     assert note.startswith("service db: mount /data: backup target offsite does not exist")
     target = BackupTarget(id="t1", spec=BackupTargetSpec(name="offsite", repository="/backups"), sealed=b"")
