@@ -56,7 +56,7 @@ class ObjectTable:
             copied.update({key: ids.copy() for key, ids in buckets.items() if isinstance(ids, dict)})
 
     def is_name_taken(self, object: Any) -> bool:
-        name = normalized_name(object)
+        name = normalized_name(object) if "name" in self._buckets else ""
         return bool(name) and any(id != object.id for id in _bucket_ids(self._buckets["name"], name))
 
     def _add(self, object: Any) -> None:

@@ -88,7 +88,6 @@ def _name_conflict(object: StoredObject) -> VersionConflict:
 
 def _stamp(object: StoredObject, before: StoredObject | None, version: Version, at: datetime) -> StoredObject:
     """Set the object's version and timestamps, and intern the strings that many tasks share."""
-    stamps = {"version": version, "created_at": at if before is None else before.created_at, "updated_at": at}
     if isinstance(object, Task):
-        return replace(object, service_id=intern(object.service_id), node_id=intern(object.node_id), **stamps)
-    return replace(object, **stamps)
+        object = replace(object, service_id=intern(object.service_id), node_id=intern(object.node_id))
+    return replace(object, version=version, created_at=at if before is None else before.created_at, updated_at=at)
