@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from common.model import EPOCH, Node, Service, Task, TaskSpec, TaskState, VolumePlacement
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.model.service import Reservation
+from common.specs.bind_mounts import writable_host_paths
 from manager.loops.base import Requeue
 from manager.scheduling.scheduler.filters import (
     NodeFilterPipeline,
@@ -42,6 +43,7 @@ from manager.state.volumes import (
     local_volume_names,
     nodes_with_volume,
     pinned_volume_names,
+    previous_task_node,
     previous_volume_location,
 )
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
@@ -162,7 +164,8 @@ def _schedule_group(
     requeue = False
     faulty = failures.faulty_nodes(first.service_id, view.now)
     nodes = build_spread_tree(first.service_id, ready, spread_labels(spec), faulty)
-    unpinned = bool(local_volume_names(first, spec)) and not first.node_id and not locality.volume_nodes
+    has_local_data = bool(local_volume_names(first, spec) or writable_host_paths(spec))
+    unpinned = has_local_data and not first.node_id and not locality.volume_nodes
     for task in chain((first,), tasks):
         preferred = _node_with_data(view, task, spec, ready, faulty) if unpinned else None
         load = preferred or nodes.best_node(pipeline.fits)
@@ -195,17 +198,19 @@ def _node_with_data(
 ) -> NodeLoad | None:
     """Return the preferred node for a task that can start without its data.
 
-    The node that last held the slot's volume is preferred. If there is no such record, any node qualifies that has the volume and runs
-    no other task of the service.
+    The node that last held the slot's volume or writable bind mount is preferred. If there is no such record, any node qualifies that
+    has the volume and runs no other task of the service.
     """
-    name, last_node = previous_volume_location(view, task, spec)
+    _, last_node = previous_volume_location(view, task, spec)
+    if not last_node and writable_host_paths(spec) and (previous := previous_task_node(view, task)):
+        last_node = previous.id
     holders = (
         {last_node}
-        if name
+        if last_node
         else {node.id for volume in local_volume_names(task, spec) for node in view.find(Node, "volume", volume)}
     )
     for load in ready if holders else ():
-        is_free = bool(name) or not load.services[task.service_id]
+        is_free = bool(last_node) or not load.services[task.service_id]
         if (
             load.node.id in holders - faulty
             and is_free

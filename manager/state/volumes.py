@@ -309,15 +309,22 @@ def is_node_ready(view: StoreView, id: str) -> bool:
     return node is not None and node.status.state == "ready"
 
 
-def previous_volume_location(view: StoreView, task: Task, spec: TaskSpec) -> tuple[str, str]:
-    """Return (volume name, node ID) if the slot's previous task left an unused volume on its node, or else ("", "")."""
+def previous_task_node(view: StoreView, task: Task) -> Node | None:
+    """Return the node of the slot's previous task, unless an earlier task of the slot is still meant to run."""
     previous = [
         other
         for other in view.find(Task, "slot", base_slot_key(task))
         if other.node_id and other.created_at < task.created_at
     ]
-    node = view.get(Node, max(previous, key=lambda other: other.created_at).node_id) if previous else None
-    volumes = (node.description.volumes or ()) if node and not any(map(should_task_run, previous)) else ()
+    if not previous or any(map(should_task_run, previous)):
+        return None
+    return view.get(Node, max(previous, key=lambda other: other.created_at).node_id)
+
+
+def previous_volume_location(view: StoreView, task: Task, spec: TaskSpec) -> tuple[str, str]:
+    """Return (volume name, node ID) if the slot's previous task left an unused volume on its node, or else ("", "")."""
+    node = previous_task_node(view, task)
+    volumes = (node.description.volumes or ()) if node else ()
     return next(((name, node.id) for name in local_volume_names(task, spec) if node and name in volumes), ("", ""))
 
 

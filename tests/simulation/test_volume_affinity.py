@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Cluster, ContainerSpec, Node, Service, ServiceMode, ServiceSpec, TaskSpec, VolumePlacement
 from common.model.node import EngineDescription
-from common.model.service import Global, Replicated, UpdateConfig
+from common.model.service import Global, Placement, Replicated, UpdateConfig
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Driver, Mount, VolumeOptions
 from manager.state.volumes import find_stranded_volumes
 from manager.store.base import DeleteObject, PutObject
@@ -186,6 +186,20 @@ def test_swarm_service_tasks_prefer_node_with_their_volume(cluster: Simulation) 
         (task.slot, name, node.id) for task, name, node in find_stranded_volumes(cluster.view, cluster.service("db"))
     ]
     assert stranded == (1, "shop_data", "node1")
+
+
+def test_replacement_prefers_the_node_with_its_writable_bind_mount(cluster: Simulation) -> None:
+    mount = Mount(type="bind", source="/srv/db", target="/data")
+    template = TaskSpec(container_spec=ContainerSpec(image="db:1", mounts=[mount]))
+    cluster.create("db", replace(spec(), task_template=template))
+    cluster.work()
+    (first,) = running_nodes(cluster)
+    busy = TaskSpec(container_spec=ContainerSpec(image="web:1"), placement=Placement(constraints=[f"node.id=={first}"]))
+    cluster.create("web", replace(spec(3), name="web", task_template=busy))
+    cluster.work()
+    cluster.update("db", replace(spec(), task_template=replace(template, force_update=1)))
+    cluster.advance(30)
+    assert running_nodes(cluster) == {first}
 
 
 def test_swarm_service_replicas_spread_despite_existing_volume(cluster: Simulation) -> None:
