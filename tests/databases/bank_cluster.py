@@ -22,7 +22,7 @@ FAILOVER_AFTER = 30  # seconds
 _BASE_DISK_SIZE, _DISK_PER_DATABASE = 2 << 30, 200 << 20  # bytes; the latter includes data set aside after failovers
 _BANK_PACKAGE_DIR = "tests/databases/inside"
 BANK_COMMAND = ("/usr/bin/python3", "-B", "-m", "tests.databases.inside.bank")
-_HOST_MOUNTS = [
+HOST_MOUNTS = [
     directory for directory in ("/usr", "/lib", "/lib64", "/etc/passwd", "/etc/group") if Path(directory).exists()
 ]
 _PROMOTION_LOG_MESSAGE = '"promoted replica to primary"'
@@ -59,7 +59,7 @@ class BankCluster:
             "environment": self.environment,
         }
 
-    binds = (f"{REPO}/{_BANK_PACKAGE_DIR}:/{_BANK_PACKAGE_DIR}:ro", *(f"{path}:{path}:ro" for path in _HOST_MOUNTS))
+    binds = (f"{REPO}/{_BANK_PACKAGE_DIR}:/{_BANK_PACKAGE_DIR}:ro", *(f"{path}:{path}:ro" for path in HOST_MOUNTS))
 
     # Cluster state
 

@@ -1,5 +1,8 @@
 """Builds the storage components for tests that run without a daemon."""
 
+import json
+import shutil
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -23,3 +26,14 @@ def create_backup_operations(
 ) -> BackupOperations:
     quiescer = create_quiescer(volumes)
     return BackupOperations(settings, EventBus(), volumes, quiescer, peers, lambda: node_id, lambda: "1", **callbacks)
+
+
+def erase_lineages(volumes: Path, *, keep_epochs: bool) -> None:
+    """Rewrite a node's volume records as the previous release stored them, or without `keep_epochs`, as the first releases did."""
+    if not keep_epochs:
+        shutil.rmtree(volumes / ".copies", ignore_errors=True)
+    for path in (*volumes.glob("*/home.json"), *volumes.glob(".copies/*/copy.json")):
+        record = {
+            key: value for key, value in json.loads(path.read_text()).items() if key not in ("lineage", "restored_at")
+        }
+        path.write_text(json.dumps(record)) if keep_epochs and record["number"] else path.unlink()

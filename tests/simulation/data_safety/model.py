@@ -123,11 +123,17 @@ class SilentDataLoss(AssertionError):
 class DataSafetyModel:
     """Applies seeded operations to a cluster. `history` lists them, and `checked_rows` counts the rows that were verified."""
 
-    def __init__(self, cluster: DatabaseCluster, seed: int, log: Callable[[str], None] = lambda text: None) -> None:
+    def __init__(
+        self,
+        cluster: DatabaseCluster,
+        seed: int,
+        log: Callable[[str], None] = lambda text: None,
+        settings: StackSettings | None = None,
+    ) -> None:
         self.history: list[str] = []
         self.checked_rows = 0
         self._cluster, self._random, self._log = cluster, Random(seed), log
-        self._settings = StackSettings(copies=self._random.choice((0, 1, 1, 2)))
+        self._settings = settings or StackSettings(copies=self._random.choice((0, 1, 1, 2)))
         self._is_deployed = self._was_deployed_at_backup = False
         self._last_row = 0
         self._required: dict[int, float] = {}  # the rows that must be present, and since when the database has had each

@@ -7,7 +7,6 @@ tests/simulation/test_fencing.py covers them.
 from __future__ import annotations
 
 import asyncio
-import json
 import shutil
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -44,6 +43,7 @@ from manager.state.volume_losses import acknowledge_volume_losses
 from manager.state.volumes import find_volume_placement
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.store.store import StoreStateMachine
+from tests.harness.storage import erase_lineages
 from tests.simulation.cluster import Simulation
 from tests.simulation.data_safety.machine import ROWS_FILE, VOLUME, DirectReplicator, SimulatedMachine
 from tests.simulation.data_safety.model import FAILOVER_AFTER, ReportedLoss, StackSettings
@@ -375,7 +375,7 @@ class SimulatedDatabaseCluster:
         )
         for name, machine in self.machines.items():
             self.crash(name)
-            _erase_lineages(machine.disk / "volumes", keep_epochs=has_placements)
+            erase_lineages(machine.disk / "volumes", keep_epochs=has_placements)
             self.boot(name)
         self._cluster_backup = None  # its lineage no longer exists
         self.cluster.change_leader()
@@ -409,16 +409,6 @@ class SimulatedDatabaseCluster:
             self.crash(name)
         self.cluster.change_leader()
         return True
-
-
-def _erase_lineages(volumes: Path, *, keep_epochs: bool) -> None:
-    if not keep_epochs:
-        shutil.rmtree(volumes / ".copies", ignore_errors=True)
-    for path in (*volumes.glob("*/home.json"), *volumes.glob(".copies/*/copy.json")):
-        record = {
-            key: value for key, value in json.loads(path.read_text()).items() if key not in ("lineage", "restored_at")
-        }
-        path.write_text(json.dumps(record)) if keep_epochs and record["number"] else path.unlink()
 
 
 @contextmanager
