@@ -122,6 +122,8 @@ ROUNDS := 3
 test-databases:
 	@packaging/setup databases
 	$(PY) -m tests.databases --copies $(ROUNDS) --losses $(ROUNDS) --moves $(ROUNDS) --restores $(ROUNDS)
+	$(PY) -m tests.databases.operations postgres --tour
+	$(PY) -m tests.databases.operations mariadb --tour
 
 test-vms:
 	@packaging/setup vms

@@ -164,7 +164,7 @@ class LabDatabaseCluster:
         return was_deployed
 
     def stop(self) -> bool:
-        return self._run("stop", "-p", STACK)
+        return self._run("stop", STACK)
 
     def rollback(self) -> bool:
         return self._run("stack", "rollback", "--detach", STACK)

@@ -12,8 +12,8 @@ from tests.simulation.data_safety.machine import VOLUME
 from tests.simulation.data_safety.model import FAILOVER_AFTER, StackSettings
 from tests.simulation.data_safety.world import SimulatedDatabaseCluster, simulated_database_cluster
 
-SETTLE = 40  # seconds
-FAILOVER = FAILOVER_AFTER + SETTLE
+SETTLE_TIME = 40  # seconds
+FAILOVER_TIME = FAILOVER_AFTER + SETTLE_TIME
 CHOOSE = f"shoal volume choose {VOLUME} NODE"
 World = SimulatedDatabaseCluster
 
@@ -27,7 +27,7 @@ def world() -> Iterator[World]:
 def start_database(world: World, copies: int) -> list[str]:
     """Deploy the database, write row 1 and replicate it. Return the node names: the primary, then the replicas, then the rest."""
     world.up(StackSettings(copies=copies))
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     assert world.insert_row(1)
     world.wait(80)
     placement = world.placement
@@ -56,10 +56,10 @@ def test_newer_epoch_wins_over_restored_cluster_state(world: World, copies: int)
     _, _, target = start_database(world, copies)
     world.back_up_cluster()
     world.move(target)
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     world.insert_row(2)
     world.restore_cluster()
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     assert database(world) == (target, {1, 2})
     assert not world.list_losses()
 
@@ -68,14 +68,14 @@ def test_restored_state_waits_for_the_node_that_the_volume_moved_to(world: World
     primary, _, target = start_database(world, copies=0)
     world.back_up_cluster()
     world.move(target)
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     world.crash(target)
     world.restore_cluster()
-    world.wait(FAILOVER)
+    world.wait(FAILOVER_TIME)
     assert database(world) is None
     assert f"no longer on node {world.machines[primary].node_id}" in world.waiting_reason()
     world.boot(target)
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     assert database(world) == (target, {1})
 
 
@@ -83,16 +83,16 @@ def test_restored_state_does_not_start_on_a_primary_that_had_failed_over(world: 
     primary, replica, _ = start_database(world, copies=1)
     world.back_up_cluster()
     world.crash(primary)
-    world.wait(FAILOVER)
+    world.wait(FAILOVER_TIME)
     world.insert_row(2)
     world.crash(replica)
     world.restore_cluster()
     world.boot(primary)
-    world.wait(FAILOVER)
+    world.wait(FAILOVER_TIME)
     assert database(world) is None
     assert f"waiting for node {world.machines[replica].node_id} to connect" in world.waiting_reason()
     world.boot(replica)
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     assert database(world) == (replica, {1, 2})
 
 
@@ -103,11 +103,11 @@ def test_restored_state_does_not_repeat_a_canceled_removal(world: World) -> None
     world.back_up_cluster()
     world.up(StackSettings(copies=0))
     world.boot(primary)
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     world.restore_cluster()
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     world.up(StackSettings(copies=0))
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     assert database(world) == (primary, {1})
 
 
@@ -119,7 +119,7 @@ def test_restored_backup_wins_over_the_replica_on_its_node(world: World) -> None
     world.wait(12)
     assert world.restore(replica)
     world.up(StackSettings())
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     assert database(world) == (replica, {1, 2})
     assert len(set_aside_volumes(world, replica)) == 1
 
@@ -128,23 +128,23 @@ def test_restored_backup_wins_over_the_replica_on_its_node(world: World) -> None
 def test_volume_with_data_is_preferred_to_an_empty_one(world: World, full: str, empty: str) -> None:
     create_volume(world, full, "7\n")
     create_volume(world, empty, "")
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     world.up(StackSettings(copies=0))
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     assert database(world) == (full, {7})
 
 
 def test_task_waits_until_the_user_chooses_between_unrelated_volumes(world: World) -> None:
     create_volume(world, "a", "7\n")
     create_volume(world, "b", "8\n")
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     world.up(StackSettings(copies=0))
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     assert database(world) is None
     assert CHOOSE in world.waiting_reason()
     assert [CHOOSE in finding.text for finding in check_conflicts(world.view)] == [True]
     assert world.choose("b", empty=False)
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     assert database(world) == ("b", {8})
     assert world.machines["a"].rows_path.read_text() == "7\n"
     assert not [*check_conflicts(world.view)]
@@ -157,12 +157,12 @@ def test_wiped_primary_starts_empty_only_on_request(world: World, is_recreated: 
     world.boot(primary)
     if is_recreated:
         world.run_container(primary)
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     assert database(world) is None
     assert CHOOSE in world.waiting_reason()
     assert not world.choose(primary, empty=False)
     assert world.choose(primary, empty=True)
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     assert database(world) == (primary, set())
     assert len(world.list_losses()) == 1
 
@@ -171,10 +171,10 @@ def test_deleted_volume_starts_a_new_lineage(world: World) -> None:
     primary, *_ = start_database(world, copies=0)
     first = world.machines[primary].volumes.ensure_identity(VOLUME)
     world.down(volumes=False)
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     world.prune(primary)
     world.up(StackSettings(copies=0))
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     assert world.read_rows() == set()
     assert world.placement is not None
     assert world.placement.lineage not in ("", first.lineage)
@@ -185,11 +185,11 @@ def test_replica_of_another_lineage_is_set_aside_instead_of_overwritten(world: W
     _, replica, _ = start_database(world, copies=1)
     world.crash(replica)
     world.down(volumes=True)
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     world.remove_node(replica)
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     world.up(StackSettings(copies=2))
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     world.boot(replica)
     world.wait(80)
     [aside] = set_aside_volumes(world, replica)
@@ -203,7 +203,7 @@ def test_node_that_rejoins_with_its_disk_resumes_as_the_primary(world: World) ->
     world.remove_node(primary)
     world.boot(primary)
     world.up(StackSettings(copies=0))
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     assert database(world) == (primary, {1})
     assert not world.list_losses()
 
@@ -213,11 +213,11 @@ def test_move_after_the_volume_was_recreated_waits_for_its_final_sync(world: Wor
         primary, target, _ = start_database(world, copies=1)
         world.insert_row(row)
         world.move(target)
-        world.wait(SETTLE)
+        world.wait(SETTLE_TIME)
         assert database(world) == (target, {1, row})
         assert world.machines[primary].volume_state().handoff_count == 0
         world.down(volumes=True)
-        world.wait(SETTLE)
+        world.wait(SETTLE_TIME)
 
 
 @pytest.mark.parametrize("primary_returns", [True, False])
@@ -226,7 +226,7 @@ def test_failover_waits_longer_after_a_cluster_wide_outage(world: World, primary
     world.insert_row(2)
     world.outage()
     world.boot(replica)
-    world.wait(FAILOVER)
+    world.wait(FAILOVER_TIME)
     assert database(world) is None
     if primary_returns:
         world.boot(primary)
@@ -238,13 +238,13 @@ def test_restored_volume_is_removed_with_its_stack(world: World) -> None:
     primary, other, _ = start_database(world, copies=0)
     world.back_up()
     world.crash(primary)
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     assert world.restore(other)
     world.up(StackSettings(copies=0))
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     assert database(world) == (other, {1})
     world.down(volumes=True)
-    world.wait(SETTLE)
+    world.wait(SETTLE_TIME)
     assert not world.machines[other].volumes.names()
 
 

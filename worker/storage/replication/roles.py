@@ -25,7 +25,10 @@ log = structlog.get_logger()
 
 
 class VolumeRoles:
-    """`locks` serialize work on each volume. `release_volume` waits until no stopping task uses a volume."""
+    """Applies placements to the local data.
+
+    `locks` serialize work on each volume. `release_volume` waits until no stopping task uses a volume.
+    """
 
     def __init__(
         self,
