@@ -40,7 +40,7 @@ def run_on_container_or_services(
 
 def apply_to_container(client: DaemonClient, name: str, action: Callable[[str], T]) -> T:
     """Apply `action` to the named container, or to one running task of the named service. Raises ApiError or CliError."""
-    return run_on_container_or_services(client, name, action, lambda match: action(_pick_task_container(client, match)))
+    return run_on_container_or_services(client, name, action, lambda match: action(pick_task_container(client, match)))
 
 
 def _reject_id_prefix_match(client: DaemonClient, name: str) -> None:
@@ -100,7 +100,7 @@ def task_container_id(task: dict[str, Any]) -> str:
     return str(task["Status"]["ContainerStatus"]["ContainerID"])
 
 
-def _pick_task_container(client: DaemonClient, match: ServiceOrStackMatch) -> str:
+def pick_task_container(client: DaemonClient, match: ServiceOrStackMatch) -> str:
     service = match.single_service
     name, tasks = service["Spec"]["Name"], running_tasks(client, service)
     if not tasks:

@@ -29,7 +29,7 @@ def relay_until_exit_or_detach(
     With a TTY, `resize(rows, columns)` is called initially and whenever the window size changes.
     """
     detector = DetachKeyDetector(parse_detach_keys(streams.keys or DEFAULT_DETACH_KEYS))
-    stdin = sys.stdin.fileno() if streams.stdin and not sys.stdin.closed else None
+    stdin = sys.stdin.fileno() if streams.stdin and sys.stdin and not sys.stdin.closed else None
     pump = AttachStreamPump(connection, stdin=stdin, multiplexed=not streams.tty, on_input=detector.feed)
     if not streams.tty:
         pump.run()

@@ -39,6 +39,7 @@ class AttachStreamPump:
         self._decoder = StdioFrameDecoder() if multiplexed else None
         self._on_input = on_input
         self._outgoing = b""
+        self._is_outgoing_encrypted = False
 
     def run(self) -> None:
         """Relay data until the daemon closes the stream. Raises ConnectError if the connection is lost."""
@@ -84,10 +85,11 @@ class AttachStreamPump:
 
     def _send(self) -> None:
         try:
-            sent = self._sock.send(self._outgoing)
-        except (BlockingIOError, _tls_would_block_error()):
+            is_raw = self._is_outgoing_encrypted
+            sent = os.write(self._sock.fileno(), self._outgoing) if is_raw else self._sock.send(self._outgoing)
+        except _would_block_errors():
             return
-        except (BrokenPipeError, ConnectionResetError):
+        except (BrokenPipeError, ConnectionResetError, *_tls_closed_errors()):
             # The container no longer accepts input, but its remaining output must still be shown.
             self._outgoing, self._stdin = b"", None
             return
@@ -95,7 +97,12 @@ class AttachStreamPump:
 
     def _shutdown_write(self) -> None:
         try:
-            self._sock.shutdown(SHUT_WR)
+            if hasattr(self._sock, "unwrap"):
+                from cli.api.tls_half_close import encrypt_close_notify
+
+                self._outgoing, self._is_outgoing_encrypted = encrypt_close_notify(self._sock), True
+            else:
+                self._sock.shutdown(SHUT_WR)
         except OSError:
             return  # the daemon has already closed the connection
 
@@ -107,8 +114,10 @@ class AttachStreamPump:
                 if not _has_buffered_tls_data(self._sock):
                     return True
                 data = self._sock.recv(_READ_SIZE)
-        except (BlockingIOError, _tls_would_block_error()):
+        except _would_block_errors():
             return True
+        except _tls_closed_errors():
+            return False
         return False
 
     def _write_output(self, data: bytes) -> None:
@@ -125,7 +134,13 @@ def _has_buffered_tls_data(sock: object) -> bool:
     return pending is not None and pending() > 0
 
 
-def _tls_would_block_error() -> type[Exception]:
-    """Return the exception for a TLS operation that would block, without importing `ssl` if TLS is unused."""
+def _would_block_errors() -> tuple[type[Exception], ...]:
+    """Return the exceptions for an operation that would block, without importing `ssl` if TLS is unused."""
     ssl = sys.modules.get("ssl")
-    return ssl.SSLWantReadError if ssl else BlockingIOError
+    return (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError) if ssl else (BlockingIOError,)
+
+
+def _tls_closed_errors() -> tuple[type[Exception], ...]:
+    """Return the exceptions that TLS raises, instead of reporting EOF, once both sides have closed."""
+    ssl = sys.modules.get("ssl")
+    return (ssl.SSLZeroReturnError, ssl.SSLEOFError) if ssl else ()

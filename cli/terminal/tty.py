@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import select
+import stat
 import sys
 
 from cli.api.errors import CliError
@@ -11,6 +13,19 @@ from cli.api.errors import CliError
 def check_stdin_is_tty(stdin: bool, tty: bool) -> None:
     if stdin and tty and not sys.stdin.isatty():
         raise CliError("the input device is not a TTY: omit -t, or run the command from a terminal")
+
+
+def has_unread_stdin() -> bool:
+    """Return whether stdin is a file or a pipe that holds data. Nothing is consumed."""
+    try:
+        status = os.fstat(0)
+    except OSError:
+        return False
+    if stat.S_ISREG(status.st_mode):
+        return os.lseek(0, 0, os.SEEK_CUR) < status.st_size
+    poll = select.poll()
+    poll.register(0, select.POLLIN)
+    return stat.S_ISFIFO(status.st_mode) and any(events & select.POLLIN for _, events in poll.poll(0))
 
 
 def console_size() -> tuple[int, int]:

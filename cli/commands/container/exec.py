@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, ApiError, SilentExit
 from cli.api.execs import wait_exec_exit_code
@@ -10,27 +12,29 @@ from cli.flags import grammar
 from cli.flags.field import build_request_body, request_field_flag, request_field_option
 from cli.flags.grammar import as_usage_error, command, trailing_args
 from cli.flags.shared import name_argument
-from cli.names.containers import apply_to_container
+from cli.names.containers import pick_task_container, run_on_container_or_services
 from cli.session import CliSession
 from cli.terminal.attached import AttachOptions, relay_until_exit_or_detach
-from cli.terminal.tty import check_stdin_is_tty, console_size
+from cli.terminal.tty import check_stdin_is_tty, console_size, has_unread_stdin
 from common.notation.pairs import collect_environment
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
+    from cli.names.services import ServiceOrStackMatch
+
 
 @command(
     usage="CONTAINER|SERVICE COMMAND [ARG...]",
     interspersed=False,
-    examples=["shoal exec -it web sh", "shoal exec shop_web env", "shoal exec -u root -e DEBUG=1 web reload"],
+    examples=["shoal exec -it web sh", "shoal exec db psql < dump.sql", "shoal exec -u root -e DEBUG=1 web reload"],
 )
 @grammar.option("-d", "--detach", is_flag=True, help="Run the command in the background")
 @grammar.option("--detach-keys", default="", help="Key sequence for detaching")
 @grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Set an environment variable")
 @grammar.option("--env-file", multiple=True, metavar="FILE", help="Read environment variables from a file")
-@grammar.option("-i", "--interactive", is_flag=True, help="Keep standard input open")
+@grammar.option("-i", "--interactive", is_flag=True, default=None, help="Keep standard input open")
 @request_field_flag("Privileged", "--privileged", help="Give extended privileges to the command")
 @grammar.option("-t", "--tty", is_flag=True, help="Allocate a pseudo-TTY")
 @request_field_option("User", "-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group")
@@ -39,21 +43,28 @@ if TYPE_CHECKING:
 @trailing_args()
 @grammar.pass_session
 def execute(session: CliSession, /, **_: object) -> None:
-    """Exits with the command's exit code."""
+    """Exits with the command's exit code. A service receives standard input even without -i; pass -i=false to prevent that."""
     ctx = grammar.current_invocation()
-    params = ctx.params
-    request = exec_request_body(ctx)
+    params, client, request = ctx.params, session.client, exec_request_body(ctx)
     if not params["detach"]:
         check_stdin_is_tty(params["interactive"], params["tty"])
-    client = session.client
-    response = apply_to_container(
-        client, params["container"], lambda n: client.post(object_path("containers", n, "exec"), request)
+
+    def create_in_service(match: ServiceOrStackMatch) -> str:
+        if params["interactive"] is None and not params["detach"]:
+            request["AttachStdin"] = not params["tty"] or os.isatty(0)
+        return create_exec(client, pick_task_container(client, match), request)
+
+    exec_id = run_on_container_or_services(
+        client, params["container"], lambda name: create_exec(client, name, request), create_in_service
     )
-    exec_id = response["Id"]
-    if params["detach"]:
-        client.post(object_path("exec", exec_id, "start"), {"Detach": True, "Tty": params["tty"]})
-        return
-    raise SilentExit(_run_attached_exec(client, exec_id, params))
+    code = start_exec(client, exec_id, request)
+    if params["interactive"] is None and not request["AttachStdin"] and has_unread_stdin():
+        grammar.warn_ignored({"input": True}, "with --detach" if params["detach"] else "without -i")
+    raise SilentExit(code)
+
+
+def create_exec(client: DaemonClient, container: str, request: dict[str, Any]) -> str:
+    return str(client.post(object_path("containers", container, "exec"), request)["Id"])
 
 
 def exec_request_body(ctx: grammar.CommandContext) -> dict[str, Any]:
@@ -70,7 +81,7 @@ def exec_request_body(ctx: grammar.CommandContext) -> dict[str, Any]:
     request.update(
         Cmd=list(params["words"]),
         Tty=params["tty"],
-        AttachStdin=attached and params["interactive"],
+        AttachStdin=attached and bool(params["interactive"]),
         AttachStdout=attached,
         AttachStderr=attached,
     )
@@ -81,8 +92,12 @@ def exec_request_body(ctx: grammar.CommandContext) -> dict[str, Any]:
     return request
 
 
-def _run_attached_exec(client: DaemonClient, exec_id: str, params: dict[str, Any]) -> int:
-    streams = AttachOptions(params["interactive"], params["tty"], params["detach_keys"])
+def start_exec(client: DaemonClient, exec_id: str, request: dict[str, Any]) -> int:
+    """Run the exec that was created with `request`. Return its exit code, or 0 if it continues in the background."""
+    if not request["AttachStdout"]:
+        client.post(object_path("exec", exec_id, "start"), {"Detach": True, "Tty": request["Tty"]})
+        return 0
+    streams = AttachOptions(request["AttachStdin"], request["Tty"], request.get("DetachKeys", ""))
     try:
         connection = client.hijack(object_path("exec", exec_id, "start"), {"Detach": False, "Tty": streams.tty})
     except ApiError as error:

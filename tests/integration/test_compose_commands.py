@@ -1,0 +1,100 @@
+"""Tests the daily compose workflow as a user with the deploy role, who reaches the node over TLS."""
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.harness.daemon import REPO, Daemon, daemon
+from tests.harness.images import busybox_archive
+
+COMPOSE = """
+name: shop
+x-defaults: &defaults {image: busybox, pull_policy: never, stop_signal: KILL}
+services:
+  web:
+    <<: *defaults
+    command: sh -c 'echo web here; exec sleep 100000'
+    environment: {WORD: hello}
+    volumes: [data:/data]
+    secrets: [key]
+    depends_on: [db]
+  db:
+    <<: *defaults
+    command: sh -c 'echo db here; exec nc -ll -p 5432 -e cat'
+  check:
+    <<: *defaults
+    command: sh -c 'echo checked; exit 3'
+    profiles: [tools]
+volumes: {data: {}}
+secrets: {key: {file: ./key}}
+"""
+
+
+class Project:
+    """Runs the CLI in the project's directory and the node's network namespace, with the context of `user`."""
+
+    def __init__(self, host: Daemon, directory: Path) -> None:
+        self.host, self.directory = host, directory
+        self._env = {**os.environ, "SHOAL_CONFIG": str(directory / "config"), "PYTHONPATH": str(REPO)}
+
+    def spawn(self, *args: str, user: str = "alice") -> subprocess.Popen[str]:
+        target = ("--context", user) if user else ("-H", self.host.url)
+        command = self.host.inside(sys.executable, "-m", "shoal", *target, *args)
+        pipe = subprocess.PIPE
+        return subprocess.Popen(
+            command, stdin=pipe, stdout=pipe, stderr=pipe, text=True, cwd=self.directory, env=self._env
+        )
+
+    def run(self, *args: str, stdin: str = "", user: str = "alice") -> tuple[int, str, str]:
+        with self.spawn(*args, user=user) as process:
+            try:
+                out, errors = process.communicate(stdin, timeout=120)
+            finally:
+                process.kill()
+        return process.returncode, out, errors
+
+    def output(self, *args: str, stdin: str = "", user: str = "alice") -> str:
+        code, out, errors = self.run(*args, stdin=stdin, user=user)
+        assert code == 0, errors
+        return out
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Project]:
+    """Provide the deployed project. Tests leave `web` and `db` running."""
+    directory = tmp_path_factory.mktemp("project")
+    (directory / "compose.yaml").write_text(COMPOSE)
+    (directory / "key").write_text("secret\n")
+    with daemon() as host:
+        host.docker("swarm", "init", "--advertise-addr", host.address)
+        host.stop()
+        host.flags = ("--hosts", host.url, "--hosts", "tcp://0.0.0.0:2376")
+        host.start()
+        host.docker("load", "-i", str(busybox_archive()))
+        project = Project(host, directory)
+        for name, *role in (
+            ("alice", "deploy", "--stack", "shop"),
+            ("bob", "deploy", "--stack", "blog"),
+            ("vera", "view"),
+        ):
+            project.output("user", "create", name, "--role", *role, user="")
+            project.output("context", "import", name, f"{name}.dockercontext", user="")
+        project.output("up", "-d")
+        yield project
+        project.output("down", "-v")
+
+
+def test_exec_forwards_input_to_a_service(shop: Project) -> None:
+    dump = "insert into t\n" * 1_000_000  # more than the socket buffers hold
+    assert shop.run("exec", "web", "wc", "-c", stdin=dump) == (0, f"{len(dump)}\n", "")
+    assert shop.output("exec", "web", "cat", stdin=dump) == dump
+    assert shop.run("exec", "-i=false", "web", "wc", "-c", stdin="x") == (0, "0\n", "")
+
+
+def test_exec_warns_about_input_that_a_container_does_not_receive(shop: Project) -> None:
+    assert shop.run("exec", "shop_web.1", "wc", "-c", stdin="x") == (0, "0\n", "WARNING: input is ignored without -i\n")
+    assert shop.run("exec", "shop_web.1", "wc", "-c") == (0, "0\n", "")
