@@ -1,8 +1,7 @@
 """The admission pipeline, through which every service spec passes before it becomes active.
 
 `_admit_spec` lists the stages. Each public function is one way to activate a spec: it runs the pipeline and returns the service to
-store, with its versions and status updated. No other module writes `Service.spec`, except that the autoscaler sets the replica count
-within the admitted range.
+store, with its versions and status updated. No other module writes `Service.spec`.
 
 A stored spec is not checked again until it is updated or restored, so a new rule never stops a running service.
 """
@@ -18,11 +17,17 @@ from common.errors import Conflict, InvalidArgument, Unsupported
 from common.model import ContainerSpec, Node, Service, ServiceSpec, Task, UpdateStatus, User, Version
 from common.model.feature_gates import ON_CHANGE
 from common.model.service import JobStatus
-from manager.state.canary import rollback_spec, with_canary_state
+from manager.state.canary import (
+    IN_PROGRESS_MESSAGE,
+    awaits_approval,
+    is_update_paused,
+    rollback_spec,
+    with_canary_state,
+)
 from manager.state.runs import reschedule_job, start_job_run
-from manager.state.scale import preserve_autoscaled_replicas
+from manager.state.scale import preserve_autoscaled_replicas, with_replica_count
 from manager.state.scoped_view import view_for_caller
-from manager.state.slots import current_generation, current_job_iteration, is_job, should_task_run
+from manager.state.slots import current_generation, current_job_iteration, desired_replicas, is_job, should_task_run
 from manager.state.specs import apply_service_spec, is_same_task_template
 from manager.state.volumes import single_writer_volume
 from manager.store.base import StoreView
@@ -102,7 +107,17 @@ def admit_service_update(view: StoreView, service: Service, requested: ServiceSp
     updated = replace(advance_job_iteration(view, service, updated), previous_spec=service.spec, update_status=None)
     if not service.canary_state or updated.spec_version != service.spec_version:  # scaling does not take over a canary
         updated = replace(updated, updated_by=identity.name if identity.role == DEPLOY else "")
-    return with_canary_state(view, service, updated)
+    return _wake_to_verify_update(view, service, with_canary_state(view, service, updated))
+
+
+def admit_replica_count(service: Service, count: int) -> Service:
+    """Scale an autoscaled service within its admitted range.
+
+    Admission has already checked the spec at the maximum count. The rest of the spec is not checked again, so a rule that is newer
+    than the spec cannot block scaling. This is not an update: the previous spec and an update in progress are kept.
+    """
+    spec = with_replica_count(service.spec, count)
+    return replace(service, spec=preserve_autoscaled_replicas(spec, spec), scaled_at=service.version.index)
 
 
 def admit_manual_rollback(view: StoreView, service: Service) -> Service:
@@ -142,6 +157,16 @@ def readmit_service(view: StoreView, service: Service) -> Service:
     if is_job(service):
         return replace(service, spec=spec)
     return replace(apply_service_spec(service, spec), stopped=service.stopped)
+
+
+def _wake_to_verify_update(view: StoreView, before: Service, after: Service) -> Service:
+    """Start one task of a service that is autoscaled to zero, so that a new or previously failed version can fail its update."""
+    has_failed = is_update_paused(before) and not awaits_approval(before)
+    is_asleep = after.spec.autoscale is not None and not desired_replicas(after.spec.mode)
+    if not is_asleep or (after.spec_version == before.spec_version and not has_failed):
+        return after
+    status = UpdateStatus(state="updating", started_at=view.now, message=IN_PROGRESS_MESSAGE)
+    return replace(admit_replica_count(after, 1), update_status=status)
 
 
 def _update_author(view: StoreView, service: Service) -> Caller:
@@ -205,7 +230,11 @@ def _check_immutable_fields(spec: ServiceSpec, old: ServiceSpec) -> None:
     if spec.name != old.name:
         raise Unsupported("renaming services is not supported")
     if not is_same_service_mode(old.mode, spec.mode):
-        raise InvalidArgument("service mode change is not allowed")
+        raise InvalidArgument(
+            f"service mode change is not allowed: remove the service with `shoal service rm {spec.name}`, which keeps its named "
+            "volumes, and create it again"
+            + (" (a schedule makes a service a job)" if spec.schedule or old.schedule else "")
+        )
 
 
 def _check_update_order(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> None:

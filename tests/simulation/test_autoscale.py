@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from common.errors import InvalidArgument
 from common.model import (
     Autoscale,
     ContainerSpec,
@@ -18,6 +19,7 @@ from common.model import (
     ServiceMode,
     ServiceSpec,
     TaskState,
+    UpdateConfig,
     WebRoute,
 )
 from common.model.service import (
@@ -32,6 +34,7 @@ from common.protocol.wire import LoadReport, LoadRequest
 from manager.controllers.autoscale.tracker import AutoscaleLoadTracker
 from manager.state.scale import with_replica_count
 from manager.store.base import PutObject
+from manager.validation.admission import admit_service_update
 from manager.validation.spec_warnings import spec_warnings
 from tests.simulation.cluster import Simulation, template
 
@@ -331,3 +334,33 @@ def test_exited_task_is_replaced_regardless_of_the_restart_policy(state: TaskSta
     world.advance(MINUTE)
     assert len(world.cluster.running("web")) == 2
     assert "replaces every task that exits" in next(spec_warnings(world.cluster.view, spec))
+
+
+@pytest.mark.parametrize(
+    ("fails", "action", "state"),
+    [(False, "pause", "completed"), (True, "pause", "paused"), (True, "rollback", "rollback_completed")],
+)
+def test_update_of_a_service_at_zero_is_verified_with_one_task(fails: bool, action: str, state: str) -> None:
+    world = AutoscaleWorld(lambda time: 0.0, Autoscale(min=0, max=1, down_after=1), SHOP_ROUTES)
+    world.advance(MINUTE)
+    cluster, service = world.cluster, world.cluster.service("web")
+    cluster.fails = lambda task: fails and task.spec_version.index == 2
+    update = UpdateConfig(failure_action=action, monitor=30 * 10**9)
+    spec = replace(service.spec, task_template=template("web:2"), update_config=update)
+    cluster.commit(PutObject(admit_service_update(cluster.view, service, spec)))
+    world.advance(POLL_INTERVAL * 2)
+    assert fails or len(cluster.running("web")) == 1, "the task must run for the whole monitor period"
+    world.advance(2 * MINUTE)
+    status = cluster.service("web").update_status
+    assert status
+    assert (status.state, world.replicas) == (state, 0)
+
+
+def test_spec_that_admission_would_now_reject_is_still_scaled() -> None:
+    world = AutoscaleWorld(lambda time: 3.0)
+    world.cluster.update("web", replace(world.cluster.service("web").spec, update_config=UpdateConfig(order="unknown")))
+    service = world.cluster.service("web")
+    with pytest.raises(InvalidArgument):
+        admit_service_update(world.cluster.view, service, service.spec)
+    world.advance(5 * MINUTE)
+    assert world.replicas >= 6

@@ -33,10 +33,11 @@ from manager.controllers.autoscale.policy import (
     stabilize_recommendation,
 )
 from manager.state.dependencies import is_update_in_progress
-from manager.state.scale import utilization_baseline, wakes_on_request, with_replica_count
+from manager.state.scale import utilization_baseline, wakes_on_request
 from manager.state.slots import desired_replicas
 from manager.state.specs import task_template_at_version
 from manager.store.base import StoreView
+from manager.validation.admission import admit_replica_count
 
 MAX_FAILED_POLLS = 3  # consecutive failures before the error is reported
 
@@ -102,8 +103,7 @@ class AutoscaleLoadTracker:
                     previous_replicas=desired_replicas(service.spec.mode) or 0,
                     reason=decision.reason,
                 )
-                spec = with_replica_count(service.spec, decision.tasks)
-                yield replace(service, spec=spec, scaled_at=service.version.index, scaling=scaling)
+                yield replace(admit_replica_count(service, decision.tasks), scaling=scaling)
             elif scaling != (service.scaling or ScalingStatus()):
                 yield replace(service, scaling=scaling)
         self._recommendations = {

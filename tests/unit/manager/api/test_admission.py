@@ -33,7 +33,6 @@ SPEC_WRITERS = {
     "validation/admission.py": "the pipeline",
     "state/specs.py": "apply_service_spec, for the pipeline",
     "state/canary.py": "with_canary_state, for the pipeline",
-    "controllers/autoscale/tracker.py": "sets the replica count within the admitted range",
     "stacks/planner.py": "changes a scratch view that is never committed",
     "validation/confinement.py": "builds a service to check, which is never committed",
     "api/serializers.py": "builds responses",

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from common.model import Node, Service
 from common.model.service import ScalingStatus
-from manager.state.scale import with_replica_count
 from manager.store.base import PutObject
+from manager.validation.admission import admit_replica_count
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_services import create_and_settle, current_service_version, make_service_spec
 
@@ -28,7 +28,7 @@ async def simulate_autoscale(manager: Api, id: str, tasks: int) -> None:
     """Change the replica count as the autoscaler does."""
     service = manager.store.view().get(Service, id)
     assert service is not None
-    scaled = replace(service, spec=with_replica_count(service.spec, tasks), scaled_at=service.version.index)
+    scaled = admit_replica_count(service, tasks)
     await manager.store.commit(
         [PutObject(replace(scaled, scaling=ScalingStatus(previous_replicas=2, reason="CPU at 140%, target 70%")))]
     )

@@ -590,7 +590,8 @@ async def test_name_and_mode_do_not_change(manager: Api) -> None:
     switched = await manager.expect_error(
         "POST", f"/services/{id}/update", make_service_spec(Mode={"Global": {}}), version=version
     )
-    assert switched == (400, "service mode change is not allowed")
+    assert switched[0] == 400
+    assert switched[1].startswith("service mode change is not allowed: remove the service with `shoal service rm ")
 
 
 async def test_a_rollback_returns_to_the_previous_spec_and_back(manager: Api) -> None:
