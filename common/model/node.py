@@ -81,6 +81,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `volume_copies`: the lineage and epoch of its volumes and replicas, by name; None for an earlier release or if there are too many.
     - `exposes_all_containers`: manager nodes can access all of its containers, not only those of tasks.
     - `proxy_error`: why its proxy cannot serve routes, if it cannot. `proxy_listen`: where that proxy listens.
+    - `haproxy_version`: the major and minor version; empty until its proxy has started.
     - `raw_config_errors`: HAProxy's error for each route whose raw lines it rejects.
     - `route_errors`: why its proxy has disabled a route or cannot use the route's certificate or error page, by route.
     - `free_space`: the approximate bytes available for volume replicas; None if not reported.
@@ -113,6 +114,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     )
     route_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = {}
     proxy_listen: ProxyListenConfig = ProxyListenConfig()
+    haproxy_version: tuple[int, ...] = ()
     free_space: int | None = field(name="Room", default=None)
     from_backup: bool = False
 

@@ -8,8 +8,10 @@ from typing import NamedTuple
 from common.identity.certificate import Certificate, parse_pem_bundle
 from common.model import Cluster, ClusterCredentials, Node, Receiver, RegistryContent, Service, WebCertificate
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding, certificate_expiry_findings
+from common.web.service_routes import explicit_web_routes, is_private_hostname
 from manager.api import volume_checks
 from manager.api.web_details import PORT_CONFLICT_HINT
+from manager.dispatcher.proxy_config import services_with_routes
 from manager.recovery.backup.schedule import describe_cluster_backup_problem
 from manager.registry.replication import is_fully_replicated
 from manager.scheduling.allocator.nodes import ingress_exhaustion_warnings, subnet_overlap_warnings
@@ -23,6 +25,8 @@ from manager.state.volumes import has_replica
 from manager.store.base import StoreView
 from manager.store.raft.node import NO_LEADER_MESSAGE
 from manager.validation.version_skew import describe_unreadable_objects
+
+_HAPROXY_WITH_STREAM_RESETS = (3, 0)  # 2.6 ends an aborted HTTP/2 stream normally, and no setting changes that
 
 
 class ClusterCheckInput(NamedTuple):
@@ -213,6 +217,21 @@ def check_web(cluster: ClusterCheckInput) -> Iterator[DoctorFinding]:
             yield DoctorFinding(level=WARNING, topic="web", text=text, next=PORT_CONFLICT_HINT, node=node_name(node))
 
 
+def check_haproxy(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
+    """Report the nodes whose HAProxy hides truncated responses from HTTP/2 clients, if a public hostname is served over HTTPS."""
+    routes = (route for service in services_with_routes(state.view) for route in explicit_web_routes(service.spec))
+    if not any(route.tls in ("", "both") and not is_private_hostname(route.host) for route in routes):
+        return
+    for node in state.view.all(Node):
+        if (version := node.description.haproxy_version) and version < _HAPROXY_WITH_STREAM_RESETS:
+            text = (
+                f"with HAProxy {'.'.join(map(str, version))}, a response without Content-Length can look complete to HTTP/2 "
+                "clients if its task dies while sending it"
+            )
+            hint = "install HAProxy 3.0 or later, or send Content-Length with downloads"
+            yield DoctorFinding(level=WARNING, topic="haproxy", text=text, next=hint, node=node_name(node))
+
+
 def check_registry(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     if count := sum(not is_fully_replicated(state.view, content) for content in state.view.all(RegistryContent)):
         text = f"under-replicated blobs in the cluster registry: {count}"
@@ -252,6 +271,7 @@ CHECKS: tuple[Check, ...] = (
     check_accounts,
     check_addresses,
     check_web,
+    check_haproxy,
     check_registry,
     check_cluster_backups,
     check_data,

@@ -29,7 +29,7 @@ from worker.proxy.plan import ProxyConfigPlan, ProxyInputs, tls_hostnames
 from worker.proxy.process import HAProxyProcesses
 from worker.proxy.sites import ProxySite
 from worker.proxy.slots import ServerSlots
-from worker.proxy.version import FULL_SUPPORT_VERSION, check_haproxy_version
+from worker.proxy.version import FULL_SUPPORT_VERSION, HAProxyVersion, check_haproxy_version
 
 if TYPE_CHECKING:
     from worker.proxy.local_ca import LocalCA
@@ -47,7 +47,7 @@ class ProxyConfigLoader:
         self._sockets = sockets
         self._ca_dir = ca_dir
         self._access_log = access_log
-        self._haproxy_version = FULL_SUPPORT_VERSION
+        self.haproxy_version: HAProxyVersion | None = None  # None until `check_version` has succeeded
         self._passed_generation = 0  # generation of the sockets passed to the active process
         self.clear()
 
@@ -81,8 +81,8 @@ class ProxyConfigLoader:
 
     async def check_version(self) -> None:
         """Raise Unavailable unless a supported version of HAProxy is installed."""
-        if (version := await check_haproxy_version()) != self._haproxy_version:
-            self._haproxy_version, self._applied = version, None
+        if (version := await check_haproxy_version()) != self.haproxy_version:
+            self.haproxy_version, self._applied = version, None
 
     async def apply(
         self, plan: ProxyConfigPlan, inputs: ProxyInputs, servers: ServerSlots, *, has_current_servers: bool
@@ -91,7 +91,9 @@ class ProxyConfigLoader:
         in_sync = has_current_servers and self._passed_generation == self._sockets.generation
         if in_sync and (plan, inputs.certificates) == self._applied:
             return
-        usable, version_errors = isolation.disable_unsupported_routes(plan, self._haproxy_version)
+        usable, version_errors = isolation.disable_unsupported_routes(
+            plan, self.haproxy_version or FULL_SUPPORT_VERSION
+        )
         usable, errors = isolation.disable_unrenderable_routes(usable)
         pems, certificate_errors = self._select_certificates(plan.sites, inputs)
         usable = replace(usable, uncertified=frozenset(tls_hostnames(plan.sites).keys() - pems.keys()))

@@ -137,6 +137,7 @@ class WebProxy:
             node,
             proxy_error=self.error,
             proxy_listen=self._sockets.config,
+            haproxy_version=tuple(self.loader.haproxy_version or ()),
             raw_config_errors=isolation.truncate_errors(self.loader.raw_config_errors),
             route_errors=isolation.truncate_errors(self._site_errors | self.loader.route_errors),
         )

@@ -260,6 +260,22 @@ def make_certificate(name: str, *, since: int, until: int, trouble: str = "") ->
     return WebCertificate(id=name, spec=spec, chain="pem", not_before=begin, not_after=end, error=trouble)
 
 
+@pytest.mark.parametrize(
+    ("route", "nodes"),
+    [
+        (WebRoute(host="a.example"), ["old"]),
+        (WebRoute(host="a.example", tls="off"), []),
+        (WebRoute(host="a.localhost"), []),
+    ],
+)
+async def test_haproxy_that_hides_truncated_responses_is_reported(route: WebRoute, nodes: list[str]) -> None:
+    objects: list[StoredObject] = [Service(id="s", spec=ServiceSpec(name="web", web=[route]))]
+    for name, version in (("old", (2, 6)), ("new", (3, 0)), ("unknown", ())):
+        node = make_node(name)
+        objects.append(replace(node, description=replace(node.description, haproxy_version=version)))
+    assert [finding.node for finding in await run_check(checks.check_haproxy, *objects)] == nodes
+
+
 async def test_route_certificate_and_proxy_failures_are_reported() -> None:
     proxy_node = make_node("away")
     proxy_node = replace(proxy_node, description=replace(proxy_node.description, proxy_error="nginx uses port 443"))
