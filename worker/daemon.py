@@ -334,9 +334,7 @@ class WorkerDaemon:
             *registry_admin.routes(self._registry.metadata),
             *archive.routes(events, runtime, self._images, self._volumes, containers),
             *build.routes(events, self._images, containers, builder),
-            *container_routes(
-                settings, containers, partial(self._host.wrap_manual_stop, self._session.report_and_drain)
-            ),
+            *container_routes(settings, containers, partial(self._host.wrap_manual_stop, self._session)),
             *execs.routes(settings, containers, self._execs),
             *images.routes(events, self._images, distribution, containers, manager),
             *streams.routes(settings, events, runtime, containers),

@@ -13,6 +13,7 @@ from cli.names.services import Service, service_stack_name
 from cli.service.health import fetch_service_health
 from cli.service.progress import LIVE_STATES, current_tasks
 from common.compose.names import STACK_LABEL
+from common.model.task import RESTARTING_MESSAGE, UNHEALTHY_ERROR
 
 POLL_INTERVAL = 0.3  # seconds
 CLUSTER_PATH = "/shoal/v1/cluster"
@@ -55,6 +56,7 @@ def restart_services_in_order(
             container = task_container_id(task)
             client.post(object_path("containers", container, "restart"), t=timeout, signal=signal)
             _wait_until_healthy(client, service, container)
+            _wait_for_route_ports(client, service, task["ID"])
         if tasks:
             client.post(CLUSTER_PATH + object_path("services", service["ID"], "start"))
         else:
@@ -128,3 +130,16 @@ def _wait_until_healthy(client: DaemonClient, service: Service, container: str) 
                 f"a task of service {service['Spec']['Name']} is unhealthy after restarting; the remaining tasks were not restarted"
             )
         time.sleep(POLL_INTERVAL)
+
+
+def _wait_for_route_ports(client: DaemonClient, service: Service, task_id: str) -> None:
+    """Wait until a restarted task is back in load balancing, which requires the ports of its routes to be open."""
+    while True:
+        task = client.get(object_path("tasks", task_id))
+        if task["DesiredState"] != "running" or task["Status"].get("Message") != RESTARTING_MESSAGE:
+            break
+        time.sleep(POLL_INTERVAL)
+    if UNHEALTHY_ERROR in (error := task["Status"].get("Err", "")):
+        raise CliError(
+            f"a task of service {service['Spec']['Name']} failed after restarting: {error}; the remaining tasks were not restarted"
+        )

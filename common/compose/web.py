@@ -60,9 +60,9 @@ def translate_web_routes(value: Any, names: StackContext, where: str) -> list[di
 
 
 def apply_default_route_port(spec: dict[str, Any], exposed: set[str]) -> None:
-    """Label the containers with the only TCP port in `expose`, if a route may need it. Other services keep their tasks."""
+    """Label the service with the only TCP port in `expose`, if a route may need it. A service label replaces no tasks."""
     numbers = [port.removesuffix("/tcp") for port in exposed if port.endswith("/tcp")]
-    container_labels = spec["TaskTemplate"]["ContainerSpec"].setdefault("Labels", {})
+    container_labels = spec["TaskTemplate"]["ContainerSpec"].get("Labels", {})
     labels = {name.lower() for name in (*spec["Labels"], *container_labels)}
     has_route_labels = any(name == WEB_LABEL or name.startswith("traefik.") for name in labels)
     has_port_label = any(name.endswith((f"{WEB_LABEL}.port", ".loadbalancer.server.port")) for name in labels)
@@ -70,7 +70,7 @@ def apply_default_route_port(spec: dict[str, Any], exposed: set[str]) -> None:
         not route.get("Port") for route in spec.get("Web", ())
     )
     if needs_port and len(numbers) == 1:
-        container_labels[EXPOSE_LABEL] = numbers[0]
+        spec["Labels"][EXPOSE_LABEL] = numbers[0]
 
 
 def _translate_route(value: Any, names: StackContext, where: str) -> dict[str, Any]:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.compose.names import COMPOSE_MODE_LABEL, EXPOSE_LABEL, STACK_LABEL
 from common.model import ServiceSpec, WebRoute
 from common.notation.web import WEB_LABEL, normalize_hostname, parse_route_labels
 
@@ -45,7 +45,17 @@ def explicit_web_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
     if spec.traefik:
         defined = {route.host_path for route in routes}
         routes = (*routes, *(route for route in traefik_routes(spec).routes if route.host_path not in defined))
+    if port := _default_route_port(spec):
+        routes = tuple(
+            route if route.port or route.redirect else msgspec.structs.replace(route, port=port) for route in routes
+        )
     return routes
+
+
+def _default_route_port(spec: ServiceSpec) -> int:
+    """Return the port that the service's EXPOSE_LABEL names, or 0 if it has no valid one."""
+    text = spec.labels.get(EXPOSE_LABEL, "")
+    return int(text) if text.isdecimal() and len(text) <= 5 and int(text) < 1 << 16 else 0
 
 
 def normalize_routes(routes: Iterable[WebRoute]) -> Iterator[WebRoute]:

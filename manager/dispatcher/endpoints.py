@@ -17,7 +17,7 @@ from common.web.service_routes import all_web_routes
 from manager.state.replacement import is_replacing_task
 from manager.state.scale import wakes_on_request
 from manager.state.slots import is_on_lost_node
-from manager.state.specs import target_port_overrides
+from manager.state.specs import route_ports, target_port_overrides
 from manager.store.base import StoreView
 
 
@@ -104,12 +104,17 @@ def endpoints_affected_by_node(view: StoreView, before: Node | None, after: Node
 
 
 def _backends(view: StoreView, service: Service, network_id: str, *, is_ingress: bool) -> Iterable[Backend]:
-    """Yield the service's backends. If none is healthy and the service keeps unhealthy tasks running, all started tasks count as ready."""
+    """Yield the service's backends.
+
+    If none is healthy and the service keeps unhealthy tasks running, all started tasks count as ready. A task that is still
+    starting is exempt while the proxy can hold requests for it.
+    """
     tasks = view.find(Task, "service", service.id)
     started = {task.id: task for task in tasks if _is_started(task) and not is_on_lost_node(view, task)}
     ready = {id for id, task in started.items() if _is_ready(task)}
     if not ready and keeps_running_unhealthy(service.spec.labels, service.spec.task_template):
-        ready = {*started}
+        is_held = is_ingress and _holds_requests(view, service)
+        ready = {id for id, task in started.items() if not is_held or _has_error(task)}
     overrides = {version: target_port_overrides(service, version) for version in service.past_ports if is_ingress}
     for task in tasks:
         if (backend := build_task_backend(task, network_id)) is not None:
@@ -118,6 +123,10 @@ def _backends(view: StoreView, service: Service, network_id: str, *, is_ingress:
             yield replace(
                 backend, ready=task.id in ready, started=task.id in started, aliases=aliases, target_ports=ports
             )
+
+
+def _holds_requests(view: StoreView, service: Service) -> bool:
+    return bool(route_ports(service.spec)) and (wakes_on_request(service.spec) or is_replacing_task(view, service))
 
 
 def _has_error(task: Task | None) -> bool:

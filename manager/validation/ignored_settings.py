@@ -42,7 +42,7 @@ _REQUIRED_SETTINGS = {  # each key needs one of the listed settings
     },
 }
 _PER_SERVICE_SETTINGS = ("port", "protocol", "proxy_protocol", "weight")  # on a shared route
-_SERVICE_LABELS = (WEB_LABEL, COMPOSE_MODE_LABEL, VOLUMES_RENEWED_LABEL)
+_SERVICE_LABELS = (WEB_LABEL, COMPOSE_MODE_LABEL, EXPOSE_LABEL, VOLUMES_RENEWED_LABEL)
 _MOUNT_LABELS = (*PLACEMENT_LABELS, *map(MOUNT_LABELS.current_name, PLACEMENT_LABELS), EMPTY_LABEL, EXTERNAL_LABEL)
 
 
@@ -80,7 +80,7 @@ def ignored_setting_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str
     yield from _label_warnings(
         "label", (label for label in spec.labels if not _is_route_option(label)), _SERVICE_LABELS
     )
-    yield from _label_warnings("container label", container.labels, (EXPOSE_LABEL,))
+    yield from _label_warnings("container label", container.labels, ())
     for mount in container.mounts:
         yield from (f"mount {mount.target}: {warning}" for warning in _mount_warnings(view, spec, mount))
 

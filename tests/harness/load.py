@@ -18,14 +18,14 @@ from tests.harness.wait import until
 
 _CLIENT_SCRIPT = """
 import asyncio, collections, json, os, sys, time
-port, concurrency, progress_file, timeout, *hosts = sys.argv[1:]
+port, concurrency, progress_file, timeout, request, *hosts = sys.argv[1:]
 responses = collections.Counter()
 stopped = False
 
 async def fetch(host):
     reader, writer = await asyncio.open_connection(host, int(port))
     try:
-        writer.write(b"GET / HTTP/1.0\\r\\n\\r\\n")
+        writer.write(request.encode())
         head, _, body = (await reader.read()).partition(b"\\r\\n\\r\\n")
         if b" 200 " not in head:
             raise OSError(f"answered {head[:60]}")
@@ -103,7 +103,13 @@ class LoadResults:
 
 @contextmanager
 def load(
-    lab: Lab, port: int, *, concurrency: int = 6, timeout: float = 10, hosts: Sequence[str] = ()
+    lab: Lab,
+    port: int,
+    *,
+    concurrency: int = 6,
+    timeout: float = 10,
+    hosts: Sequence[str] = (),
+    request: str = "GET / HTTP/1.0",
 ) -> Iterator[LoadResults]:
     progress_file = lab.folder.path / f"load-{port}.json"
     command = [
@@ -114,6 +120,7 @@ def load(
         str(concurrency),
         str(progress_file),
         str(timeout),
+        f"{request}\r\n\r\n",
         *(hosts or (h.ip for h in lab.hosts)),
     ]
     results = LoadResults(progress_file)

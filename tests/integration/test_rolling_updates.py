@@ -5,13 +5,32 @@ See tests/harness/rolling.py for longer runs.
 
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
-from tests.harness.lab import ClusterLab
+from tests.harness.lab import ClusterLab, tasks_on
 from tests.harness.lab import lab as make
 from tests.harness.load import load
 from tests.harness.rolling import PORT, run_rolling_updates, web_service
+
+# One replica without a health check. It starts slowly, takes a second per response, and exits immediately on SIGTERM.
+DEFAULT_COMPOSE_FILE = """
+services:
+  web:
+    image: busybox
+    init: true
+    command:
+      - sh
+      - -c
+      - |
+        mkdir -p /www/cgi-bin; cd /www
+        printf '#!/bin/sh\\nsleep 1; echo Content-Length: 3; echo; echo ok' >cgi-bin/slow; chmod +x cgi-bin/slow
+        sleep 1; exec httpd -f -p 8000
+    expose: [8000]
+    x-shoal: {web: "http://shop.example.com"}
+"""
+SLOW_REQUEST = "POST /cgi-bin/slow HTTP/1.0\r\nHost: shop.example.com\r\nContent-Length: 0"  # is never retried
 
 
 @pytest.fixture(scope="module")
@@ -65,6 +84,36 @@ def test_service_restart_drops_no_requests(lab: ClusterLab) -> None:
         lab.managers[0].shoal("restart", "web")
         traffic.until(traffic.count + 100)
     assert traffic.failures == {}
+
+
+def test_default_compose_service_drops_no_requests_in_drain_and_restart(lab: ClusterLab, tmp_path: Path) -> None:
+    manager = lab.managers[0]
+    (tmp_path / "compose.yaml").write_text(DEFAULT_COMPOSE_FILE)
+    manager.shoal("up", "-f", str(tmp_path / "compose.yaml"), "-p", "shop", "--wait")
+    (task,) = lab.cluster.running("shop_web")
+    try:
+        for host in lab.hosts:
+            lab.outside(
+                "curl",
+                "-sf",
+                "--retry",
+                "30",
+                "--retry-all-errors",
+                "--retry-delay",
+                "1",
+                "-H",
+                "Host: shop.example.com",
+                f"{host.ip}/cgi-bin/slow",
+            )
+        with load(lab, 80, timeout=60, request=SLOW_REQUEST) as traffic:
+            manager.shoal("node", "update", "--availability", "drain", task.host)
+            lab.cluster.until(lambda: not tasks_on(lab.host(task.host)), "the drained node runs no task")
+            manager.shoal("restart", "shop_web")
+            traffic.until(traffic.count + 6)
+    finally:
+        manager.shoal("node", "update", "--availability", "active", task.host)
+        manager.shoal("down", "-p", "shop")
+    assert traffic.responses.keys() == {"ok ok"}
 
 
 @pytest.mark.parametrize("order", ["stop-first", "start-first"])

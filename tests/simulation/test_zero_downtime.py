@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.names import COMPOSE_MODE_LABEL, EXPOSE_LABEL
 from common.model import (
     ContainerSpec,
     EndpointSpec,
@@ -18,7 +18,7 @@ from common.model import (
 )
 from common.model.service import Canary, Placement, Replicated, Reservation, ResourceRequirements
 from common.model.shared import Mount
-from common.model.task import UNHEALTHY_ERROR
+from common.model.task import RESTARTING_MESSAGE, UNHEALTHY_ERROR
 from common.protocol.wire import ServiceEndpoint
 from manager.dispatcher.endpoints import build_service_endpoint
 from manager.state.specs import task_route_ports
@@ -128,6 +128,33 @@ def test_requests_are_held_while_a_task_with_an_image_volume_is_replaced() -> No
     sim.report(sim.running("web")[0], TaskState.FAILED)
     sim.settle()
     assert not endpoint(sim).awaits_replacement
+
+
+def test_compose_task_receives_no_requests_until_its_replacement_or_restart_is_complete() -> None:
+    """Otherwise a Compose service without a healthy task is served by its unhealthy ones."""
+    compose = {COMPOSE_MODE_LABEL: "true"}
+    sim = deploy(web_spec(labels=compose), stateless=False)
+
+    def report_not_healthy(state: TaskState, **fields: str) -> tuple[list[int], bool]:
+        task = sim.tasks("web")[-1]
+        sim.commit(PutObject(replace(task, status=replace(task.status, state=state, healthy=False, **fields))))
+        return served_ports(sim), endpoint(sim).awaits_replacement
+
+    sim.update("web", web_spec("web:2", labels=compose))
+    while sim.tasks("web")[-1].status.state is not TaskState.STARTING:
+        sim.settle()
+        sim.work(rounds=1)
+    assert report_not_healthy(TaskState.STARTING) == ([], True)
+    assert report_not_healthy(TaskState.RUNNING, message=RESTARTING_MESSAGE) == ([], True)
+    assert report_not_healthy(TaskState.RUNNING, message="started", err=UNHEALTHY_ERROR) == ([80], False)
+
+
+def test_exposed_port_is_the_default_of_routes_and_replaces_no_task() -> None:
+    sim = deploy(web_spec(web=[WebRoute(host="shop.example.com")]))
+    tasks = sim.running("web")
+    sim.update("web", replace(sim.service("web").spec, labels={EXPOSE_LABEL: "80"}))
+    sim.advance(10)
+    assert (served_ports(sim), sim.running("web")) == ([80], tasks)
 
 
 def large_spec(image: str) -> ServiceSpec:

@@ -69,6 +69,10 @@ class TaskAgent:
         self._dispatch(self._reconciler.on_container_change(task_id, observed, datetime.now(UTC)))
         await self._wait_drained()
 
+    async def wait_for_requests(self, task_id: str, timeout: int | None) -> None:
+        """Wait for the requests in progress on the task's routes. `timeout` replaces the task's stop grace period."""
+        await self._executor.wait_for_requests(task_id, self._reconciler.route_ports(task_id), timeout)
+
     def networks_in_use(self) -> set[str]:
         """Return the networks on which tasks may still have endpoints, including tasks that are no longer assigned."""
         return self._reconciler.networks_in_use()

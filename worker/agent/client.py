@@ -79,6 +79,10 @@ class ManagerSession:
         if self._agent is not None:
             await self._agent.report_and_drain(task_id, observed)
 
+    async def wait_for_requests(self, task_id: str, timeout: int | None) -> None:
+        if self._agent is not None:
+            await self._agent.wait_for_requests(task_id, timeout)
+
     async def run(self) -> None:
         self._assignment_set.load()
         self.lease.set_desired(self._assignment_set.current.homes.values())

@@ -11,7 +11,7 @@ HAProxy processes. The proxies close their idle connections to the task (worker/
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from ipaddress import ip_interface
 
@@ -23,15 +23,27 @@ from worker.engine.lifecycle.stopping import DEFAULT_STOP_TIMEOUT
 
 DRAIN_TIMEOUT = 6.0  # seconds; longer than managers take to respond
 REQUEST_POLL_INTERVAL = 0.1  # seconds
+# seconds; the proxy holds new requests for a minute, which one open WebSocket must not use up
+MAX_WAIT_WHILE_HELD = 20.0
 _ACTIVE_STATES = (SYN_RECEIVED, ESTABLISHED, FIN_WAIT1)  # in FIN_WAIT1, the end of a response may still be unsent
 
 Send = Callable[[wire.Message], Awaitable[None]]
 
 
+def request_wait_limit(task: Task, endpoints: Iterable[wire.ServiceEndpoint], timeout: int | None = None) -> float:
+    """Return how many seconds a stopping task's requests may take: a user's stop `timeout`, or else its stop grace period."""
+    grace = task.spec.container_spec.stop_grace_period if task.spec and task.spec.container_spec else None
+    limit = DEFAULT_STOP_TIMEOUT if grace is None or grace < 0 else grace / SECOND
+    if timeout is not None and timeout >= 0:
+        limit = timeout
+    is_held = any(endpoint.service_id == task.service_id and endpoint.awaits_replacement for endpoint in endpoints)
+    return min(limit, MAX_WAIT_WHILE_HELD) if is_held else limit
+
+
 async def wait_for_requests(
-    task: Task, ports: Collection[int], list_connections: Callable[[], Awaitable[Sequence[TcpSocket]]]
+    task: Task, ports: Collection[int], list_connections: Callable[[], Awaitable[Sequence[TcpSocket]]], limit: float
 ) -> None:
-    """Wait until the task has no connections to `ports` from the ingress network, for at most its stop grace period.
+    """Wait until the task has no connections to `ports` from the ingress network, for at most `limit` seconds.
 
     Connections from other services do not count, because their pools would stay open until the task stops.
     """
@@ -42,9 +54,8 @@ async def wait_for_requests(
         is_routed = connection.local_port in ports and connection.local_address in addresses
         return is_routed and connection.state in _ACTIVE_STATES and connection.remote_address not in addresses
 
-    grace = task.spec.container_spec.stop_grace_period if task.spec and task.spec.container_spec else None
     with suppress(TimeoutError):
-        async with asyncio.timeout(DEFAULT_STOP_TIMEOUT if grace is None or grace < 0 else grace / SECOND):
+        async with asyncio.timeout(limit):
             while any(map(is_request, await list_connections())):  # noqa: ASYNC110 (there is no event to wait for)
                 await asyncio.sleep(REQUEST_POLL_INTERVAL)
 

@@ -22,7 +22,7 @@ from common.net.tcp_sockets import TcpSocket
 from common.protocol.wire import Assignments
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ObservedContainer, TaskContainerHost
-from worker.agent.draining import wait_for_requests
+from worker.agent.draining import request_wait_limit, wait_for_requests
 from worker.agent.metrics import SessionMetrics
 
 STARTS_PER_CPU = 4
@@ -58,13 +58,15 @@ class TaskActionExecutor:
 
     async def _execute_and_report(self, action: TaskAction) -> None:
         if action.kind is TaskActionKind.STOP:
-            await self._drain(action)
+            await self.wait_drained()
+            await self.wait_for_requests(action.task_id, action.ports)
         if action.kind in (TaskActionKind.STOP, TaskActionKind.REMOVE):
             self.report(TaskActionResult(action=action, observed=await self._retry_until_done(action)))
             return
         if action.kind is TaskActionKind.CHECK_PORTS:
             await asyncio.sleep(action.delay)
-            self.report(TaskActionResult(action=action, listeners=await self._list_sockets(action, listening=True)))
+            listeners = await self._list_sockets(action.task_id, listening=True)
+            self.report(TaskActionResult(action=action, listeners=listeners))
             return
         try:
             async with self._start_slots:
@@ -76,15 +78,16 @@ class TaskActionExecutor:
         else:
             self.report(TaskActionResult(action=action, observed=observed))
 
-    async def _drain(self, action: TaskAction) -> None:
-        """Wait until the task receives no new connections and has responded to the requests in progress."""
-        await self.wait_drained()
-        if action.ports and (task := self.assignments().tasks.get(action.task_id)):
-            await wait_for_requests(task, action.ports, partial(self._list_sockets, action, listening=False))
+    async def wait_for_requests(self, task_id: str, ports: Sequence[int], timeout: int | None = None) -> None:
+        """Wait until the task has responded to the requests in progress on `ports`. See `request_wait_limit` for `timeout`."""
+        assignments = self.assignments()
+        if ports and (task := assignments.tasks.get(task_id)):
+            limit = request_wait_limit(task, assignments.endpoints.values(), timeout)
+            await wait_for_requests(task, ports, partial(self._list_sockets, task_id, listening=False), limit)
 
-    async def _list_sockets(self, action: TaskAction, *, listening: bool) -> Sequence[TcpSocket]:
+    async def _list_sockets(self, task_id: str, *, listening: bool) -> Sequence[TcpSocket]:
         try:
-            return await self.host.list_tcp_sockets(action.task_id, listening=listening)
+            return await self.host.list_tcp_sockets(task_id, listening=listening)
         except OSError as error:
             log.warning("failed to read the task's sockets", error=str(error))
             return ()

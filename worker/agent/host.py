@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from dataclasses import dataclass
+from functools import partial
 
 import msgspec
 
@@ -23,7 +24,7 @@ from worker.agent.exit_message import read_exit_message
 from worker.agent.files import TaskSecretConfigFiles
 from worker.agent.hooks import POST_START_EVENT, LifecycleHooks
 from worker.agent.images import ensure_task_images
-from worker.agent.manual_stop import ManualStopHandler
+from worker.agent.manual_stop import ManualStopHandler, TaskDrainer
 from worker.agent.naming import claim_container_name
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.templates import build_template_context, task_name
@@ -174,16 +175,20 @@ class EngineTaskHost:
             await asyncio.sleep(0)
 
     def wrap_manual_stop(
-        self, report_and_drain: Callable[[str, ObservedContainer], Awaitable[None]], container: Container
+        self, drainer: TaskDrainer, container: Container, timeout: int | None
     ) -> AbstractAsyncContextManager[None]:
         """Return a context manager to wrap a user's stop or restart. It does nothing unless the container is a running task."""
+        task_id = container.labels.get(TASK_LABEL, "")
+        if self._container_ids.get(task_id) != container.id or not container.running:
+            return nullcontext()
 
-        async def report_state(container: Container) -> None:
+        async def report_state() -> None:
             with suppress(NotFound):
-                await report_and_drain(container.labels[TASK_LABEL], self._inspect(container.id))
+                await drainer.report_and_drain(task_id, self._inspect(container.id))
 
-        is_task = self._container_ids.get(container.labels.get(TASK_LABEL, "")) == container.id
-        return self._manual_stops.wrap_stop(container, report_state) if is_task and container.running else nullcontext()
+        return self._manual_stops.wrap_stop(
+            container, report_state, partial(drainer.wait_for_requests, task_id, timeout)
+        )
 
     def log(self, container_id: str) -> LogReader:
         return self.containers.logs(container_id)
@@ -230,7 +235,7 @@ class EngineTaskHost:
             health=health,
             oom_killed=state.oom_killed,
             ports=self._host_ports(id),
-            web_port=_sole_tcp_port(translate.labeled_ports(container.config.labels) or container.config.exposed_ports),
+            web_port=_sole_tcp_port(container.config.exposed_ports),
             stateless=not any(point.rw and point.type in ("volume", "bind") for point in container.record.mounts),
             failure=self.hooks.get_failure(container),
             fencing_reason=self.lease.fencing_reason(container),

@@ -4,10 +4,20 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from typing import Protocol
 
 from common.errors import ShoalError
+from worker.agent.base import ObservedContainer
 from worker.agent.hooks import LifecycleHooks
 from worker.engine.container.container import Container
+
+
+class TaskDrainer(Protocol):
+    """Takes a task out of load balancing. See TaskAgent for the methods."""
+
+    async def report_and_drain(self, task_id: str, observed: ObservedContainer) -> None: ...
+
+    async def wait_for_requests(self, task_id: str, timeout: int | None) -> None: ...
 
 
 class ManualStopHandler:
@@ -20,15 +30,17 @@ class ManualStopHandler:
 
     @asynccontextmanager
     async def wrap_stop(
-        self, container: Container, report: Callable[[Container], Awaitable[None]]
+        self, container: Container, report: Callable[[], Awaitable[None]], wait_idle: Callable[[], Awaitable[None]]
     ) -> AsyncIterator[None]:
         """Wrap a stop or restart. Raises ShoalError if a hook fails.
 
-        `report` reports the container's current state and waits until load balancing reflects it.
+        `report` reports the container's current state and waits until load balancing reflects it. `wait_idle` waits for the
+        requests in progress.
         """
         self._in_progress.append(container.id)
         try:
-            await report(container)
+            await report()
+            await wait_idle()
             await self._hooks.run_manual_pre_stop(container)
             yield
             if self._hooks.is_post_start_pending(container):
@@ -36,6 +48,6 @@ class ManualStopHandler:
         finally:
             self._in_progress.remove(container.id)
             if container.running:
-                await report(container)
+                await report()
         if container.running and (error := self._hooks.get_failure(container)):
             raise ShoalError(error, ("container", container.id))

@@ -158,6 +158,9 @@ class TaskReconciler:
         """Return the networks of all unfinished tasks, including those being removed."""
         return {network for tracked in self._tasks.values() if not tracked.is_finished for network in tracked.networks}
 
+    def route_ports(self, task_id: str) -> tuple[int, ...]:
+        return self._tasks[task_id].route_ports if task_id in self._tasks else ()
+
     def started_container_id(self, task_id: str) -> str | None:
         """Return the task's container ID, or None until it has started and has a log to follow."""
         tracked = self._tasks.get(task_id)

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import base64
 import binascii
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 import msgspec
 
-from common.compose.names import EXPOSE_LABEL, STACK_LABEL
+from common.compose.names import STACK_LABEL
 from common.errors import InvalidArgument, Unsupported
 from common.limits import INT64
 from common.model import SECOND, ContainerSpec, NetworkAttachment, PortConfig, Task, TaskSpec
@@ -57,14 +57,8 @@ def container_config(task: Task, context: TaskTemplateContext) -> ContainerConfi
         healthcheck=spec.healthcheck,
         stop_signal=spec.stop_signal,
         stop_timeout=None if spec.stop_grace_period is None else -(-spec.stop_grace_period // SECOND),
-        exposed_ports={name: {} for name in (*map(_port_name, task.endpoint_ports), *labeled_ports(spec.labels))},
+        exposed_ports={_port_name(port): {} for port in task.endpoint_ports},
     )
-
-
-def labeled_ports(labels: Mapping[str, str]) -> list[str]:
-    """Return the port that a container's EXPOSE_LABEL names, such as ["8000/tcp"], or [] if it has no valid one."""
-    text = labels.get(EXPOSE_LABEL, "")
-    return [f"{int(text)}/tcp"] if text.isdecimal() and len(text) <= 5 and 0 < int(text) < 1 << 16 else []
 
 
 def port_bindings(task: Task) -> dict[str, list[PortBinding] | None]:

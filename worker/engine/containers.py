@@ -149,7 +149,7 @@ class ContainerManager:
         stop, and may raise to reject it.
         """
         container = self.get(ref)
-        async with hook(container):
+        async with hook(container, timeout):
             return await stopping.stop_container(self._deps, container, timeout, signal)
 
     async def stop_permanently(self, ref: str) -> None:

@@ -22,7 +22,8 @@ from worker.engine.spec.ulimits import apply_low_nofile_limit
 from worker.runtime.base import ExitStatus
 from worker.runtime.start_errors import CommandStartFailed
 
-StopHook = Callable[[Container], AbstractAsyncContextManager[None]]  # wraps a user's stop or restart of a container
+# wraps a user's stop or restart of a container, and receives the request's timeout
+StopHook = Callable[[Container, int | None], AbstractAsyncContextManager[None]]
 _BACKOFF_RESET_UPTIME = 10.0  # seconds of running after which the restart backoff resets
 MAX_START_RETRY_DELAY = 5.0  # seconds between start attempts while a dependency is unavailable
 
@@ -50,7 +51,7 @@ async def restart_container(
     _check_not_finished(container)
     try:
         with container.mark_user_restart():
-            async with stop_hook(container):
+            async with stop_hook(container, timeout):
                 await stop_container(deps, container, timeout, signal)
                 await start_container(deps, container)
                 deps.publish_event(container, "restart")

@@ -222,4 +222,6 @@ def test_executable_config_file_stays_executable(tmp_path: Path, bits: int, entr
     ],
 )
 def test_only_exposed_port_is_the_default_for_routes(tmp_path: Path, lines: str, port: str | None) -> None:
-    assert container_spec(tmp_path, lines)["Labels"].get("shoal.expose") == port
+    spec, without = service_spec(tmp_path, lines), service_spec(tmp_path, f"expose: []{lines.partition(']')[2]}")
+    assert spec["Labels"].get("shoal.expose") == port
+    assert spec["TaskTemplate"] == without["TaskTemplate"], "the tasks of an earlier release are not replaced"

@@ -8,7 +8,7 @@ from ipaddress import ip_address
 
 from msgspec.structs import replace
 
-from common.model import NetworkAttachment, Task, TaskState, TaskStatus
+from common.model import SECOND, NetworkAttachment, Task, TaskState, TaskStatus
 from common.model.service import CONTINUE
 from common.net.tcp_sockets import (
     ESTABLISHED,
@@ -18,10 +18,11 @@ from common.net.tcp_sockets import (
     read_own_connections,
     read_tcp_sockets,
 )
+from common.protocol.wire import ServiceEndpoint
 from tests.harness.tasks import make_assignments, network, observed_container, task
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase
-from worker.agent.draining import wait_for_requests
+from worker.agent.draining import MAX_WAIT_WHILE_HELD, request_wait_limit, wait_for_requests
 from worker.agent.readiness import OTHER_PORTS_TIMEOUT, PORT_TIMEOUT
 from worker.agent.reconciler import TaskReconciler
 
@@ -123,16 +124,25 @@ async def test_stop_waits_only_for_connections_from_the_ingress_network_to_route
     async def list_connections() -> list[TcpSocket]:
         return polls.pop(0)
 
-    await wait_for_requests(ingress_task(), (80,), list_connections)
+    await wait_for_requests(ingress_task(), (80,), list_connections, 10)
     assert not polls
 
 
-async def test_wait_for_requests_ends_with_the_grace_period() -> None:
+async def test_wait_for_requests_ends_at_its_limit() -> None:
     async def list_connections() -> list[TcpSocket]:
         return [tcp_socket(80, "10.0.0.5", ESTABLISHED)]
 
     async with asyncio.timeout(5):
-        await wait_for_requests(ingress_task(stop_grace_period=1000), (80,), list_connections)
+        await wait_for_requests(ingress_task(), (80,), list_connections, 0.001)
+
+
+def test_wait_limit_is_the_grace_period_unless_a_user_sets_it_or_new_requests_are_held() -> None:
+    stopping = task(stop_grace_period=300 * SECOND)
+    serving = ServiceEndpoint(service_id=stopping.service_id, service_name="web", network_id="ingress")
+    held = replace(serving, awaits_replacement=True)
+    assert request_wait_limit(stopping, [serving, replace(held, service_id="other")]) == 300
+    assert request_wait_limit(stopping, [held]) == MAX_WAIT_WHILE_HELD
+    assert [request_wait_limit(stopping, [serving], timeout) for timeout in (0, 5, -1)] == [0, 5, 300]
 
 
 def test_sockets_are_read_from_the_kernel() -> None:
