@@ -13,7 +13,6 @@ from cli.names.services import Service, service_stack_name
 from cli.service.health import fetch_service_health
 from cli.service.progress import LIVE_STATES, current_tasks
 from common.compose.names import STACK_LABEL
-from common.model.task import RESTARTING_MESSAGE, UNHEALTHY_ERROR
 
 POLL_INTERVAL = 0.3  # seconds
 CLUSTER_PATH = "/shoal/v1/cluster"
@@ -134,6 +133,8 @@ def _wait_until_healthy(client: DaemonClient, service: Service, container: str) 
 
 def _wait_for_route_ports(client: DaemonClient, service: Service, task_id: str) -> None:
     """Wait until a restarted task is back in load balancing, which requires the ports of its routes to be open."""
+    from common.model.task import RESTARTING_MESSAGE, UNHEALTHY_ERROR  # the model is slow to import
+
     while True:
         task = client.get(object_path("tasks", task_id))
         if task["DesiredState"] != "running" or task["Status"].get("Message") != RESTARTING_MESSAGE:
