@@ -163,12 +163,12 @@ class StacksApi(Endpoints):
             return ((), add_capacity_errors_to_plan(view, planned)) if dry_run else (planned.changes, planned.plan)
 
         try:
-            return http.json_response(await self._commit_with_retries(build_changes))
+            return http.json_response(await self._commit_when_volumes_match(build_changes))
         except DeployRejected as rejection:
             errors = [{"Where": error.where, "Message": error.message} for error in rejection.errors]
             return http.json_response({"message": rejection.message, "Faults": errors}, rejection.status)
 
-    async def _commit_with_retries(
+    async def _commit_when_volumes_match(
         self, build: Callable[[StoreView], tuple[Sequence[Change], DeployPlan]]
     ) -> DeployPlan:
         """Commit a deploy, retrying on volume mismatches: nodes report new or removed volumes only in later heartbeats."""

@@ -3,23 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from itertools import islice
 
-from common.errors import VersionConflict
 from common.model import Node
-from manager.store.base import PutObject, Store
-from manager.store.retry import update_object
+from manager.store.base import Change, PutObject, Store, StoreView
+from manager.store.retry import commit_batch
 
 BATCH_SIZE = 200  # nodes per commit
 
 NodeEdit = Callable[[Node], Node]
-
-
-class _PendingEdit:
-    def __init__(self, node_id: str, edit: NodeEdit) -> None:
-        self.node_id = node_id
-        self.edit = edit
-        self.done = False
+PendingEdits = Mapping[object, tuple[str, NodeEdit]]  # node ID and edit, by a token that is unique to each call
 
 
 class NodeUpdateBatcher:
@@ -27,39 +21,30 @@ class NodeUpdateBatcher:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._pending: list[_PendingEdit] = []
+        self._pending: dict[object, tuple[str, NodeEdit]] = {}
         self._commit_lock = asyncio.Lock()
 
     async def update(self, node_id: str, edit: NodeEdit) -> None:
         """Apply `edit` and wait for the commit. An unchanged or deleted node is skipped. Raises Unavailable, NoSpace."""
-        entry = _PendingEdit(node_id, edit)
-        self._pending.append(entry)
+        token = object()
+        self._pending[token] = node_id, edit
         try:
             async with self._commit_lock:
-                if not entry.done:
-                    await self._commit_batch(entry)
+                while token in self._pending:
+                    batch = dict(islice(self._pending.items(), BATCH_SIZE))
+                    await commit_batch(self._store, batch, _apply_edits, on_commit=self._on_commit)
         finally:
-            if not entry.done:
-                self._pending.remove(entry)
+            self._pending.pop(token, None)
 
-    async def _commit_batch(self, required: _PendingEdit) -> None:
-        """Commit a batch of the oldest pending edits, always including `required`."""
-        batch = self._pending[:BATCH_SIZE]
-        if required not in batch:
-            batch.append(required)
-        try:
-            await self._store.commit(self._apply_edits(batch))
-        except VersionConflict:
-            await update_object(self._store, Node, required.node_id, required.edit)
-            batch = [required]
-        for entry in batch:
-            entry.done = True
-        self._pending = [entry for entry in self._pending if not entry.done]
+    def _on_commit(self, committed: PendingEdits, changes: Sequence[Change]) -> None:
+        for token in committed:
+            self._pending.pop(token, None)
 
-    def _apply_edits(self, batch: Sequence[_PendingEdit]) -> list[PutObject]:
-        view, updated = self._store.view(), dict[str, Node]()
-        for entry in batch:
-            node = updated.get(entry.node_id) or view.get(Node, entry.node_id)
-            if node is not None:
-                updated[entry.node_id] = entry.edit(node)
-        return [PutObject(node) for node in updated.values() if node != view.get(Node, node.id)]
+
+def _apply_edits(view: StoreView, batch: PendingEdits) -> list[PutObject]:
+    updated: dict[str, Node] = {}
+    for node_id, edit in batch.values():
+        node = updated.get(node_id) or view.get(Node, node_id)
+        if node is not None:
+            updated[node_id] = edit(node)
+    return [PutObject(node) for node in updated.values() if node != view.get(Node, node.id)]

@@ -10,14 +10,13 @@ restarts the grace period for every node, so that a brief outage reschedules not
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
-from functools import partial
+from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
 import msgspec
 import structlog
 
-from common.errors import NoSpace, Unavailable, VersionConflict
+from common.errors import NoSpace, Unavailable
 from common.model import SECOND, Cluster, Node, NodeDescription, NodeStatus
 from common.protocol.wire import Hello
 from manager.dispatcher.group_commit import NodeUpdateBatcher
@@ -26,7 +25,7 @@ from manager.dispatcher.readiness import ManagerReadiness
 from manager.dispatcher.remote.managers import LeaderHeartbeatAck, RemoteManagers
 from manager.store.base import PutObject, Store, StoreView
 from manager.store.leadership import run_while_leader
-from manager.store.retry import update_object
+from manager.store.retry import commit_batch
 
 replace = msgspec.structs.replace
 
@@ -217,18 +216,11 @@ class NodeLiveness:
         changes = [*self.find_status_changes(view, grace).items()]
         try:
             for start in range(0, len(changes), BATCH_SIZE):
-                await self._write_statuses(view, changes[start : start + BATCH_SIZE])
+                await commit_batch(
+                    self._store, dict(changes[start : start + BATCH_SIZE]), _status_changes, leading=True
+                )
         except (Unavailable, NoSpace):
             self.restart_grace_period()  # heartbeats may have been blocked too
-
-    async def _write_statuses(self, view: StoreView, changes: Sequence[tuple[str, NodeStatus]]) -> None:
-        """Write the statuses in one commit, or one at a time after a version conflict."""
-        nodes = [(view.get(Node, id), status) for id, status in changes]
-        try:
-            await self._store.commit([PutObject(replace(n, status=status)) for n, status in nodes if n], leading=True)
-        except VersionConflict:
-            for id, status in changes:
-                await update_object(self._store, Node, id, partial(replace, status=status), leading=True)
 
     def restart_grace_if_stalled(self, grace: float) -> None:
         """Restart the grace period if heartbeats may have been missed.
@@ -261,6 +253,11 @@ class NodeLiveness:
             elif node.status.state == "down" and seen_at > now - grace:
                 changes[node.id] = replace(node.status, state="ready", message="")
         return changes
+
+
+def _status_changes(view: StoreView, statuses: Mapping[str, NodeStatus]) -> list[PutObject]:
+    nodes = (view.get(Node, id) for id in statuses)
+    return [PutObject(replace(node, status=statuses[node.id])) for node in nodes if node]
 
 
 def _manager_host(node: Node) -> str:

@@ -16,7 +16,7 @@ from common.protocol.wire import TaskUpdate
 from manager.dispatcher.readiness import ManagerReadiness
 from manager.dispatcher.size_limits import truncate_status
 from manager.state.slots import FAILURE_STATES
-from manager.store.base import PutObject, Store, StoreView
+from manager.store.base import Change, PutObject, Store, StoreView
 from manager.store.retry import commit_batch
 
 log = structlog.get_logger()
@@ -53,17 +53,19 @@ class TaskStatusWriter:
             if not self._pending:
                 self._has_pending.clear()
             self._in_flight = batch.keys()
-            await commit_batch(self._store, batch, task_status_changes, self._on_commit, self._on_unavailable)
+            await commit_batch(
+                self._store, batch, task_status_changes, on_commit=self._on_commit, on_unavailable=self._on_unavailable
+            )
             self._in_flight = ()
             self._progress.notify()
 
     def _on_unavailable(self) -> None:
         self._readiness.report_failure(COMMIT_FAILURE_REASON)
 
-    def _on_commit(self, changes: Sequence[PutObject]) -> None:
+    def _on_commit(self, committed: Mapping[str, object], changes: Sequence[Change]) -> None:
         self._readiness.clear_failure(COMMIT_FAILURE_REASON)
-        failed = (task for task in (put.object for put in changes) if isinstance(task, Task) and _has_failed(task))
-        for task in failed:
+        tasks = (change.object for change in changes if isinstance(change.object, Task))
+        for task in filter(_has_failed, tasks):
             self.failed_task_counts[task.service_id] += 1
             log.info(
                 "task failed",

@@ -62,7 +62,7 @@ class VolumeStateWriter:
             batch = {key: self._pending.pop(key) for key in [*islice(self._pending, BATCH_SIZE)]}
             if not self._pending:
                 self._has_pending.clear()
-            await commit_batch(self._store, batch, volume_placement_changes)
+            await commit_batch(self._store, batch, volume_placement_changes, on_unavailable=lambda: None)
 
 
 def volume_placement_changes(view: StoreView, batch: Mapping[StateKey, VolumeState]) -> list[PutObject]:

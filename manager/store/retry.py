@@ -26,8 +26,9 @@ async def commit_with_retry(
     leading: bool = False,
     in_thread: bool = False,
     record: Callable[[StoreView, Sequence[Change]], bytes] = lambda view, changes: b"",
-) -> None:
-    """Commit the changes that `build` computes from a view, with the audit record that `record` encodes.
+    on_conflict: Callable[[], None] = lambda: None,
+) -> Sequence[Change]:
+    """Commit and return the changes that `build` computes from a view, with the audit record that `record` encodes.
 
     If `build` raises a ShoalError, the view may have been stale, so `build` is retried once after a read barrier. With `leading`, the
     commit succeeds only on the leader.
@@ -51,7 +52,8 @@ async def commit_with_retry(
             continue
         with suppress(VersionConflict):
             await store.commit(changes, leading=leading, record=record(view, changes))
-            return
+            return changes
+        on_conflict()
     raise Unavailable("too many concurrent updates: try again")
 
 
@@ -80,25 +82,32 @@ async def commit_batch(
     store: Store,
     batch: Mapping[K, V],
     build: Callable[[StoreView, Mapping[K, V]], Sequence[PutObject]],
-    on_commit: Callable[[Sequence[PutObject]], None] = lambda changes: None,
-    on_unavailable: Callable[[], None] = lambda: None,
+    *,
+    leading: bool = False,
+    on_commit: Callable[[Mapping[K, V], Sequence[Change]], None] = lambda chunk, changes: None,
+    on_unavailable: Callable[[], None] | None = None,
 ) -> None:
-    """Commit the changes that `build` computes for a batch of independent updates. Retry while the store is unavailable.
+    """Commit the changes that `build` computes for a batch of independent updates, in order and in one or more chunks.
 
-    Control loops modify the same objects, so on a conflict the batch is halved and retried on a fresh view.
+    Control loops modify the same objects, so a chunk is halved on a conflict: a large one might never succeed. Raises Unavailable
+    and NoSpace, unless `on_unavailable` is given. In that case, the commit is retried until it succeeds.
     """
-    chunks = [[*batch.items()]]
+    chunks = [batch]  # a stack: the last chunk is committed next
+
+    def halve_chunk() -> None:
+        items = [*chunks.pop().items()]
+        middle = len(items) // 2
+        chunks.extend(dict(half) for half in (items[middle:], items[:middle]) if half)
+
     while chunks:
-        chunk = chunks.pop()
-        changes = build(store.view(), dict(chunk))
         try:
-            await store.commit(changes)
-        except VersionConflict:
-            middle = (len(chunk) + 1) // 2
-            chunks += [half for half in (chunk[:middle], chunk[middle:]) if half]
+            changes = await commit_with_retry(
+                store, lambda view: build(view, chunks[-1]), leading=leading, on_conflict=halve_chunk
+            )
         except (Unavailable, NoSpace):
+            if on_unavailable is None:
+                raise
             on_unavailable()
-            chunks.append(chunk)
             await asyncio.sleep(COMMIT_RETRY_DELAY)
         else:
-            on_commit(changes)
+            on_commit(chunks.pop(), changes)

@@ -195,7 +195,7 @@ async def test_manager_that_cannot_reach_leader_closes_sessions(world: MultiMana
 async def test_uncommitted_status_is_resent_to_next_manager(
     world: MultiManagerHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def commit(changes: Sequence[Change], *, leading: bool = False) -> int:
+    async def commit(changes: Sequence[Change], *, leading: bool = False, record: bytes = b"") -> int:
         raise Unavailable("no quorum")
 
     failing_store = SimpleNamespace(view=world.store.view, commit=commit)

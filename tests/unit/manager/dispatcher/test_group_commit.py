@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 import pytest
 from msgspec.structs import replace
 
-from common.errors import Unavailable
+from common.errors import Unavailable, VersionConflict
 from common.model import Node
 from manager.dispatcher.group_commit import BATCH_SIZE, NodeUpdateBatcher
 from manager.store.base import Change, PutObject
@@ -23,7 +23,7 @@ class GroupCommitHarness:
         monkeypatch.setattr(store, "commit", self._commit)
         self.writer = NodeUpdateBatcher(store)
 
-    async def _commit(self, changes: Sequence[Change], *, leading: bool = False) -> int:
+    async def _commit(self, changes: Sequence[Change], *, leading: bool = False, record: bytes = b"") -> int:
         if changes:
             self.commits.append(len(changes))
         self.before_commit()
@@ -90,7 +90,7 @@ async def test_conflicting_write_is_preserved(harness: GroupCommitHarness) -> No
 async def test_quorum_loss_is_raised_to_every_caller(
     harness: GroupCommitHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def fails(changes: Sequence[Change], *, leading: bool = False) -> int:
+    async def fails(changes: Sequence[Change], *, leading: bool = False, record: bytes = b"") -> int:
         await asyncio.sleep(0)
         raise Unavailable("no quorum")
 
@@ -99,3 +99,19 @@ async def test_quorum_loss_is_raised_to_every_caller(
         *(harness.writer.update(f"n{n}", append_to_instance) for n in range(3)), return_exceptions=True
     )
     assert [type(error) for error in results] == [Unavailable] * 3
+
+
+async def test_conflicting_batch_is_halved_and_a_failure_does_not_repeat_its_edits(harness: GroupCommitHarness) -> None:
+    def conflict_and_fail_once() -> None:
+        if harness.commits[-1] > 2:
+            raise VersionConflict("a control loop changed one of the nodes")
+        if len(harness.commits) == 5:
+            raise Unavailable("no quorum")
+
+    harness.before_commit = conflict_and_fail_once
+    results = await asyncio.gather(
+        *(harness.writer.update(f"n{number}", append_to_instance) for number in range(9)), return_exceptions=True
+    )
+    assert harness.commits[:5] == [1, 8, 4, 2, 2]
+    assert [number for number, error in enumerate(results) if error] == [1]  # the caller that was committing
+    assert [harness.instance(number) for number in range(9)] == ["i"] * 9

@@ -68,7 +68,7 @@ class ConflictingStore(StateStore):
 
     conflicts_left = 3
 
-    async def commit(self, wanted: Sequence[Change], *, leading: bool = False) -> int:
+    async def commit(self, wanted: Sequence[Change], *, leading: bool = False, record: bytes = b"") -> int:
         if self.conflicts_left and wanted:
             self.conflicts_left -= 1
             victim = self.view().get(Task, wanted[0].object.id)
