@@ -1,4 +1,4 @@
-"""Tests the image store contract (worker/images/base.py) through its public interface only."""
+"""Tests the image store (worker/images/store.py) through its public interface only."""
 
 import io
 import tarfile
@@ -10,17 +10,18 @@ from common.errors import NotFound
 from common.model.container import ContainerConfig
 from tests.harness.image_store import image_store, join_chunks, load
 from tests.harness.images import archive, layer
-from worker.images.base import FileChange, ImageStore
+from worker.images.base import FileChange
+from worker.images.store import LocalImageStore
 
 
 @pytest.fixture
-async def store() -> AsyncIterator[ImageStore]:
+async def store() -> AsyncIterator[LocalImageStore]:
     async with image_store() as images:
         await load(images, archive([layer({"etc": None, "etc/file": b"abc"})], ["app:1"], {"User": "web"}))
         yield images
 
 
-async def test_resolve(store: ImageStore) -> None:
+async def test_resolve(store: LocalImageStore) -> None:
     image = store.resolve("app:1")
     assert image.config.user == "web"
     assert image.size == 3
@@ -29,7 +30,7 @@ async def test_resolve(store: ImageStore) -> None:
         store.resolve("app:2")
 
 
-async def test_rootfs_lifecycle_is_idempotent(store: ImageStore) -> None:
+async def test_rootfs_lifecycle_is_idempotent(store: LocalImageStore) -> None:
     image = store.resolve("app:1")
     rootfs = await store.create_writable_layer("c", image)
     assert await store.create_writable_layer("c", image) == rootfs
@@ -44,7 +45,7 @@ async def test_rootfs_lifecycle_is_idempotent(store: ImageStore) -> None:
         await store.mount_rootfs("c")
 
 
-async def test_rootfs_writes_persist_until_release(store: ImageStore) -> None:
+async def test_rootfs_writes_persist_until_release(store: LocalImageStore) -> None:
     image = store.resolve("app:1")
     rootfs = await store.create_writable_layer("c", image)
     await store.mount_rootfs("c")
@@ -59,7 +60,7 @@ async def test_rootfs_writes_persist_until_release(store: ImageStore) -> None:
     assert not (await store.mount_rootfs("c") / "mine").exists()
 
 
-async def test_container_writes_are_isolated(store: ImageStore) -> None:
+async def test_container_writes_are_isolated(store: LocalImageStore) -> None:
     image = store.resolve("app:1")
     for name in ("a", "b"):
         await store.create_writable_layer(name, image)
@@ -68,14 +69,14 @@ async def test_container_writes_are_isolated(store: ImageStore) -> None:
     assert (second / "etc/file").read_text() == "abc"
 
 
-async def test_rootfs_without_image_is_writable(store: ImageStore) -> None:
+async def test_rootfs_without_image_is_writable(store: LocalImageStore) -> None:
     await store.create_writable_layer("c", None)
     rootfs = await store.mount_rootfs("c")
     (rootfs / "x").write_text("x")
     assert await store.container_changes("c") == [FileChange("/x", 1)]
 
 
-async def test_commit_and_export(store: ImageStore) -> None:
+async def test_commit_and_export(store: LocalImageStore) -> None:
     await store.create_writable_layer("c", store.resolve("app:1"))
     (await store.mount_rootfs("c") / "new").write_text("n")
     image = await store.commit("c", ContainerConfig(env=["A=b"]), tag="app:2", comment="x", author="y")
@@ -86,7 +87,7 @@ async def test_commit_and_export(store: ImageStore) -> None:
         assert {"etc/file", "new"} <= set(tar.getnames())
 
 
-async def test_image_is_in_use_until_rootfs_is_released(store: ImageStore) -> None:
+async def test_image_is_in_use_until_rootfs_is_released(store: LocalImageStore) -> None:
     image = store.resolve("app:1")
     await store.create_writable_layer("c", image)
     assert store.containers_by_image()[image.id] == ["c"]

@@ -1,4 +1,4 @@
-"""Tests the volume contract (worker/volumes/base.py) on the local driver, with real mounts."""
+"""Tests the local volume driver (worker/volumes/local.py), with real mounts."""
 
 import os
 import shutil

@@ -90,7 +90,7 @@ async def test_blobs_referenced_by_an_image_are_never_evicted(tmp_path: Path) ->
 async def test_df_counts_cached_blobs_and_prune_frees_them(tmp_path: Path) -> None:
     async with open_store(tmp_path, 100) as images:
         await put_blob(images, 1.0)
-        assert (await images.disk_usage())["TotalSize"] == MEGABYTE
+        assert images.views.disk_usage()["TotalSize"] == MEGABYTE
         outcome = await images.removal.prune(iter(()))
         assert outcome.space == MEGABYTE
-        assert (await images.disk_usage())["TotalSize"] == 0
+        assert images.views.disk_usage()["TotalSize"] == 0

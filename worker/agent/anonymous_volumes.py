@@ -18,7 +18,8 @@ from worker.agent.templates import service_name
 from worker.engine.container.container import SERVICE_LABEL, SERVICE_NAME_LABEL, TASK_LABEL, Container
 from worker.engine.containers import ContainerManager
 from worker.engine.spec.mounts import MOUNT_PATH_LABEL, InheritedStorage
-from worker.volumes.base import ANONYMOUS_LABEL, VolumeStore
+from worker.volumes.base import ANONYMOUS_LABEL
+from worker.volumes.local import LocalVolumeStore
 
 # the owning slot, and the service version at creation
 SLOT_LABEL, VERSION_LABEL = (
@@ -28,7 +29,7 @@ SLOT_LABEL, VERSION_LABEL = (
 
 
 class SlotAnonymousVolumes:
-    def __init__(self, containers: ContainerManager, volumes: VolumeStore) -> None:
+    def __init__(self, containers: ContainerManager, volumes: LocalVolumeStore) -> None:
         self._containers = containers
         self._volumes = volumes
 

@@ -15,7 +15,8 @@ from common.errors import Conflict, NotFound
 from common.ids import options_fingerprint
 from common.model import NodeDescription, Volume
 from common.protocol.wire import Assignments
-from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo, VolumeStore
+from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo
+from worker.volumes.local import LocalVolumeStore
 
 log = structlog.get_logger()
 # managers refuse a node whose description is too large
@@ -29,7 +30,7 @@ RETRY_DELAY = 1.0  # seconds, for volumes that are in use
 class VolumeRemover:
     """Processes volume removal requests. `completed_ids` lists the requests fulfilled on this node, for the managers."""
 
-    def __init__(self, volumes: VolumeStore) -> None:
+    def __init__(self, volumes: LocalVolumeStore) -> None:
         self.completed_ids: tuple[str, ...] = ()
         self._volumes = volumes
         self._cached_listing: Sequence[VolumeInfo] = ()  # cache key for the next three fields, which are read often

@@ -43,7 +43,7 @@ async def _run_checkup(
 ) -> web.Response:
     body = await http.read_json(request, CheckupRequest)
     try:
-        if checker.is_refused and manager.has_local_manager:
+        if checker.membership.is_refused and manager.has_local_manager:  # the local manager's state is stale
             raise Forbidden("its manager is not a member of the cluster")
         async with asyncio.timeout(CLUSTER_CHECK_TIMEOUT):
             data = await manager.call_any(
@@ -51,7 +51,7 @@ async def _run_checkup(
             )
         result = msgspec.json.decode(data, type=ClusterCheckup)
         nodes, findings = result.nodes, result.findings
-        if result.unreachable.pop(checker.node_id, None):
+        if result.unreachable.pop(checker.membership.node_id, None):
             nodes, findings = [*nodes, host.hostname()], [*findings, *await _check_local_node(networks, checker, body)]
         findings = [*findings, *result.unreachable.values()]
     except (Forbidden, NotFound, TimeoutError, Unavailable) as error:

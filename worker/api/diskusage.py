@@ -42,7 +42,7 @@ async def _disk_usage(
         raise InvalidArgument(f"unknown object type: {', '.join(sorted(unknown))}")
     by_kind: dict[str, dict[str, Any]] = {}
     if "image" in types:
-        by_kind["Image"] = await images.disk_usage()
+        by_kind["Image"] = images.views.disk_usage()
     if "container" in types:
         by_kind["Container"] = _container_usage(await containers.disk_usage())
     if "volume" in types:

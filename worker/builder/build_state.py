@@ -30,7 +30,7 @@ from worker.images.config import ImageConfig
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.pins import GcPinSet
 from worker.images.store import LocalImageStore
-from worker.network.base import NodeNetworks
+from worker.network.assembly.networks import LocalNetworkManager
 
 _MAX_DIGESTS = 10_000
 
@@ -53,7 +53,7 @@ class BuilderComponents:
 
     settings: DaemonSettings
     images: LocalImageStore
-    networks: NodeNetworks
+    networks: LocalNetworkManager
     distribution: RegistryOperations
     layout: BuildDirectoryLayout
     snapshots: BuildSnapshotStore

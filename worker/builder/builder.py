@@ -38,7 +38,7 @@ from worker.images.catalog import StoredImage
 from worker.images.distribution import platforms
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.store import LocalImageStore
-from worker.network.base import NodeNetworks
+from worker.network.assembly.networks import LocalNetworkManager
 from worker.runtime.conmon import ConmonRuntime
 
 _SHUTDOWN_TIMEOUT = 10.0  # seconds to wait for canceled builds at shutdown
@@ -52,7 +52,7 @@ class LocalImageBuilder:
         settings: DaemonSettings,
         runtime: ConmonRuntime,
         images: LocalImageStore,
-        networks: NodeNetworks,
+        networks: LocalNetworkManager,
         distribution: RegistryOperations,
         snapshots: BuildSnapshotStore,
     ) -> None:

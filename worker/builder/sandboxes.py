@@ -10,7 +10,8 @@ from typing import Any
 from common.errors import InvalidArgument
 from common.ids import random_hex_id
 from worker.engine.spec.networking import netns_path, sandbox_etc_mounts
-from worker.network.base import NetworkAttachmentRequest, NetworkSandbox, NetworkSandboxSpec, NodeNetworks
+from worker.network.assembly.networks import LocalNetworkManager
+from worker.network.base import NetworkAttachmentRequest, NetworkSandbox, NetworkSandboxSpec
 
 HOSTNAME = "buildkitsandbox"  # the same as in Docker's builds
 
@@ -18,7 +19,7 @@ HOSTNAME = "buildkitsandbox"  # the same as in Docker's builds
 class BuildNetworkSandboxPool:
     """The sandboxes of one build. Use it as an async context manager, which closes them on exit."""
 
-    def __init__(self, networks: NodeNetworks, extra_hosts: Sequence[str], user_namespace: str = "") -> None:
+    def __init__(self, networks: LocalNetworkManager, extra_hosts: Sequence[str], user_namespace: str = "") -> None:
         self._networks = networks
         self._user_namespace = user_namespace
         self._extra_hosts = tuple(extra_hosts)

@@ -32,11 +32,11 @@ from worker.engine.views import listing
 from worker.engine.views.inspect import inspect_container
 from worker.host.events import EventBus
 from worker.host.userns import UserNamespace
-from worker.images.base import ImageStore
-from worker.network.base import NodeNetworks
+from worker.images.store import LocalImageStore
+from worker.network.assembly.networks import LocalNetworkManager
 from worker.runtime.base import LogReader
 from worker.runtime.conmon import ConmonRuntime
-from worker.volumes.base import VolumeStore
+from worker.volumes.local import LocalVolumeStore
 
 
 def find_user_namespace(index: ContainerIndex, namespace: UserNamespace, id: str) -> UserNamespace | None:
@@ -53,9 +53,9 @@ class ContainerManager:
         settings: DaemonSettings,
         events: EventBus,
         runtime: ConmonRuntime,
-        images: ImageStore,
-        volumes: VolumeStore,
-        networks: NodeNetworks,
+        images: LocalImageStore,
+        volumes: LocalVolumeStore,
+        networks: LocalNetworkManager,
         index: ContainerIndex,
         user_namespace: UserNamespace,
     ) -> None:

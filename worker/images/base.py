@@ -1,11 +1,8 @@
-"""Defines the image store interface: images by digest and tag, and the writable root file systems created from them."""
+"""Defines the values that the image store returns: images, and the changes in a container's root file system."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
 from datetime import datetime
-from pathlib import Path
-from typing import Any, Protocol
 
 import msgspec
 
@@ -44,53 +41,3 @@ class FileChange(msgspec.Struct, frozen=True):
 
     path: str
     kind: int
-
-
-class ImageStore(Protocol):
-    def resolve(self, reference: str) -> Image:
-        """Return the image with this tag, digest, id or unique id prefix. Raises NotFound."""
-
-    async def create_writable_layer(
-        self, container_id: str, image: Image | None, *, bare: bool = False, label: str = ""
-    ) -> Path:
-        """Create the container's writable layer on top of `image` (None for no image) and return its future mount point.
-
-        `bare` omits the mount points for /dev, /proc and so on, leaving only the image's files. `label` is the SELinux label for
-        all files.
-        """
-
-    async def inherit_writable_layer(self, container_id: str, other: str) -> None:
-        """Take over the writable layer of the stopped container `other` if the images match. Both must be unmounted."""
-
-    async def mount_rootfs(self, container_id: str) -> Path:
-        """Mount the container's root file system; idempotent. Returns the mount point."""
-
-    async def unmount_rootfs(self, container_id: str) -> None:
-        """Unmount the container's root file system. Idempotent."""
-
-    async def remove_writable_layer(self, container_id: str) -> None:
-        """Remove the container's writable layer, with its mount. Idempotent."""
-
-    def overlay_dirs(self, container_id: str) -> dict[str, str]:
-        """Return the container's host directories under the keys that Docker's overlay2 driver uses."""
-
-    async def container_changes(self, container_id: str) -> Sequence[FileChange]: ...
-
-    async def container_sizes(self, container_id: str) -> tuple[int, int]:
-        """Return the sizes in bytes of the writable layer and of the whole root file system."""
-
-    async def commit(
-        self,
-        container_id: str,
-        config: ContainerConfig,
-        *,
-        tag: str = "",
-        comment: str = "",
-        author: str = "",
-    ) -> Image:
-        """Create an image by adding the container's writable layer on top of its image."""
-
-    def export_rootfs(self, container_id: str) -> AsyncIterator[bytes]:
-        """Stream the whole root file system as a tar archive."""
-
-    def containers_by_image(self) -> dict[str, Any]: ...

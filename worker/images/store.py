@@ -1,4 +1,4 @@
-"""Implements the `ImageStore` protocol for one node.
+"""Provides the image store's operations to the rest of the worker.
 
 This module only wires the components together and publishes events. Pulling and pushing are in worker/images/distribution.
 """
@@ -75,33 +75,39 @@ class LocalImageStore:
     def count(self) -> int:
         return sum(1 for _ in self.components.catalog)
 
-    async def disk_usage(self) -> dict[str, Any]:
-        return self.views.disk_usage()
-
     def find(self, reference: str) -> StoredImage:
         """Look up an image like resolve(), but return the full stored form."""
         return self.components.catalog.find(reference)
 
     def resolve(self, reference: str) -> Image:
+        """Return the image with this tag, digest, id or unique id prefix. Raises NotFound."""
         return self.components.catalog.to_image(self.find(reference))
 
     async def create_writable_layer(
         self, container_id: str, image: Image | None, *, bare: bool = False, label: str = ""
     ) -> Path:
+        """Create the container's writable layer on top of `image` (None for no image) and return its future mount point.
+
+        `bare` omits the mount points for /dev, /proc and so on, leaving only the image's files. `label` is the SELinux label for
+        all files.
+        """
         stored = self.find(image.id) if image else None
         return await self.components.roots.create_writable_layer(container_id, stored, bare=bare, label=label)
 
     async def inherit_writable_layer(self, container_id: str, other: str) -> None:
+        """Take over the writable layer of the stopped container `other` if the images match. Both must be unmounted."""
         await self.components.roots.inherit_writable_layer(container_id, other)
 
     async def mount_rootfs(self, container_id: str) -> Path:
+        """Mount the container's root file system; idempotent. Returns the mount point."""
         return await self.components.roots.mount(container_id)
 
     async def unmount_rootfs(self, container_id: str) -> None:
+        """Unmount the container's root file system. Idempotent."""
         await self.components.roots.unmount(container_id)
 
     async def remove_writable_layer(self, container_id: str) -> None:
-        """Remove the writable layer, and any layers that only this container still needed."""
+        """Remove the writable layer with its mount, and any layers that only this container still needed. Idempotent."""
         images = {record.image for record in self.components.roots.records() if record.container == container_id}
         await self.components.roots.remove_writable_layer(container_id)
         if not all(image in self.components.catalog for image in images):
@@ -114,9 +120,11 @@ class LocalImageStore:
             )
 
     def overlay_dirs(self, container_id: str) -> dict[str, str]:
+        """Return the container's host directories under the keys that Docker's overlay2 driver uses."""
         return self.components.roots.overlay_dirs(container_id)
 
     async def container_sizes(self, container_id: str) -> tuple[int, int]:
+        """Return the sizes in bytes of the writable layer and of the whole root file system."""
         record = self.components.roots.get_record(container_id)
         rw_size = await asyncio.to_thread(diff.disk_usage, self.components.roots.upper_dir(container_id))
         return rw_size, rw_size + sum(self.components.layers.get(chain).size for chain in record.chains)
@@ -124,6 +132,7 @@ class LocalImageStore:
     async def commit(
         self, container_id: str, config: ContainerConfig, *, tag: str = "", comment: str = "", author: str = ""
     ) -> Image:
+        """Create an image by adding the container's writable layer on top of its image."""
         reference = parse_reference(tag).with_default_tag() if tag else None
         with self.components.pins.pin_scope() as pins:
             stored = await creation.commit_container(
@@ -134,6 +143,7 @@ class LocalImageStore:
         return self.components.catalog.to_image(stored)
 
     async def export_rootfs(self, container_id: str) -> AsyncGenerator[bytes, None]:
+        """Stream the whole root file system as a tar archive."""
         async with (
             self.components.roots.temporary_mount(container_id) as root,
             stream_subprocess_job(

@@ -13,7 +13,7 @@ from typing import Protocol
 
 import msgspec
 
-from common.model import Network, NetworkInspect, NetworkSpec, WireGuard
+from common.model import Network, WireGuard
 from common.model.container import EndpointSettings, PortBinding
 from common.protocol.attachment_api import NetworkAttachResponse
 from common.protocol.doctor import NetworkDifference
@@ -97,46 +97,6 @@ class NetworkRef(msgspec.Struct, frozen=True):
 
     id: str
     name: str
-
-
-class NodeNetworks(Protocol):
-    """Manages the networks of one node and the containers attached to them."""
-
-    async def create(self, spec: NetworkSpec) -> str:
-        """Create a local network and return its ID. Raises Conflict if the name is in use, and Forbidden if a subnet overlaps."""
-
-    async def remove(self, network: str) -> None: ...
-
-    def inspect(self, network: str) -> NetworkInspect: ...
-
-    def lookup(self, network: str) -> NetworkRef:
-        """Return the network's ID and name. Unlike `inspect`, this does not list its containers. Raises NotFound."""
-
-    def list(self) -> Sequence[NetworkInspect]: ...
-
-    async def open_sandbox(self, spec: NetworkSandboxSpec) -> NetworkSandbox:
-        """Create the namespace with its endpoints, ports and DNS, or roll back on failure."""
-
-    async def close_sandbox(self, container_id: str) -> None:
-        """Release the sandbox's addresses, ports, namespace and files. Idempotent."""
-
-    async def connect(self, container_id: str, attachment: NetworkAttachmentRequest) -> EndpointSettings: ...
-
-    async def disconnect(self, container_id: str, network: str, *, force: bool = False) -> None: ...
-
-    def find_sandbox(self, container_id: str) -> NetworkSandbox | None: ...
-
-    def rename_container(self, container_id: str, name: str) -> None:
-        """Replace the container's name in DNS."""
-
-    def set_links(self, container_id: str, links: Sequence[ExtraHost]) -> None:
-        """Replace the link entries in the hosts file of an open sandbox."""
-
-    async def recover(self, running: Sequence[str]) -> None:
-        """After a daemon restart, keep the sandboxes of the `running` containers, close all others and repair the networks."""
-
-    def interface_stats(self, container_id: str) -> dict[str, dict[str, int]]:
-        """Return the counters of each interface (rx_bytes, tx_packets and so on), named as in Docker's stats."""
 
 
 class ClusterNetworks(Protocol):

@@ -66,17 +66,6 @@ class StdioStreams(Protocol):
     def close(self) -> None: ...
 
 
-class ExecHandle(Protocol):
-    """Represents a started exec. `pid` is its process ID on the host."""
-
-    pid: int
-    streams: StdioStreams
-
-    async def wait(self) -> int: ...
-
-    def resize(self, height: int, width: int) -> None: ...
-
-
 class ResourceUsage(NamedTuple):
     """Holds CPU time in nanoseconds, memory in bytes excluding reclaimable page cache, and total disk I/O in bytes."""
 

@@ -20,7 +20,10 @@ from worker.runtime.streams import ConmonAttachSocket
 
 
 class ExecProcess:
-    """Represents a started exec. `streams` are connected before the process writes any output. `wait()` removes its files."""
+    """Represents a started exec with host process ID `pid`.
+
+    `streams` are connected before the process writes any output. `wait()` removes its files.
+    """
 
     def __init__(self, pid: int, streams: StdioStreams, layout: OciBundleLayout) -> None:
         self.pid = pid

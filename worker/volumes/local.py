@@ -110,6 +110,7 @@ class LocalVolumeStore:
         options: Mapping[str, str] | None = None,
         labels: Mapping[str, str] | None = None,
     ) -> VolumeInfo:
+        """Create a volume, or an anonymous one if `name` is empty. Idempotent, but raises Conflict if the options differ."""
         check_volume_driver(driver)
         labels = dict(labels or {})
         if not name:
@@ -377,11 +378,13 @@ class LocalVolumeStore:
         return self._volumes.keys()
 
     def list(self) -> Sequence[VolumeInfo]:
+        """Return the volumes sorted by name. The same object is returned until a volume is added or removed."""
         if self._list_cache is None:
             self._list_cache = tuple(sorted(self._volumes.values(), key=lambda info: info.name))
         return self._list_cache
 
     async def acquire(self, name: str, container_id: str) -> Path:
+        """Register the container as a user, mount the volume if its options require it, and return the directory to bind."""
         async with self._locks[name]:
             info = self.get(name)
             if info.options and name not in self._mounted:
@@ -395,6 +398,7 @@ class LocalVolumeStore:
         return self._data_dir(name)
 
     async def mark_container_stopped(self, name: str, container_id: str) -> None:
+        """Record that the container has stopped but may run again. Unmount the volume if no other user needs it. Idempotent."""
         async with self._locks[name]:
             if not _remove_user(self._active_users, name, container_id):
                 return
@@ -403,6 +407,7 @@ class LocalVolumeStore:
         self._publish_event("unmount", name, container=container_id)
 
     async def release(self, name: str, container_id: str) -> None:
+        """Unregister the container as a user, and unmount the volume if no other user needs it."""
         await self.mark_container_stopped(name, container_id)
         _remove_user(self._users, name, container_id)
 
@@ -421,6 +426,7 @@ class LocalVolumeStore:
         return sorted(self._users.get(name, ()))
 
     async def remove(self, name: str, *, force: bool = False) -> None:
+        """Delete a volume. Raises Conflict if a container uses it."""
         async with self._locks[name]:
             if name not in self._volumes and force:
                 return
@@ -444,7 +450,10 @@ class LocalVolumeStore:
         await remove_tree(directory)
 
     async def populate_from_image(self, name: str, source: Path, subpath: str = "") -> None:
-        """The caller must have resolved all symlinks in `source`. A bind-mounted host directory keeps its owner and mode."""
+        """Copy an image's directory into the volume, if the volume is empty. The `volume-nocopy` option disables this.
+
+        The caller must have resolved all symlinks in `source`. A bind-mounted host directory keeps its owner and mode.
+        """
         options = self.get(name).options or {}
         is_bind = {"bind", "rbind"} & set(options.get("o", "").split(","))
         with _open_subdirectory(self._data_dir(name), subpath) as target:
@@ -454,6 +463,7 @@ class LocalVolumeStore:
                 await run_subprocess_job("copy", path=str(source), folder=fd_path, whole=not is_bind)
 
     async def recover(self, users: Mapping[str, Sequence[str]], running: Collection[str]) -> None:
+        """Restore each volume's users after a daemon restart, and unmount the volumes that no `running` container uses."""
         self._users = {name: set(containers) for name, containers in users.items() if containers}
         self._active_users = {
             name: active for name, containers in users.items() if (active := {*containers}.intersection(running))

@@ -259,7 +259,9 @@ async def test_a_removed_manager_is_not_asked_about_the_cluster() -> None:
     """The manager would only report that there is no leader."""
     removed = DoctorFinding(level=ERROR, topic=MEMBERSHIP, text="this node was removed from the cluster")
     networks = SimpleNamespace(diagnose=AsyncMock(return_value=([], [])))
-    checker = SimpleNamespace(node_id="a", is_refused=True, run_checks=AsyncMock(return_value=[removed]))
+    checker = SimpleNamespace(
+        membership=SimpleNamespace(node_id="a", is_refused=True), run_checks=AsyncMock(return_value=[removed])
+    )
     manager = SimpleNamespace(has_local_manager=True, call_any=AsyncMock(side_effect=AssertionError))
     (route,) = routes(networks, manager, checker)  # type: ignore[arg-type]
     app = http.create_http_application()

@@ -40,15 +40,6 @@ class NodeDoctor:
         }
         self._running_checks: dict[tuple[Check, bool], Future[list[DoctorFinding]]] = {}
 
-    @property
-    def node_id(self) -> str:
-        return self.membership.node_id
-
-    @property
-    def is_refused(self) -> bool:
-        """Return whether the managers refuse this node, in which case the local manager's state is stale."""
-        return self.membership.is_refused
-
     async def run_checks(self, repair: bool) -> list[DoctorFinding]:
         member = self.membership
         context = NodeCheckContext(self.settings, member.identity, member.error, self._server_certificates, repair)

@@ -20,11 +20,11 @@ from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint
 from worker.engine.spec.mounts import missing_bind_source_message
 from worker.engine.spec.security import parse_security
-from worker.images.base import ImageStore
+from worker.images.store import LocalImageStore
 from worker.runtime import selinux
 from worker.runtime.init import INIT_MOUNT_PATH, find_init_binary
 from worker.runtime.syscalls import open_beneath
-from worker.volumes.base import VolumeStore
+from worker.volumes.local import LocalVolumeStore
 
 # propagation mode → mountinfo optional fields, one of which the source must have
 _REQUIRED_MOUNTINFO_FIELDS = {
@@ -41,7 +41,7 @@ class ContainerMountPlan:
     """
 
     def __init__(
-        self, container: Container, volumes: VolumeStore, images: ImageStore, root: tuple[int, int] = (0, 0)
+        self, container: Container, volumes: LocalVolumeStore, images: LocalImageStore, root: tuple[int, int] = (0, 0)
     ) -> None:
         self._root_owner = root
         self._container = container

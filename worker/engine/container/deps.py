@@ -12,10 +12,10 @@ from worker.engine.container.index import ContainerIndex
 from worker.engine.container.store import ContainerStore
 from worker.host.events import EventBus
 from worker.host.userns import UserNamespace
-from worker.images.base import ImageStore
-from worker.network.base import NodeNetworks
+from worker.images.store import LocalImageStore
+from worker.network.assembly.networks import LocalNetworkManager
 from worker.runtime.conmon import ConmonRuntime
-from worker.volumes.base import VolumeStore
+from worker.volumes.local import LocalVolumeStore
 
 
 @dataclass(frozen=True)
@@ -23,9 +23,9 @@ class ContainerDeps:
     settings: DaemonSettings
     events: EventBus
     runtime: ConmonRuntime
-    images: ImageStore
-    volumes: VolumeStore
-    networks: NodeNetworks
+    images: LocalImageStore
+    volumes: LocalVolumeStore
+    networks: LocalNetworkManager
     index: ContainerIndex
     store: ContainerStore
     background: BackgroundTasks

@@ -17,7 +17,8 @@ from worker.engine.container.container import Container
 from worker.engine.container.deps import ContainerDeps
 from worker.engine.container.record import ContainerHealth, ContainerState, HealthProbeResult
 from worker.engine.spec.health_config import healthcheck_retries, healthcheck_seconds, is_healthcheck_enabled
-from worker.runtime.base import ExecHandle, ExecSpec
+from worker.runtime.base import ExecSpec
+from worker.runtime.execs import ExecProcess
 
 _MAX_OUTPUT_BYTES = 4096
 _MAX_RESULTS = 5
@@ -140,7 +141,7 @@ def _format_duration(seconds: float) -> str:
     return f"{minutes:.0f}m{rest:g}s" if minutes else f"{rest:g}s"
 
 
-async def _collect_output(handle: ExecHandle, output: bytearray) -> None:
+async def _collect_output(handle: ExecProcess, output: bytearray) -> None:
     """Read the streams to EOF, keeping the start of the output."""
     while (chunk := await handle.streams.read()) is not None:
         output += chunk[1][: max(0, _MAX_OUTPUT_BYTES - len(output))]

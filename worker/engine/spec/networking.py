@@ -9,7 +9,8 @@ from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.index import ContainerIndex
 from worker.engine.spec import ports
 from worker.engine.spec.namespaces import get_namespace_owner, joined_container_ref
-from worker.network.base import ExtraHost, NetworkAttachmentRequest, NetworkSandbox, NetworkSandboxSpec, NodeNetworks
+from worker.network.assembly.networks import LocalNetworkManager
+from worker.network.base import ExtraHost, NetworkAttachmentRequest, NetworkSandbox, NetworkSandboxSpec
 
 
 def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], user_namespace: str = "") -> NetworkSandboxSpec:
@@ -38,7 +39,7 @@ def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], user_namesp
 async def open_or_join_network_sandbox(
     container: Container,
     index: ContainerIndex,
-    networks: NodeNetworks,
+    networks: LocalNetworkManager,
     links: tuple[ExtraHost, ...],
     user_namespace: str = "",
 ) -> NetworkSandbox:
@@ -61,7 +62,7 @@ def netns_path(sandbox: NetworkSandbox) -> str | None:
     return None if "host" in sandbox.endpoints else str(sandbox.path)
 
 
-def canonical_network_name(name: str, networks: NodeNetworks) -> str:
+def canonical_network_name(name: str, networks: LocalNetworkManager) -> str:
     """Resolve a network name or ID to its name. A network that does not exist yet keeps the given reference."""
     try:
         return networks.lookup(name).name

@@ -1,4 +1,4 @@
-"""Implements the `Networks` and `ClusterNetworks` protocols of worker/network/base.py for one node.
+"""Manages one node's networks and the containers attached to them, and implements `ClusterNetworks` (worker/network/base.py).
 
 This module creates, removes and recovers networks in the daemon's network namespace. worker/network/sandbox/sandboxes.py manages
 sandboxes. Stopping the daemon does not affect container networking.
@@ -224,6 +224,7 @@ class LocalNetworkManager:
         self._threads.close()
 
     async def create(self, spec: NetworkSpec) -> str:
+        """Create a local network and return its ID. Raises Conflict if the name is in use, and Forbidden if a subnet overlaps."""
         options.check_network_spec(spec)
         self._catalog.check_name_free(spec.name)
         network = LiveNetwork(self._build_network(spec))
@@ -245,6 +246,7 @@ class LocalNetworkManager:
         return self._catalog.find(network).inspect()
 
     def lookup(self, network: str) -> NetworkRef:
+        """Return the network's ID and name. Unlike `inspect`, this does not list its containers. Raises NotFound."""
         live = self._catalog.find(network)
         return NetworkRef(live.id, live.name)
 
@@ -252,6 +254,7 @@ class LocalNetworkManager:
         return [network.inspect() for network in self._catalog]
 
     async def open_sandbox(self, spec: NetworkSandboxSpec) -> NetworkSandbox:
+        """Create the namespace with its endpoints, ports and DNS, or roll back on failure."""
         if self._sandboxes.describe(spec.container_id) is not None:
             raise Conflict(f"container {spec.name} already has a network sandbox", ("container", spec.container_id))
         try:
@@ -264,6 +267,7 @@ class LocalNetworkManager:
         return sandbox
 
     async def close_sandbox(self, container_id: str) -> None:
+        """Release the sandbox's addresses, ports, namespace and files. Idempotent."""
         networks = list(self._catalog.container_networks(container_id))
         await self._sandboxes.close(container_id)
         await self._attachments.detach_all(container_id)
@@ -322,15 +326,18 @@ class LocalNetworkManager:
         return await self._threads.run(create, undo=socket.socket.close)
 
     def rename_container(self, container_id: str, name: str) -> None:
+        """Replace the container's name in DNS."""
         if (record := self._sandboxes.rename(container_id, name)) is not None and self._group is not None:
             self._group.create_task(
                 self._attachments.publish_dns_names(record.spec, record.endpoints), name="publish container name"
             )
 
     def set_links(self, container_id: str, links: Sequence[ExtraHost]) -> None:
+        """Replace the link entries in the hosts file of an open sandbox."""
         self._sandboxes.set_links(container_id, links)
 
     async def recover(self, running: Sequence[str]) -> None:
+        """After a daemon restart, keep the sandboxes of the `running` containers, close all others and repair the networks."""
         await self._sandboxes.recover(set(running))
         self._dns.resolver.prune_unrecovered_sandboxes()
         for container_id in self._attachments.container_ids():
@@ -397,6 +404,7 @@ class LocalNetworkManager:
         return existing, [d for d in differences if d.network in ("", *names.values())]
 
     def interface_stats(self, container_id: str) -> dict[str, dict[str, int]]:
+        """Return the counters of each interface (rx_bytes, tx_packets and so on), named as in Docker's stats."""
         return self._sandboxes.interface_stats(container_id)
 
     def _build_network(self, spec: NetworkSpec) -> Network:
