@@ -35,6 +35,7 @@ from manager.state.lookup import node_name
 from manager.state.runs import COMPLETE, last_run_error
 from manager.state.slots import is_job
 from manager.state.task_counts import TaskCounts, count_service_tasks
+from manager.state.web_certificates import names_in_use
 from manager.store.base import Change, Store, StoredObject, StoreView
 from manager.store.raft.membership import ConsensusGroup
 
@@ -139,7 +140,8 @@ class MetricsEndpoint:
         )
         down = {node_name(node): 1.0 for node in view.all(Node) if node.status.state == "down"}
         page.add_gauges("node_down", "1 for each node that is down; absent for other nodes", "node", down)
-        expiries = {obj.spec.name: obj.not_after.timestamp() for obj in view.all(WebCertificate) if obj.chain}
+        in_use = (obj for obj in view.all(WebCertificate) if obj.chain and names_in_use(view, obj))
+        expiries = {obj.spec.name: obj.not_after.timestamp() for obj in in_use}
         page.add_gauges(
             "web_certificate_not_after_seconds", "Expiry time of the web certificate, in Unix seconds", "name", expiries
         )

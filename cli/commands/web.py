@@ -73,7 +73,9 @@ def renew(session: CliSession, name: str) -> None:
     ],
 )
 @grammar.option("--acme", "directory", metavar="URL", help="ACME directory URL (default Let's Encrypt)")
-@grammar.option("--acme-roots", "roots", metavar="FILE", help="Root certificates for verifying the ACME server")
+@grammar.option(
+    "--acme-roots", "roots", metavar="FILE", help="Additional root certificates for verifying the ACME server"
+)
 @grammar.option("--email", help="Contact email for the ACME account")
 @grammar.option("--profile", help="ACME certificate profile (e.g. shortlived)")
 @grammar.option(

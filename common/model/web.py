@@ -138,6 +138,7 @@ class WebCertificate(Object, frozen=True, kw_only=True):
     """Stores an issued or requested ACME certificate. Only the leader writes it (manager/controllers/certificates).
 
     - `chain`, `sealed_key`: the certificate and its encrypted key; empty until the first order completes.
+    - `directory`: the ACME directory URL of the CA that issued `chain`. Earlier releases left it empty, which means the current CA.
     - `renew_at`: when the next order is due.
     - `order`: the pending order as the `acme` library serializes it, with its encrypted key, for the next leader to resume.
     - `failures`, `error`, `retry_at`: the consecutive failures, the last error, and the earliest time to retry.
@@ -153,6 +154,7 @@ class WebCertificate(Object, frozen=True, kw_only=True):
     failures: int = 0
     error: str = msgspec.field(name="Trouble", default="")
     retry_at: datetime = msgspec.field(name="NextTry", default=EPOCH)
+    directory: str = ""
 
 
 # The Vault encryption context of each secret field of WebConfig.
@@ -166,7 +168,7 @@ WEB_SECRET_CONTEXTS = {
 class WebConfig(Spec, frozen=True, kw_only=True):
     """Holds the cluster-wide proxy and ACME settings, and the resulting ACME account.
 
-    - `directory`: the ACME directory URL; empty for Let's Encrypt. `roots`: PEM roots for a server that is not publicly trusted.
+    - `directory`: the ACME directory URL; empty for Let's Encrypt. `roots`: PEM roots to trust in addition to the system's.
     - `email`, `profile`: the optional contact address and the server's certificate profile.
     - `binding`, `sealed_binding_key`: the key ID and key for external account binding.
     - `dns`, `sealed_dns`: the DNS-01 provider and its encrypted settings.

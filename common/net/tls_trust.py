@@ -18,6 +18,14 @@ def create_tls_client_context(ca_file: Path | str | None = None) -> ssl.SSLConte
     return context
 
 
+def create_extended_tls_client_context(extra_roots: str) -> ssl.SSLContext:
+    """Create a client context that trusts the system's CAs and those in the PEM text `extra_roots`, which may be empty."""
+    context = create_tls_client_context()
+    if extra_roots:
+        context.load_verify_locations(cadata=extra_roots.encode("ascii", "ignore").decode())  # comments may be UTF-8
+    return context
+
+
 @cache
 def system_tls_client_context() -> ssl.SSLContext:
     return create_tls_client_context()

@@ -11,6 +11,7 @@ import msgspec
 
 from common.compose.names import COMPOSE_MODE_LABEL, EXPOSE_LABEL, STACK_LABEL
 from common.model import ServiceSpec, WebRoute
+from common.model.web import TLS_BOTH, TLS_HTTPS
 from common.notation.web import WEB_LABEL, normalize_hostname, parse_route_labels
 
 if TYPE_CHECKING:
@@ -145,8 +146,12 @@ def is_private_hostname(host: str) -> bool:
     return host.rpartition(".")[2] in PRIVATE_TLDS
 
 
+def terminates_tls(route: WebRoute) -> bool:
+    return route.tls in (TLS_HTTPS, TLS_BOTH)
+
+
 def needs_acme_certificate(route: WebRoute) -> bool:
-    return route.tls in ("", "both") and not route.certificate and not is_private_hostname(route.host)
+    return terminates_tls(route) and not route.certificate and not is_private_hostname(route.host)
 
 
 def acme_hostnames(routes: Iterable[WebRoute]) -> list[str]:

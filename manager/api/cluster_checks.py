@@ -22,6 +22,7 @@ from manager.state.node_data import primary_volumes
 from manager.state.port_conflicts import describe_port_conflict
 from manager.state.runs import last_run_error
 from manager.state.volumes import has_replica
+from manager.state.web_certificates import is_overdue, names_in_use
 from manager.store.base import StoreView
 from manager.store.raft.node import NO_LEADER_MESSAGE
 from manager.validation.version_skew import describe_unreadable_objects
@@ -202,7 +203,7 @@ def check_web(cluster: ClusterCheckInput) -> Iterator[DoctorFinding]:
     view, now = cluster.view, cluster.view.now
     if not view.sizes(Service, "web"):
         return
-    overdue = [c for c in view.all(WebCertificate) if c.error and c.not_after - now < (c.not_after - c.not_before) / 4]
+    overdue = [c for c in view.all(WebCertificate) if is_overdue(view, c) and names_in_use(view, c)]
     if overdue:
         first = min(overdue, key=lambda c: c.not_after)
         names = summarize_names(sorted(c.spec.name for c in overdue))

@@ -32,7 +32,7 @@ from common.protocol.checkup import (
 from common.protocol.doctor import UnreachableNode
 from manager.api.base import Endpoints
 from manager.api.cluster_checks import CHECKS, ClusterCheckInput
-from manager.api.web_doctor import check_web_routes
+from manager.api.web_doctor import check_custom_certificates, check_web_routes
 from manager.auth.ca.authorizer import is_manager_request
 from manager.context import Context
 from manager.state.lookup import find_object, node_name
@@ -61,6 +61,8 @@ class DoctorApi(Endpoints):
         findings = [finding for check in CHECKS for finding in run_doctor_check(check, state)]
         nodes = [node for node in view.all(Node) if node.status.state != "down"]
         slots = asyncio.Semaphore(MAX_CONCURRENT_NODES)
+        unseal = self._context.vault.unseal_secret
+        findings += await await_doctor_check("custom certificates", check_custom_certificates(view, unseal))
         web_findings, responses = await asyncio.gather(
             await_doctor_check("web routes", check_web_routes(view, nodes, self._context.hostname_checker)),
             asyncio.gather(*(self._check_node(node, body, slots) for node in nodes)),

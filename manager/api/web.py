@@ -16,13 +16,14 @@ from common.model.feature_gates import ROUTE_OPTIONS
 from common.model.web import HTTP_PORT, HTTPS_PORT, TLS_OFF
 from common.web.idn import display_hostname
 from common.web.route_support import has_gated_access_control
-from common.web.service_routes import acme_hostnames, all_web_routes, covers_hostname, is_localhost_name
+from common.web.service_routes import acme_hostnames, all_web_routes, is_localhost_name, terminates_tls
 from manager.api import web_details
 from manager.api.base import Endpoints
 from manager.state.health import assess_health
 from manager.state.lookup import node_name, redact_if_hidden, summarize_names
 from manager.state.scale import wakes_on_request
 from manager.state.slots import desired_replicas
+from manager.state.web_certificates import find_serving_certificate, is_from_previous_ca
 from manager.store.base import StoreView
 from manager.validation.ignored_settings import IgnoredSetting, unenforced_access_controls
 from manager.validation.web import describe_unreachable_forward_auth
@@ -42,8 +43,9 @@ class WebRoutesApi(Endpoints):
         await checker.recheck_failed(self._context.store.view(), hosts)
         view = self._context.store.view()
         unenforced = {service.id: unenforced_access_controls(view, service.spec) for service in services}
+        custom = web_details.custom_certificate_ids(route for _, route in routes)
         return http.json_response(
-            [self._route_json(service, route, unenforced[service.id]) for service, route in routes]
+            [self._route_json(service, route, unenforced[service.id], custom) for service, route in routes]
         )
 
     async def wait_until_ready(self, request: web.Request) -> web.Response:
@@ -51,7 +53,9 @@ class WebRoutesApi(Endpoints):
         await self._context.dispatcher.wait_for_endpoints_applied()
         return http.json_response({})
 
-    def _route_json(self, service: Service, route: WebRoute, unenforced: Iterable[IgnoredSetting]) -> dict[str, Any]:
+    def _route_json(
+        self, service: Service, route: WebRoute, unenforced: Iterable[IgnoredSetting], custom_ids: Mapping[str, str]
+    ) -> dict[str, Any]:
         """Serialize a route.
 
         `Troubles` lists its errors, ending with the per-node errors that are also in `Nodes`. `Steps` maps some errors to a
@@ -59,12 +63,14 @@ class WebRoutesApi(Endpoints):
         issued.
         """
         view = self._context.store.view()
-        certificates = {host: _find_certificate(view, host) for host in acme_hostnames([route])}
-        certificate = certificates.get(route.host)
-        parsed = web_details.route_certificate(view, route, certificate, self._context.vault.unseal_secret)
+        secret_id = route.certificate or (custom_ids.get(route.host, "") if terminates_tls(route) else "")
+        custom = web_details.inspect_custom_certificate(view, route, secret_id, self._context.vault.unseal_secret)
+        certificates = {host: find_serving_certificate(view, host) for host in acme_hostnames([route])}
+        certificate = None if custom.certificate else certificates.get(route.host)
+        parsed = custom.certificate or web_details.parse_acme_certificate(certificate)
         errors = [
             *_route_errors(view, service, route, certificates),
-            *web_details.custom_certificate_errors(view, route, parsed),
+            *(f"{finding.text}: {finding.next}" for finding in custom.findings),
             *(setting.reason for setting in unenforced if setting.host_path in ("", route.host_path)),
         ]
         dns_errors = self._context.hostname_checker.problems_for(route)
@@ -83,7 +89,7 @@ class WebRoutesApi(Endpoints):
             "Port": route.port or _exposed_port(view, service),
             "Settings": web_details.route_settings_json(view, route),
             "Certificate": web_details.certificate_json(parsed, certificate) if parsed else None,
-            "Pending": bool(certificates) and not (certificate and (certificate.chain or certificate.error)),
+            "Pending": bool(certificates) and not parsed and not (certificate and certificate.error),
             "Until": datetime.fromtimestamp(parsed.not_after, UTC) if parsed else None,
             "Troubles": [*errors, *dns_errors, *node_errors],
             "Steps": {**dns_errors, **node_errors},
@@ -133,7 +139,7 @@ def _route_errors(
     if proxy_errors and caller.current_caller().role == caller.VIEW:  # HAProxy quotes the settings that it rejects
         proxy_errors = ["the proxy rejected a setting of this route: the view role cannot see the details"]
     yield from proxy_errors
-    yield from _acme_errors(route, certificates)
+    yield from _acme_errors(view, route, certificates)
     for other in view.find(Service, "web", route.host_path):
         if other.id != service.id and not route.weight:  # label routes were enabled after both services existed
             yield f"{redact_if_hidden(view, other, f'service {other.spec.name}')} also uses this route"
@@ -154,23 +160,24 @@ def _proxy_errors(view: StoreView, route: WebRoute) -> list[str]:
     ]
 
 
-def _find_certificate(view: StoreView, host: str) -> WebCertificate | None:
-    return next((cert for cert in view.all(WebCertificate) if covers_hostname(cert.spec.names, host)), None)
-
-
-def _acme_errors(route: WebRoute, certificates: Mapping[str, WebCertificate | None]) -> Iterator[str]:
+def _acme_errors(view: StoreView, route: WebRoute, certificates: Mapping[str, WebCertificate | None]) -> Iterator[str]:
     """Yield the certificate error of the route's host, then any different errors of its `redirect_from` hostnames."""
-    if host_error := _acme_error(certificates[route.host]) if certificates else "":
+    if host_error := _acme_error(view, certificates[route.host]) if certificates else "":
         yield host_error
     for host, certificate in certificates.items():
-        if (error := _acme_error(certificate)) not in ("", host_error):
+        if (error := _acme_error(view, certificate)) not in ("", host_error):
             yield f"{display_hostname(host)}: {error}"
     if not certificates:  # ACME is used only if the route's own host is public
         for host in acme_hostnames(replace(route, host=name, redirect_from=[]) for name in route.redirect_from):
             yield f"{display_hostname(host)} gets no certificate because it redirects to a private hostname: give it its own route"
 
 
-def _acme_error(certificate: WebCertificate | None) -> str:
-    if certificate and certificate.chain:
-        return certificate.error and f"certificate renewal failed: {certificate.error}"
-    return (certificate.error if certificate else "") or "certificate issuance is pending"
+def _acme_error(view: StoreView, certificate: WebCertificate | None) -> str:
+    if certificate is None or not certificate.chain:
+        return (certificate.error if certificate else "") or "certificate issuance is pending"
+    renewal = f"renewal failed: {certificate.error}" if certificate.error else "renewal is pending"
+    if certificate.not_after <= view.now:
+        return f"the certificate has expired, and {renewal}"
+    if is_from_previous_ca(view, certificate):
+        return f"the certificate is from the previous CA, and {renewal}"
+    return certificate.error and f"certificate {renewal}"

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -12,7 +12,8 @@ from msgspec.structs import replace
 from common.errors import InvalidArgument, Unavailable
 from common.identity.certificate import Certificate, format_x509_name
 from common.model import Config, Secret, WebCertificate, WebRoute
-from common.protocol.checkup import certificate_expiry_findings
+from common.protocol.checkup import ERROR, DoctorFinding, certificate_expiry_findings
+from common.web.service_routes import covers_hostname, route_hostnames, terminates_tls
 from manager.dispatcher.proxy_config import parse_user_certificate
 from manager.store.base import StoreView
 
@@ -43,21 +44,11 @@ def _secret_or_config_name(view: StoreView, id: str) -> str:
     return obj.spec.name if obj else id
 
 
-def route_certificate(
-    view: StoreView, route: WebRoute, acme: WebCertificate | None, unseal: Callable[[Secret], Secret]
-) -> Certificate | None:
-    """Return the ACME certificate `acme`, or else the route's custom certificate, or None if there is none yet."""
+def parse_acme_certificate(acme: WebCertificate | None) -> Certificate | None:
     try:
-        return Certificate.from_pem(acme.chain if acme else _custom_certificate_pem(view, route, unseal))
-    except (InvalidArgument, Unavailable):
+        return Certificate.from_pem(acme.chain) if acme else None
+    except InvalidArgument:
         return None
-
-
-def _custom_certificate_pem(view: StoreView, route: WebRoute, unseal: Callable[[Secret], Secret]) -> str:
-    """Return the chain that nodes receive, or "" if the secret is unusable."""
-    secret = view.get(Secret, route.certificate)
-    parsed = parse_user_certificate(unseal(secret).spec.data) if secret else None
-    return parsed.chain if parsed else ""
 
 
 def certificate_json(certificate: Certificate, acme: WebCertificate | None) -> dict[str, Any]:
@@ -69,16 +60,55 @@ def certificate_json(certificate: Certificate, acme: WebCertificate | None) -> d
     }
 
 
-def custom_certificate_errors(view: StoreView, route: WebRoute, certificate: Certificate | None) -> Iterator[str]:
-    """Yield errors if the route's custom certificate is invalid or expiring. Custom certificates are not auto-renewed."""
-    if not route.certificate:
-        return
-    secret = f"secret {_secret_or_config_name(view, route.certificate)}"
-    if certificate is None:
-        yield f"{secret} contains no valid certificate: it must hold a PEM chain with subject alternative names, and its key"
-    else:
-        hint = "use a secret with a renewed certificate"
-        yield from (
-            f"{finding.text}: {finding.next}"
-            for finding in certificate_expiry_findings(secret, certificate, view.now.timestamp(), hint)
+def custom_certificate_ids(routes: Iterable[WebRoute]) -> dict[str, str]:
+    """Return the ID of the certificate secret for each hostname that has one. Nodes present it for all paths of the hostname."""
+    custom = (route for route in routes if route.certificate and terminates_tls(route))
+    return {host: route.certificate for route in custom for host in route_hostnames([route])}
+
+
+class CustomCertificateStatus(NamedTuple):
+    """Holds the leaf certificate that nodes receive from a secret, if any, and the reasons why clients would reject it."""
+
+    certificate: Certificate | None
+    findings: list[DoctorFinding]
+
+
+def inspect_custom_certificate(
+    view: StoreView, route: WebRoute, secret_id: str, unseal: Callable[[Secret], Secret]
+) -> CustomCertificateStatus:
+    """Check that the secret, if any, holds a certificate that is currently valid for the route's hostnames."""
+    if not secret_id or not terminates_tls(route):
+        return CustomCertificateStatus(None, [])
+    subject = f"secret {_secret_or_config_name(view, secret_id)}"
+
+    def error(text: str, hint: str) -> DoctorFinding:
+        return DoctorFinding(level=ERROR, topic="certificates", text=text, next=hint)
+
+    secret = view.get(Secret, secret_id)
+    try:
+        parsed = parse_user_certificate(unseal(secret).spec.data) if secret else None
+    except Unavailable as failure:
+        return CustomCertificateStatus(None, [error(failure.message, "create the secret again")])
+    if parsed is None:
+        hint = "it must hold a PEM chain with subject alternative names, and the matching unencrypted key"
+        return CustomCertificateStatus(None, [error(f"{subject} contains no valid certificate", hint)])
+    leaf, now = Certificate.from_pem(parsed.chain), view.now.timestamp()
+    findings = [*certificate_expiry_findings(subject, leaf, now, "use a secret with a renewed certificate")]
+    if leaf.not_before > now:
+        findings.append(
+            error(f"the certificate of {subject} is not valid yet", "check its dates and the managers' clocks")
         )
+    names = _subject_alternative_names(parsed.chain)
+    hosts = route_hostnames([route]) if route.certificate else {route.host}
+    if uncovered := sorted(host for host in hosts if not covers_hostname(names, host)):
+        text = f"the certificate of {subject} is not valid for {', '.join(uncovered)}"
+        findings.append(error(text, "use a certificate that lists every hostname of the route"))
+    return CustomCertificateStatus(leaf, findings)
+
+
+def _subject_alternative_names(chain: str) -> set[str]:
+    from cryptography import x509  # imported lazily to save memory
+
+    leaf = x509.load_pem_x509_certificate(chain.encode())
+    names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    return {str(name.value).lower() for name in names if isinstance(name, x509.DNSName | x509.IPAddress)}

@@ -1,21 +1,23 @@
-"""Doctor checks for the external dependencies of web routes: DNS, firewalls and the ACME CA."""
+"""Doctor checks for the external dependencies of web routes: DNS, firewalls, custom certificates and the ACME CA."""
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from email.utils import parsedate_to_datetime
 
 import aiohttp
 
-from common.model import Cluster, Node, WebConfig
+from common.model import Node, Secret, WebConfig
 from common.net import tls_trust
 from common.net.error_messages import describe_request_error
 from common.protocol.checkup import WARNING, DoctorFinding, clock_skew_findings
 from common.web.service_routes import acme_hostnames, explicit_web_routes, is_private_hostname
+from manager.api.web_details import inspect_custom_certificate
 from manager.dispatcher.proxy_config import services_with_routes
 from manager.state.lookup import node_name, summarize_names
+from manager.state.web_certificates import get_web_config
 from manager.store.base import StoreView
 from manager.web_dns import HostnameChecker
 from manager.web_probe import ProxyProber
@@ -35,9 +37,14 @@ async def check_web_routes(view: StoreView, nodes: Sequence[Node], checker: Host
         _check_proxy_ports(node, prober) for node in nodes if node.status.addr and not node.description.proxy_error
     ]
     if acme_hostnames(routes):
-        config = next((cluster.web for cluster in view.all(Cluster)), WebConfig())
-        checks.append(check_acme_ca(config))
+        checks.append(check_acme_ca(get_web_config(view)))
     return [finding for findings in await asyncio.gather(*checks) for finding in findings]
+
+
+async def check_custom_certificates(view: StoreView, unseal: Callable[[Secret], Secret]) -> list[DoctorFinding]:
+    routes = (route for service in services_with_routes(view) for route in service.spec.web if route.certificate)
+    statuses = (inspect_custom_certificate(view, route, route.certificate, unseal) for route in routes)
+    return [*{finding.text: finding for status in statuses for finding in status.findings}.values()]
 
 
 async def _check_hostnames(view: StoreView, hosts: Sequence[str], checker: HostnameChecker) -> list[DoctorFinding]:
@@ -68,9 +75,7 @@ async def _check_proxy_ports(node: Node, prober: ProxyProber) -> list[DoctorFind
 
 async def check_acme_ca(config: WebConfig) -> list[DoctorFinding]:
     """Check that this manager can reach the ACME CA and that their clocks agree."""
-    tls = tls_trust.create_tls_client_context()
-    if config.roots:
-        tls.load_verify_locations(cadata=config.roots)
+    tls = tls_trust.create_extended_tls_client_context(config.roots)
     timeout, sent_at = aiohttp.ClientTimeout(total=CA_REQUEST_TIMEOUT), time.time()
     try:
         async with (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from manager.context import Context
 from manager.controllers.autoscale.autoscaler import Autoscaler
-from manager.controllers.certificates.controller import CertificateIssuer, CertificatePlanner
+from manager.controllers.certificates.controller import AcmeContactUpdater, CertificateIssuer, CertificatePlanner
 from manager.controllers.cluster_backups import CaptureBackup, ClusterBackupController
 from manager.controllers.gitops import GitOpsController
 from manager.controllers.members import ManagerMembershipController
@@ -27,5 +27,6 @@ def all_controllers(
         AlertNotifier(context, send_notification),
         CertificatePlanner(context.store),
         CertificateIssuer(context.store, context.vault),
+        AcmeContactUpdater(context.store, context.vault),
         Autoscaler(context.store, context.dispatcher.query_loads),
     ]

@@ -98,7 +98,7 @@ def parse_user_certificate(data: bytes) -> Certificate | None:
     from common.identity.x509_utils import certificate_to_pem, load_chain_and_key, private_key_to_pem
 
     try:
-        chain, key = load_chain_and_key(data.decode())
+        chain, key = load_chain_and_key(data.decode(errors="replace"))
         chain[0].extensions.get_extension_for_class(x509.SubjectAlternativeName)
     except (InvalidArgument, ValueError, x509.ExtensionNotFound):
         return None

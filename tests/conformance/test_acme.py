@@ -6,6 +6,7 @@ import struct
 import threading
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
+from datetime import timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any, ClassVar
@@ -14,25 +15,28 @@ import dns.message
 import dns.tsigkeyring
 import dns.update
 import pytest
+from acme import messages
 from aiohttp.test_utils import TestClient, TestServer
 from cryptography import x509
+from msgspec.structs import replace
 
-from common.model import Service, ServiceSpec, WebCertificate, WebRoute
+from common.model import Service, ServiceSpec, WebCertificate, WebCertificateSpec, WebRoute
 from manager.api.server import create_local_app
 from manager.api.web import PATH
 from manager.context import Context
 from manager.controllers.certificates import acme_client, issuing
 from manager.controllers.certificates import controller as certifying
-from manager.controllers.certificates.account import AcmeAccount, AcmeError
-from manager.controllers.certificates.controller import CertificateIssuer, CertificatePlanner
+from manager.controllers.certificates.account import AcmeAccount, AcmeError, TxtRecord
+from manager.controllers.certificates.controller import AcmeContactUpdater, CertificateIssuer, CertificatePlanner
 from manager.controllers.certificates.dns01 import dns_challenge_publisher
 from manager.controllers.certificates.endpoints import WebSettingsApi
-from manager.controllers.certificates.persistence import get_web_config
+from manager.controllers.certificates.persistence import ACCOUNT_KEY_SEAL_ID, update_web_config
 from manager.controllers.members import StandaloneConsensusGroup
 from manager.controllers.runner import run_controllers
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.state.bootstrap import bootstrap_changes
 from manager.state.vault import Vault
+from manager.state.web_certificates import get_web_config
 from manager.store.base import PutObject
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
@@ -117,14 +121,36 @@ def test_wildcard_names_require_dns01_challenge(account: AcmeAccount, server: Pe
     with pytest.raises(AcmeError, match=r"the CA offers no HTTP-01 challenge for \*\.example\.com"):
         acme_client.complete_acme_order(account, order, None)
 
-    def publish(records: object) -> None:
+    def publish(records: object) -> dict[TxtRecord, str]:
         for name, value in records:  # type: ignore[attr-defined]
             server.configure_dns("set-txt", host=f"{name}.", value=value)
+        return {}
 
     assert certificate_dns_names(acme_client.complete_acme_order(account, order, publish)) == [
         "*.example.com",
         "example.com",
     ]
+
+
+def test_hostname_outside_the_dns_providers_zones_uses_http01(account: AcmeAccount) -> None:
+    def complete(*names: str) -> str:
+        order = acme_client.create_acme_order(account, names, acme_client.generate_pem_private_key(), "")
+        return acme_client.complete_acme_order(account, order, lambda records: dict.fromkeys(records, "no such zone"))
+
+    assert certificate_dns_names(complete("customer.example.net")) == ["customer.example.net"]
+    with pytest.raises(AcmeError, match="no such zone") as failure:
+        complete("*.example.net", "example.net")
+    assert failure.value.failed_names == ["*.example.net"]
+
+
+def test_system_trust_store_verifies_the_ca(
+    account: AcmeAccount, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with pytest.raises(AcmeError, match="CERTIFICATE_VERIFY_FAILED"):
+        acme_client.find_acme_account(replace(account, roots=""))
+    (tmp_path / "roots.pem").write_text(account.roots)
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "roots.pem"))
+    assert acme_client.find_acme_account(replace(account, roots="")) == (account.url, "ops@example.com")
 
 
 def test_failed_challenge_reports_hostname_and_reason(account: AcmeAccount, web: ChallengeServer) -> None:
@@ -181,7 +207,14 @@ async def running_certifier(context: Context) -> AsyncIterator[None]:
     """Run the leader's certificate controller during the block."""
     store = context.store
     task = asyncio.create_task(
-        run_controllers(store, lambda: [CertificatePlanner(store), CertificateIssuer(store, context.vault)])
+        run_controllers(
+            store,
+            lambda: [
+                CertificatePlanner(store),
+                CertificateIssuer(store, context.vault),
+                AcmeContactUpdater(store, context.vault),
+            ],
+        )
     )
     try:
         yield
@@ -223,6 +256,51 @@ async def test_new_leader_resumes_pending_order(
         assert b"PRIVATE KEY" in context.vault.unseal(issued.id, issued.sealed_key)
         assert (issued.order, issued.error) == (b"", "")
         assert issued.not_before < issued.renew_at < issued.not_after
+
+
+async def test_lost_or_deactivated_account_is_replaced(server: Pebble, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(issuing, "THUMBPRINT_PROPAGATION_DELAY", 0.01)
+    async with configured_manager(server) as context:
+        store, vault = context.store, context.vault
+        first = await issuing.ensure_account(store, vault)
+        assert await issuing.ensure_account(store, vault) == first
+        with acme_client._open_client(first) as acme:
+            acme.deactivate_registration(messages.RegistrationResource(uri=first.url, body=messages.Registration()))
+        second = await issuing.ensure_account(store, vault)
+        assert second.key != first.key
+
+        unknown_key = vault.seal(ACCOUNT_KEY_SEAL_ID, acme_client.generate_pem_private_key())
+        await update_web_config(store, lambda config: replace(config, sealed_account_key=unknown_key))
+        third = await issuing.ensure_account(store, vault)
+        assert len({first.url, second.url, third.url}) == 3
+        assert get_web_config(store.view()).account == third.url
+
+
+async def test_renewal_leaves_an_unused_hostname_its_certificate_and_a_new_email_reaches_the_ca(
+    server: Pebble, web: ChallengeServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(certifying, "BATCH_DELAY", 0.01)
+    monkeypatch.setattr(issuing, "THUMBPRINT_PROPAGATION_DELAY", 0.01)
+    async with configured_manager(server) as context:
+        store, vault = context.store, context.vault
+        account = await issuing.ensure_account(store, vault)
+        web.thumbprint = get_web_config(store.view()).thumbprint
+        spec = WebCertificateSpec(name="down.example.com", names=["down.example.com", "shop.example.com"])
+        expiry = store.view().now + timedelta(days=1)
+        due = WebCertificate(id="c1", spec=spec, chain="old", sealed_key=vault.seal("c1", b"key"), not_after=expiry)
+        await store.commit([PutObject(due)])
+
+        def has_old_chain() -> dict[str, bool]:
+            return {" ".join(cert.spec.names): cert.chain == "old" for cert in store.view().all(WebCertificate)}
+
+        async with running_certifier(context):
+            await eventually(lambda: has_old_chain() == {"down.example.com": True, "shop.example.com": False})
+            await update_web_config(store, lambda config: replace(config, email="new@example.com"))
+            await eventually(lambda: acme_client.find_acme_account(account) == (account.url, "new@example.com"))
+
+            routes = [WebRoute(host="down.example.com")]
+            await store.commit([PutObject(Service(id="up", spec=ServiceSpec(name="up", web=routes)))])
+            await eventually(lambda: not has_old_chain()["down.example.com"])
 
 
 async def test_ca_error_is_recorded_and_retry_is_scheduled(
@@ -273,8 +351,9 @@ def test_dns_hook_failure_reports_reason(tmp_path: Path) -> None:
     hook.write_text('#!/bin/sh\necho "wrong token" >&2\nexit 3\n')
     hook.chmod(0o755)
     for path, reason in ((str(hook), "wrong token"), ("/nowhere/dns", "No such file")):
-        with dns_challenge_publisher(path, {"wait": "0"}) as publish, pytest.raises(AcmeError, match=reason):
-            publish([("_acme-challenge.a.example", "x")])
+        with dns_challenge_publisher(path, {"wait": "0"}) as publish:
+            (error,) = publish([("_acme-challenge.a.example", "x")]).values()
+        assert reason in error
 
 
 class _DnsUpdateHandler(socketserver.BaseRequestHandler):
@@ -303,11 +382,9 @@ def test_rfc2136_provider_sends_signed_updates() -> None:
         thread.join()
     name = "_acme-challenge.a.example.com."
     assert _DnsUpdateHandler.updates == [f'{name} 60 IN TXT "proof"', f'{name} 0 NONE TXT "proof"']
-    with (
-        dns_challenge_publisher("rfc2136", {"wait": "0"}) as publish,
-        pytest.raises(AcmeError, match="rfc2136 requires the setting key"),
-    ):
-        publish([("_acme-challenge.a.example.com", "proof")])
+    with dns_challenge_publisher("rfc2136", {"wait": "0"}) as publish:
+        (error,) = publish([("_acme-challenge.a.example.com", "proof")]).values()
+    assert "rfc2136 requires the setting key" in error
 
 
 async def test_renewal_information_triggers_early_renewal(

@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 import ssl
 from collections.abc import Callable, Mapping
+from datetime import datetime
 from functools import lru_cache
 
 import structlog
 
 from common.aio.supervise import describe_failure
 from common.errors import InvalidArgument
-from common.identity.x509_utils import certificate_to_pem, load_chain_and_key, private_key_to_pem
+from common.identity.x509_utils import certificate_to_pem, load_certificates, load_chain_and_key, private_key_to_pem
 from common.model import Certificate
 from common.web.service_routes import is_private_hostname
 from worker.proxy.local_ca import LocalCA, make_placeholder_certificate
@@ -28,6 +29,7 @@ def select_certificates(
 
     A user's certificate serves only the routes that reference it, even if it lists other names. `current` returns the certificate that
     a hostname has now. That certificate is kept until a better one is available, because managers may be unreachable after a restart.
+    If both an exact and a wildcard certificate were issued, the newer one is used.
     """
     custom = {pool.route.certificate for site in sites for pool in site.pools}
     managed = {name: item for id, item in certificates.items() if id not in custom for name in item.names}
@@ -37,11 +39,12 @@ def select_certificates(
             own = _to_pem(certificates.get(route.certificate))
             if not own and route.certificate in certificates:
                 errors[route.host_path] = "the custom certificate is not used: it is invalid, or its key is too weak"
+            issued = [item for key in (name, f"*.{name.partition('.')[2]}") if (item := managed.get(key))]
+            usable = [*filter(None, map(_to_pem, issued))]
+            if issued and not (own or usable):
+                errors[route.host_path] = f"the certificate issued for {name} is not used: it is invalid"
             selected[name] = (
-                own
-                or _to_pem(managed.get(name))
-                or _to_pem(managed.get(f"*.{name.partition('.')[2]}"))
-                or _fallback_certificate(name, current(name), ca)
+                own or max(usable, key=_issue_time, default=b"") or _fallback_certificate(name, current(name), ca)
             )
         except Exception as error:  # noqa: BLE001 (no certificate may break the other hostnames, whatever the cause)
             errors[route.host_path] = f"failed to create a certificate for {name}: {describe_failure(error)}"
@@ -52,6 +55,11 @@ def select_certificates(
 
 def _to_pem(certificate: Certificate | None) -> bytes:
     return normalize_pem(f"{certificate.chain}\n{certificate.key}") if certificate else b""
+
+
+@lru_cache(maxsize=4096)
+def _issue_time(pem: bytes) -> datetime:
+    return load_certificates(pem.decode())[0].not_valid_before_utc
 
 
 def _fallback_certificate(name: str, current: bytes, ca: LocalCA) -> bytes:
@@ -72,7 +80,7 @@ def normalize_pem(pem: str) -> bytes:
 
 
 def _is_accepted_by_openssl(pem: bytes) -> bool:
-    """Check that OpenSSL loads the PEM. One bad certificate (a short key, say) makes HAProxy reject the whole configuration."""
+    """Check that OpenSSL loads the PEM. One bad certificate (such as a short key) makes HAProxy reject the whole configuration."""
     with open(os.memfd_create("certificate"), "wb") as file:
         file.write(pem)
         file.flush()

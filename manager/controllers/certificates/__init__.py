@@ -8,9 +8,13 @@ issuing.py commits each step before starting the next: the account key, the acco
 the chain. A new leader therefore resumes a pending order instead of placing another. Keys and orders are stored encrypted.
 
 Challenges use HTTP-01 by default. Every node can answer them without coordination, because the response depends only on the token and
-the account key's thumbprint. If a DNS provider is configured, DNS-01 is used instead (dns01.py); wildcard names require it.
+the account key's thumbprint. If a DNS provider can publish a hostname's record, DNS-01 is used instead (dns01.py); wildcard names
+require it.
 
 A certificate is renewed when the CA suggests (ARI, RFC 9773). Without a suggestion, it is renewed after two thirds of its lifetime, or
 after half if it is short-lived. Failures are retried with exponential backoff. Hostnames that fail validation are split into a
-separate certificate, so that they do not block the others.
+separate certificate, so that they do not block the others. Changing the CA makes every certificate due.
+
+A certificate that no route uses is not renewed. It is deleted once it has expired and `find_references` finds no rollback that
+needs it (manager/state/web_certificates.py).
 """

@@ -6,11 +6,10 @@ Orders are serialized as JSON between steps, so that another manager can resume 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+import ssl
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 
 import requests
@@ -21,17 +20,26 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from josepy.b64 import b64encode
 from josepy.jwa import ES256
 from josepy.jwk import JWKEC
+from requests.adapters import HTTPAdapter
 
 from common.errors import InvalidArgument
 from common.identity.x509_utils import load_certificate, private_key_to_pem
 from common.net.error_messages import describe_request_error
+from common.net.tls_trust import create_extended_tls_client_context
 from common.version import VERSION
-from manager.controllers.certificates.account import AcmeAccount, AcmeError, TxtRecord
+from manager.controllers.certificates.account import (
+    AccountDeactivatedError,
+    AcmeAccount,
+    AcmeError,
+    RecordPublisher,
+    TxtRecord,
+)
 
 VALIDATION_TIMEOUT = timedelta(minutes=3)  # for all hostnames of an order
 REQUEST_TIMEOUT = 30  # seconds
 MAX_NONCE_RETRIES = 5
 _RETRY_AFTER_PATTERN = re.compile(r"retry after (\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d) UTC", re.IGNORECASE)
+_HOSTNAME_PATTERN = re.compile(r"(?:\*\.)?[\w-]+(?:\.[\w-]+)+")
 
 
 def generate_pem_private_key() -> bytes:
@@ -63,6 +71,20 @@ class _NonceRetryingNetwork(client.ClientNetwork):
         return super().post(*args, **options)
 
 
+class _TlsContextAdapter(HTTPAdapter):
+    """Verifies servers with the given TLS context, both directly and through a proxy."""
+
+    def __init__(self, context: ssl.SSLContext) -> None:
+        self._context = context
+        super().__init__()
+
+    def init_poolmanager(self, *args: Any, **options: Any) -> None:
+        super().init_poolmanager(*args, **options, ssl_context=self._context)
+
+    def proxy_manager_for(self, proxy: str, **options: Any) -> Any:
+        return super().proxy_manager_for(proxy, **options, ssl_context=self._context)
+
+
 @contextmanager
 def _open_client(account: AcmeAccount) -> Iterator[client.ClientV2]:
     """Yield an ACME client, and convert errors raised in the block to AcmeError."""
@@ -70,19 +92,16 @@ def _open_client(account: AcmeAccount) -> Iterator[client.ClientV2]:
     net = _NonceRetryingNetwork(
         _load_jwk(account.key), registration, ES256, user_agent=f"shoal/{VERSION}", timeout=REQUEST_TIMEOUT
     )
-    with TemporaryDirectory(prefix="shoal-acme-") as directory:
-        if account.roots:
-            roots = Path(directory) / "roots.pem"
-            roots.write_text(account.roots)
-            net.verify_ssl = str(roots)  # type: ignore[assignment]  # it goes to requests, which takes a file, too
+    net.session.mount("https://", _TlsContextAdapter(create_extended_tls_client_context(account.roots)))
+    with net.session:
         try:
             yield client.ClientV2(client.ClientV2.get_directory(account.directory, net), net)
-        except errors.ValidationError as error:
-            raise _convert_validation_error(error) from None
+        except errors.IssuanceError as error:
+            raise _convert_problem(error.error) from None
         except messages.Error as error:
             raise _convert_problem(error) from None
         except errors.TimeoutError:
-            raise AcmeError("ACME validation timed out") from None
+            raise AcmeError("timed out waiting for the CA to issue the certificate") from None
         except (errors.Error, requests.RequestException, ValueError) as error:
             raise AcmeError(f"ACME request failed: {describe_request_error(error)}") from None
 
@@ -90,21 +109,11 @@ def _open_client(account: AcmeAccount) -> Iterator[client.ClientV2]:
 def _convert_problem(error: messages.Error) -> AcmeError:
     detail = str(error.detail or error.description or error)
     names = [problem.identifier.value for problem in error.subproblems or () if problem.identifier]
+    names = names or _HOSTNAME_PATTERN.findall(detail)  # Let's Encrypt reports a single hostname only in the text
     match = _RETRY_AFTER_PATTERN.search(detail)
     retry_after = datetime.fromisoformat(f"{match[1]}T{match[2]}+00:00") if match else None
-    return AcmeError(f"the CA rejected the request: {detail}", names, retry_after)
-
-
-def _convert_validation_error(error: errors.ValidationError) -> AcmeError:
-    failures = {
-        authorization.body.identifier.value: str(challenge.error.detail or challenge.error)
-        for authorization in error.failed_authzrs
-        for challenge in authorization.body.challenges
-        if challenge.error is not None
-    }
-    return AcmeError(
-        "; ".join(f"ACME challenge failed for {name}: {reason}" for name, reason in failures.items()), [*failures]
-    )
+    is_rejected = error.code in ("rejectedIdentifier", "caa")
+    return AcmeError(f"the CA rejected the request: {detail}", names, retry_after, is_hostname_rejected=is_rejected)
 
 
 def register_acme_account(account: AcmeAccount, email: str, binding: str, binding_key: str) -> str:
@@ -123,6 +132,33 @@ def register_acme_account(account: AcmeAccount, email: str, binding: str, bindin
             return str(conflict.location)
 
 
+def find_acme_account(account: AcmeAccount) -> tuple[str, str] | None:
+    """Return the URL and email address that the CA has for the account's key, or None if it does not know the key.
+
+    Raises AccountDeactivatedError.
+    """
+    with _open_client(account) as acme:
+        try:
+            found = acme.query_registration(messages.RegistrationResource(body=messages.Registration()))
+        except messages.Error as error:
+            if error.code == "accountDoesNotExist":
+                return None
+            if error.code == "unauthorized":
+                raise AccountDeactivatedError(f"the CA rejected the account: {error.detail}") from None
+            raise
+    if found.body.status in ("deactivated", "revoked"):
+        raise AccountDeactivatedError(f"the CA reports the account as {found.body.status}")
+    return str(found.uri), next(iter(found.body.emails), "")
+
+
+def update_acme_contact(account: AcmeAccount, email: str) -> None:
+    with _open_client(account) as acme:
+        contact = (f"mailto:{email}",) if email else ()
+        acme.net.post(
+            account.url, messages.UpdateRegistration(contact=contact), new_nonce_url=acme.directory["newNonce"]
+        )
+
+
 def create_acme_order(account: AcmeAccount, names: Sequence[str], key: bytes, profile: str) -> str:
     """Place an order and return it as JSON. `key` is the certificate's private key."""
     private = serialization.load_pem_private_key(key, None)
@@ -134,38 +170,79 @@ def create_acme_order(account: AcmeAccount, names: Sequence[str], key: bytes, pr
         return str(acme.new_order(csr, profile or None).json_dumps())
 
 
-def complete_acme_order(account: AcmeAccount, order: str, publish: Callable[[Sequence[TxtRecord]], None] | None) -> str:
+def complete_acme_order(account: AcmeAccount, order: str, publish: RecordPublisher | None) -> str:
     """Complete the order's challenges and return the certificate chain.
 
-    Use DNS-01 if `publish` is given to create the TXT records. Otherwise use HTTP-01, which every node answers automatically.
+    A hostname uses DNS-01 if `publish` can create its TXT record. Otherwise it uses HTTP-01, which every node answers automatically.
     """
     with _open_client(account) as acme:
         resource = messages.OrderResource.json_loads(order)
         pending = [
-            authz
-            for authz in map(acme.poll, resource.authorizations)
-            if authz[0].body.status == messages.STATUS_PENDING
+            authz for authz in _poll_authorizations(acme, resource) if authz.body.status == messages.STATUS_PENDING
         ]
-        selected = [(authz, _select_challenge(authz, dns=publish is not None)) for authz, _ in pending]
-        if publish is not None and selected:
-            publish([_dns01_record(authz, challenge, acme.net.key) for authz, challenge in selected])
-        for _, challenge in selected:
+        dns_challenges, dns_errors = _publish_dns_challenges(pending, acme.net.key, publish) if publish else ({}, {})
+        selected = {
+            name: dns_challenges.get(name) or _find_challenge(authz, challenges.HTTP01)
+            for authz in pending
+            for name in [_authorized_name(authz)]
+        }
+        if unsolvable := [name for name, challenge in selected.items() if challenge is None]:
+            hint = "set a DNS provider with `shoal web update --dns`"
+            reasons = (
+                f"the CA offers no HTTP-01 challenge for {name}: {dns_errors.get(name, hint)}" for name in unsolvable
+            )
+            raise AcmeError("; ".join(reasons), unsolvable)
+        for challenge in filter(None, selected.values()):
             acme.answer_challenge(challenge, challenge.response(acme.net.key))
-        deadline = datetime.now() + VALIDATION_TIMEOUT
-        return str(acme.poll_and_finalize(resource, deadline).fullchain_pem)
+        try:
+            resource = acme.poll_authorizations(resource, datetime.now() + VALIDATION_TIMEOUT)
+        except (errors.ValidationError, errors.TimeoutError):
+            if error := _find_validation_error(_poll_authorizations(acme, resource), dns_errors):
+                raise error from None
+        return str(acme.finalize_order(resource, datetime.now() + VALIDATION_TIMEOUT).fullchain_pem)
 
 
-def _select_challenge(authz: messages.AuthorizationResource, *, dns: bool) -> messages.ChallengeBody:
-    kind = challenges.DNS01 if dns else challenges.HTTP01
-    selected = next((challenge for challenge in authz.body.challenges if isinstance(challenge.chall, kind)), None)
-    if selected is None:
-        name = f"{'*.' if authz.body.wildcard else ''}{authz.body.identifier.value}"
-        raise AcmeError(
-            f"the CA offers no {'DNS-01' if dns else 'HTTP-01'} challenge for {name}: check the DNS provider "
-            "setting (`shoal web update --dns`)",
-            [name],
-        )
-    return selected
+def _poll_authorizations(acme: client.ClientV2, order: messages.OrderResource) -> list[messages.AuthorizationResource]:
+    return [authz for authz, _ in map(acme.poll, order.authorizations)]
+
+
+def _authorized_name(authz: messages.AuthorizationResource) -> str:
+    return f"{'*.' if authz.body.wildcard else ''}{authz.body.identifier.value}"
+
+
+def _find_challenge(
+    authz: messages.AuthorizationResource, kind: type[challenges.Challenge]
+) -> messages.ChallengeBody | None:
+    return next((challenge for challenge in authz.body.challenges if isinstance(challenge.chall, kind)), None)
+
+
+def _publish_dns_challenges(
+    pending: Sequence[messages.AuthorizationResource], key: Any, publish: RecordPublisher
+) -> tuple[dict[str, messages.ChallengeBody], dict[str, str]]:
+    """Return the DNS-01 challenges that are ready, and the errors of the others, both by hostname."""
+    offered = {
+        _dns01_record(authz, challenge, key): (_authorized_name(authz), challenge)
+        for authz in pending
+        if (challenge := _find_challenge(authz, challenges.DNS01))
+    }
+    failures = publish([*offered])
+    ready = dict(entry for record, entry in offered.items() if record not in failures)
+    return ready, {offered[record][0]: error for record, error in failures.items()}
+
+
+def _find_validation_error(
+    authorizations: Sequence[messages.AuthorizationResource], dns_errors: Mapping[str, str]
+) -> AcmeError | None:
+    failures = {}
+    for authz in authorizations:
+        if authz.body.status != messages.STATUS_VALID:
+            name = _authorized_name(authz)
+            problems = (
+                str(each.error.detail or each.error) for each in authz.body.challenges if each.error is not None
+            )
+            fallback = f" (HTTP-01 was used because {dns_errors[name]})" if name in dns_errors else ""
+            failures[name] = f"ACME challenge failed for {name}: {next(problems, 'validation timed out')}{fallback}"
+    return AcmeError("; ".join(failures.values()), [*failures]) if failures else None
 
 
 def _dns01_record(authz: messages.AuthorizationResource, challenge: messages.ChallengeBody, key: Any) -> TxtRecord:

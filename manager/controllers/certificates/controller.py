@@ -17,19 +17,22 @@ from manager.controllers.certificates.persistence import update_certificate
 from manager.controllers.runner import ONLY_KEY, Controller
 from manager.dispatcher.proxy_config import affected_proxy_object_ids
 from manager.state.vault import Vault
-from manager.store.base import ObjectChange, Store, StoreView
+from manager.state.web_certificates import get_web_config, names_in_use
+from manager.store.base import ObjectChange, PutObject, Store, StoreView
 from manager.store.retry import commit_with_retry
 
 BATCH_DELAY = 2.0  # seconds; hostnames added within this window share a certificate
 POLL_INTERVAL = 3600.0  # maximum seconds between checks, in case the clock is adjusted
 ARI_CHECK_INTERVAL = 6 * 3600.0  # seconds between renewal information requests (RFC 9773)
+MAX_CONCURRENT_ORDERS = 10
+MAX_CONCURRENT_RETRIES = 3  # orders that failed before leave the remaining slots to the others
 ISSUING_MODULE = "manager.controllers.certificates.issuing"  # imported on first use: its libraries take 20 MB
 
 log = structlog.get_logger()
 
 
 class CertificatePlanner(Controller):
-    """Creates and deletes certificate records as the routes' hostnames change."""
+    """Creates and deletes certificate records as the routes' hostnames change and certificates expire."""
 
     name, kinds = "certificate planner", (WebCertificate, Cluster, Service, Node)
 
@@ -42,59 +45,112 @@ class CertificatePlanner(Controller):
     def keys(self, change: ObjectChange) -> Iterable[str]:
         return (ONLY_KEY,) if any(affected_proxy_object_ids(change)) or _has_node_support_changed(change) else ()
 
-    async def sync(self, key: str) -> None:
+    async def sync(self, key: str) -> float | None:
         if any(desired.reconcile_certificates(self._store.view())):
             await asyncio.sleep(BATCH_DELAY)
             await commit_with_retry(self._store, desired.reconcile_certificates, leading=True)
+        return POLL_INTERVAL if self._store.view().count(WebCertificate) else None
+
+
+class AcmeContactUpdater(Controller):
+    """Sends a changed email address to the CA. If that fails, the next order sends it."""
+
+    name, kinds = "ACME contact", (Cluster,)
+
+    def __init__(self, store: Store, vault: Vault) -> None:
+        self._store = store
+        self._vault = vault
+
+    def start(self, view: StoreView) -> Iterable[str]:
+        return ()
+
+    def keys(self, change: ObjectChange) -> Iterable[str]:
+        emails = {cluster.web.email for cluster in (change.before, change.after) if isinstance(cluster, Cluster)}
+        return (ONLY_KEY,) if len(emails) > 1 else ()
+
+    async def sync(self, key: str) -> None:
+        if get_web_config(self._store.view()).account:
+            issuing = await asyncio.to_thread(import_module, ISSUING_MODULE)
+            with suppress(AcmeError):
+                await issuing.ensure_account(self._store, self._vault)
 
 
 class CertificateIssuer(Controller):
-    """Orders each certificate when it is due. The keys are certificate IDs."""
+    """Orders each certificate when it is due and a route uses it. The keys are certificate IDs."""
 
-    name, kinds, max_concurrent = "certificates", (WebCertificate,), 3
+    name, kinds, max_concurrent = "certificates", (WebCertificate, Cluster, Service), MAX_CONCURRENT_ORDERS
 
     def __init__(self, store: Store, vault: Vault) -> None:
         self._store = store
         self._vault = vault
         self._next_ari_check: dict[str, float] = {}
+        self._retrying: set[str] = set()
+
+    def start(self, view: StoreView) -> Iterable[str]:
+        return [certificate.id for certificate in view.all(WebCertificate)]
+
+    def keys(self, change: ObjectChange) -> Iterable[str]:
+        if isinstance(change.object, WebCertificate):
+            return (change.object.id,)
+        if not any(affected_proxy_object_ids(change)):
+            return ()
+        view = self._store.view()  # a route may use an idle certificate again, or the CA may have changed
+        return [cert.id for cert in view.all(WebCertificate) if desired.renewal_due_time(view, cert) <= view.now]
 
     async def sync(self, key: str) -> float | None:
         view = self._store.view()
         if (certificate := view.get(WebCertificate, key)) is None:
             self._next_ari_check.pop(key, None)
             return None
+        if not (names := names_in_use(view, certificate)):
+            return POLL_INTERVAL
         if (remaining := (desired.next_acme_order_time(view, certificate) - view.now).total_seconds()) > 0:
             await self._check_renewal_info(certificate)
             return min(remaining, POLL_INTERVAL)
-        if names := desired.hostnames_still_needed(certificate, desired.hostnames_needing_certificates(view)):
-            await self._issue_or_record_failure(certificate, names)
-        return BATCH_DELAY  # without names, the planner is about to delete the record
+        if idle := {*certificate.spec.names} - {*names}:
+            await update_certificate(
+                self._store, key, lambda cert: map(PutObject, desired.split_certificate(cert, idle, self._vault))
+            )
+        elif not certificate.failures:
+            await self._issue_or_record_failure(certificate)
+        elif len(self._retrying) < MAX_CONCURRENT_RETRIES:
+            self._retrying.add(key)
+            try:
+                await self._issue_or_record_failure(certificate)
+            finally:
+                self._retrying.remove(key)
+        return BATCH_DELAY
 
     async def record_failure(self, key: str, message: str) -> None:
         view = self._store.view()
-        certificate, now = view.get(WebCertificate, key), view.now
+        certificate = view.get(WebCertificate, key)
         # If no order is due, the failure came from a renewal information request and is not recorded.
-        if certificate and desired.next_acme_order_time(view, certificate) <= now:
-            await update_certificate(self._store, key, lambda cert: desired.record_order_failure(cert, now, message))
+        if certificate and desired.next_acme_order_time(view, certificate) <= view.now:
+            await self._record_order_failure(key, AcmeError(message))
+
+    async def _record_order_failure(self, id: str, error: AcmeError) -> None:
+        now = self._store.view().now
+        await update_certificate(
+            self._store, id, lambda cert: desired.record_order_failure(cert, now, error, self._vault)
+        )
 
     async def _check_renewal_info(self, certificate: WebCertificate) -> None:
         now = asyncio.get_running_loop().time()
-        if certificate.chain and now >= self._next_ari_check.get(certificate.id, now):
+        if certificate.chain and not certificate.error and now >= self._next_ari_check.get(certificate.id, now):
             self._next_ari_check[certificate.id] = now + ARI_CHECK_INTERVAL
             issuing = await asyncio.to_thread(import_module, ISSUING_MODULE)
             with suppress(ShoalError):  # on failure, keep the planned renewal time
                 await issuing.apply_renewal_info(self._store, self._vault, certificate)
 
-    async def _issue_or_record_failure(self, certificate: WebCertificate, names: list[str]) -> None:
+    async def _issue_or_record_failure(self, certificate: WebCertificate) -> None:
         issuing = await asyncio.to_thread(import_module, ISSUING_MODULE)
+        config = get_web_config(self._store.view())
         try:
-            await issuing.obtain_acme_certificate(self._store, self._vault, certificate, names)
+            await issuing.obtain_acme_certificate(self._store, self._vault, certificate)
         except AcmeError as error:
-            log.warning("failed to obtain certificate", names=names, reason=error.message)
-            now, failure = self._store.view().now, (error.message, error.failed_names, error.retry_after)
-            await update_certificate(
-                self._store, certificate.id, lambda cert: desired.record_order_failure(cert, now, *failure)
-            )
+            log.warning("failed to obtain certificate", names=certificate.spec.names, reason=error.message)
+            if not desired.have_order_settings_changed(config, get_web_config(self._store.view())):
+                await self._record_order_failure(certificate.id, error)
 
 
 def _has_node_support_changed(change: ObjectChange) -> bool:

@@ -12,18 +12,42 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from ipaddress import ip_address
 
+from common.aio.daemon_thread import run_in_daemon_thread
 from common.errors import InvalidArgument
 from common.net.error_messages import describe_request_error
-from manager.controllers.certificates.account import AcmeError, TxtRecord
+from manager.controllers.certificates.account import AcmeError, RecordPublisher, TxtRecord
 
 DEFAULT_PROPAGATION_DELAY = 30.0  # seconds for a record to reach all of a provider's servers
-EXEC_TIMEOUT = 120  # seconds
+PROVIDER_TIMEOUT = 120  # seconds for an executable or a provider's API to change one record
 DNS_UPDATE_TIMEOUT = 10  # seconds
 TTL = 60
 MAX_PROPAGATION_DELAY = 3600  # seconds
 _RFC_2136_REQUIRED_SETTINGS = ("server", "zone", "key", "secret")
 RFC_2136 = "rfc2136"
 RecordUpdater = Callable[[str, TxtRecord], None]  # the action is "add" or "remove"
+
+
+class _ProviderTimeoutError(AcmeError):
+    """The DNS provider did not respond, so further calls would only delay the order."""
+
+
+def validate_dns_provider(dns: str) -> None:
+    """Raise InvalidArgument unless `dns` is an executable's path or a provider that this manager can use."""
+    if dns.startswith("/") or dns == RFC_2136:
+        return
+    from lexicon._private.discovery import find_providers  # slow to import and rarely needed
+
+    is_installed = find_providers()
+    if dns not in is_installed:
+        names = ", ".join(sorted((*is_installed, RFC_2136)))
+        raise InvalidArgument(
+            f"unknown DNS provider {dns!r}: use the absolute path of an executable, or one of {names}"
+        )
+    if not is_installed[dns]:
+        raise InvalidArgument(
+            f"DNS provider {dns} needs additional Python packages: run "
+            f"`PIPX_HOME=/opt/pipx pipx inject --force shoal 'dns-lexicon[{dns}]'` on every manager"
+        )
 
 
 def validate_dns_settings(dns: str, settings: Mapping[str, str]) -> None:
@@ -56,7 +80,7 @@ def _require_number(settings: Mapping[str, str], name: str, parse: Callable[[str
 
 
 @contextmanager
-def dns_challenge_publisher(dns: str, settings: Mapping[str, str]) -> Iterator[Callable[[Sequence[TxtRecord]], None]]:
+def dns_challenge_publisher(dns: str, settings: Mapping[str, str]) -> Iterator[RecordPublisher]:
     """Yield a function that publishes TXT records, and remove the records on exit.
 
     `dns` is a provider name or the path of an executable on the managers. `settings` holds its options, plus `wait`, the
@@ -64,20 +88,33 @@ def dns_challenge_publisher(dns: str, settings: Mapping[str, str]) -> Iterator[C
     """
     factory = _exec_updater if dns.startswith("/") else _rfc2136_updater if dns == RFC_2136 else _lexicon_updater
     update = factory(dns, settings)
-    added: list[TxtRecord] = []
+    attempted: list[TxtRecord] = []
 
-    def publish(records: Sequence[TxtRecord]) -> None:
-        for record in records:
-            added.append(record)
-            update("add", record)
-        time.sleep(float(settings.get("wait", DEFAULT_PROPAGATION_DELAY)))
+    def publish(records: Sequence[TxtRecord]) -> dict[TxtRecord, str]:
+        failures: dict[TxtRecord, str] = {}
+        for index, record in enumerate(records):
+            try:
+                update("add", record)
+            except _ProviderTimeoutError as error:
+                failures |= dict.fromkeys(records[index:], error.message)
+                break
+            except AcmeError as error:
+                failures[record] = error.message
+            attempted.append(record)
+        if len(failures) < len(records):
+            time.sleep(float(settings.get("wait", DEFAULT_PROPAGATION_DELAY)))
+        return failures
 
     try:
         yield publish
     finally:
-        for record in added:
-            with suppress(AcmeError):  # a leftover record is harmless
+        for record in attempted:
+            try:
                 update("remove", record)
+            except _ProviderTimeoutError:
+                break
+            except AcmeError:
+                continue  # a leftover record is harmless
 
 
 def _exec_updater(path: str, settings: Mapping[str, str]) -> RecordUpdater:
@@ -87,9 +124,11 @@ def _exec_updater(path: str, settings: Mapping[str, str]) -> RecordUpdater:
         env = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", **settings}
         try:
             result = subprocess.run(
-                [path, action, *record], env=env, capture_output=True, timeout=EXEC_TIMEOUT, check=False
+                [path, action, *record], env=env, capture_output=True, timeout=PROVIDER_TIMEOUT, check=False
             )
-        except (OSError, subprocess.TimeoutExpired) as error:
+        except subprocess.TimeoutExpired:
+            raise _timeout_error(path, action, record) from None
+        except OSError as error:
             raise AcmeError(f"{path} failed to {action} DNS record {record[0]}: {error}") from None
         if result.returncode:
             output = (result.stderr or result.stdout).decode(errors="replace").strip()[-300:]
@@ -137,31 +176,51 @@ def _rfc2136_updater(_: str, settings: Mapping[str, str]) -> RecordUpdater:
 
 
 def _lexicon_updater(name: str, settings: Mapping[str, str]) -> RecordUpdater:
-    def change(action: str, record: TxtRecord) -> None:
-        from lexicon.client import Client  # slow to import and rarely needed
-        from lexicon.config import ConfigResolver
+    """Return an updater that calls a provider's API. Most providers set no timeout, so a call that hangs is abandoned."""
 
-        options = {key: value for key, value in settings.items() if key not in ("wait", "zone")}
-        config = {
-            "provider_name": name,
-            "domain": record[0].removeprefix("_acme-challenge."),
-            "resolve_zone_name": True,
-            **({"delegated": settings["zone"]} if "zone" in settings else {}),
-            name: options,
-        }
+    def change(action: str, record: TxtRecord) -> None:
+        call = run_in_daemon_thread(
+            lambda: _call_lexicon_provider(name, settings, action, record), f"DNS provider {name}"
+        )
         try:
-            with Client(ConfigResolver().with_dict(config)) as client:  # type: ignore[no-untyped-call]
-                method = client.create_record if action == "add" else client.delete_record
-                method(rtype="TXT", name=record[0], content=record[1])
-        except Exception as error:  # noqa: BLE001 each provider raises its own
-            raise AcmeError(
-                f"{name} failed to {action} DNS record {record[0]}: {describe_request_error(error)}"
-            ) from None
+            error = call.exception(PROVIDER_TIMEOUT)
+        except TimeoutError:
+            raise _timeout_error(name, action, record) from None
+        if error is not None:
+            raise AcmeError(f"{name} failed to {action} DNS record {record[0]}: {describe_request_error(error)}")
 
     return change
 
 
-def dns_provider_names() -> list[str]:
-    from lexicon._private.discovery import find_providers
+def _call_lexicon_provider(name: str, settings: Mapping[str, str], action: str, record: TxtRecord) -> None:
+    """Change a record. This bypasses lexicon's Client, which always derives the zone from DNS or the public suffix list."""
+    from lexicon._private.discovery import load_provider_module
+    from lexicon.config import ConfigResolver
 
-    return sorted((*find_providers(), RFC_2136))
+    validate_dns_provider(name)  # another manager may have accepted the setting
+    options = {key: value for key, value in settings.items() if key not in ("wait", "zone")}
+    config = {"provider_name": name, "domain": _find_zone(record[0], settings), name: options}
+    provider = load_provider_module(name).Provider(ConfigResolver().with_dict(config))  # type: ignore[no-untyped-call]
+    provider.authenticate()
+    try:
+        method = provider.create_record if action == "add" else provider.delete_record
+        method(rtype="TXT", name=record[0], content=record[1])
+    finally:
+        provider.cleanup()
+
+
+def _find_zone(record_name: str, settings: Mapping[str, str]) -> str:
+    import dns.resolver
+
+    zone = settings.get("zone", "").rstrip(".").lower()
+    if not zone:
+        return dns.resolver.zone_for_name(record_name.removeprefix("_acme-challenge.")).to_text(omit_final_dot=True)
+    if not f".{record_name}".endswith(f".{zone}"):
+        raise AcmeError(f"the name is outside the zone {zone}")
+    return zone
+
+
+def _timeout_error(provider: str, action: str, record: TxtRecord) -> _ProviderTimeoutError:
+    return _ProviderTimeoutError(
+        f"{provider} failed to {action} DNS record {record[0]}: timed out after {PROVIDER_TIMEOUT}s"
+    )

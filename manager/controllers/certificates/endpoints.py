@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from ipaddress import ip_network
 from typing import Any
@@ -19,8 +20,10 @@ from common.web.service_routes import covers_hostname
 from manager.api.base import Endpoints
 from manager.api.traefik_setting import traefik_setting_updates
 from manager.api.web import PATH
-from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID, get_web_config
+from manager.controllers.certificates.desired import apply_settings_change
+from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID
 from manager.state.vault import Vault
+from manager.state.web_certificates import get_web_config, names_in_use
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support
 
@@ -73,13 +76,14 @@ class WebSettingsApi(Endpoints):
 
     async def update(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, WebSettingsRequest)
-        _check_settings(body)
+        await asyncio.to_thread(_check_settings, body)  # it may import large libraries
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             check_managers_support(view, WEB, "web routes")
             (cluster,) = view.all(Cluster)
             cluster = replace(cluster, web=_apply_settings(cluster.web, body, self._context.vault))
-            return [PutObject(cluster), *traefik_setting_updates(view, cluster)], None
+            retries = apply_settings_change(view, get_web_config(view), cluster.web)
+            return [PutObject(cluster), *retries, *traefik_setting_updates(view, cluster)], None
 
         return await self._commit_and_respond(build)
 
@@ -88,7 +92,7 @@ class WebSettingsApi(Endpoints):
         name = request.query.get("name", "").strip().lower()
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
-            matches = [cert for cert in view.all(WebCertificate) if covers_hostname(cert.spec.names, name)]
+            matches = [cert for cert in view.all(WebCertificate) if covers_hostname(names_in_use(view, cert), name)]
             if not matches:
                 raise NotFound(f"no ACME certificate found for {name}: list routes with `shoal web ls`")
             return [PutObject(replace(cert, retry_at=EPOCH, renew_at=EPOCH)) for cert in matches], None
@@ -121,7 +125,7 @@ def _apply_settings(config: WebConfig, request: WebSettingsRequest, vault: Vault
     if request.labels is not None:
         fields["traefik"] = request.labels == "traefik"
     changed = replace(config, **fields)
-    if (changed.directory, changed.binding) != (config.directory, config.binding):
+    if (changed.directory_url, changed.binding) != (config.directory_url, config.binding):
         changed = replace(changed, account="", sealed_account_key=b"", thumbprint="")
     return changed
 
@@ -138,10 +142,10 @@ def _check_settings(request: WebSettingsRequest) -> None:
             raise InvalidArgument("invalid CA roots: expected PEM-encoded certificates") from None
     if request.binding and not request.binding_key:
         raise InvalidArgument(f"external account binding {request.binding} requires the key issued by the CA")
-    if request.dns and not request.dns.startswith("/") and request.dns not in (providers := _dns_providers()):
-        raise InvalidArgument(
-            f"unknown DNS provider {request.dns!r}: use the absolute path of an executable, or one of {', '.join(providers)}"
-        )
+    if request.dns:
+        from manager.controllers.certificates.dns01 import validate_dns_provider
+
+        validate_dns_provider(request.dns)
     for network in request.trusted or ():
         try:
             ip_network(network)
@@ -149,9 +153,3 @@ def _check_settings(request: WebSettingsRequest) -> None:
             raise InvalidArgument(f"invalid network {network!r}: {error}") from None
     if request.labels not in (None, *LABEL_FORMATS):
         raise InvalidArgument(f"unknown label format {request.labels!r}: only traefik is supported")
-
-
-def _dns_providers() -> list[str]:
-    from manager.controllers.certificates.dns01 import dns_provider_names
-
-    return dns_provider_names()

@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from common.model import Cluster, WebCertificate, WebConfig
 from common.model.web import WEB_SECRET_CONTEXTS
-from manager.store.base import Change, PutObject, Store, StoreView
+from manager.state.web_certificates import get_web_config
+from manager.store.base import Change, PutObject, Store
 from manager.store.retry import commit_with_retry
 
 ACCOUNT_KEY_SEAL_ID, BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID = (
@@ -30,7 +31,3 @@ async def update_web_config(store: Store, change: Callable[[WebConfig], WebConfi
         store, lambda view: [PutObject(replace(c, web=change(c.web))) for c in view.all(Cluster)], leading=True
     )
     return get_web_config(store.view())
-
-
-def get_web_config(view: StoreView) -> WebConfig:
-    return next((cluster.web for cluster in view.all(Cluster)), WebConfig())

@@ -285,7 +285,9 @@ async def test_route_certificate_and_proxy_failures_are_reported() -> None:
     unissued = WebCertificate(id="a", spec=WebCertificateSpec(name="a.example", names=["a.example"]), error="timed out")
     objects = [proxy_node, expiring, fresh, make_certificate("e.example", since=-80, until=10)]
     assert await run_check(checks.check_web, *objects) == [], "no service has a route"
-    objects.append(Service(id="s", spec=ServiceSpec(name="web", web=[WebRoute(host="a.example")])))
+    routes = [WebRoute(host=f"{name}.example") for name in "abcde"]
+    objects.append(Service(id="s", spec=ServiceSpec(name="web", web=routes)))
+    objects.append(make_certificate("unused.example", since=-89, until=1, trouble="no DNS"))
 
     certificate_finding, proxy_finding = await run_check(checks.check_web, *objects)
     assert (certificate_finding.level, proxy_finding.node, proxy_finding.text) == (

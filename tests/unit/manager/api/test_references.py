@@ -98,10 +98,28 @@ async def test_volume_of_an_unused_slot_survives_a_prune_but_can_be_removed_by_n
     assert (await manager.call("DELETE", "/shoal/v1/cluster/volumes/data-2"))[0] == 204
 
 
-async def test_hostname_of_the_previous_spec_still_needs_its_certificate(manager: Api) -> None:
-    for host in ("old.example.com", "new.example.com"):
-        await deploy(manager, {"web": {"deploy": {"labels": {"shoal.web": f"{host}:80"}}}})
-    assert await holders(manager, "certificate", "old.example.com") == [("shop_web", "rollback")]
+@pytest.mark.parametrize(
+    "service",
+    [
+        {"x-shoal": {"web": {"address": "new.example.com:80", "redirect_from": ["old.example.com"]}}},
+        {"deploy": {"labels": {"shoal.web": "old.example.com:80"}}},
+        {
+            "labels": {
+                "traefik.enable": "true",
+                "traefik.http.routers.a.rule": "Host(`old.example.com`)",
+                "traefik.http.routers.a.tls": "true",
+            }
+        },
+    ],
+)
+async def test_hostname_that_a_rollback_can_reach_still_needs_its_certificate(
+    manager: Api, service: dict[str, Any]
+) -> None:
+    await manager.call("POST", "/shoal/v1/cluster/web/settings", {"Labels": "traefik"})
+    await deploy(manager, {"web": service})
+    for command, holder in (("a", "shop_web"), ("b", "shop")):
+        await deploy(manager, {"web": {"command": [command]}})
+        assert await holders(manager, "certificate", "old.example.com") == [(holder, "rollback")]
 
 
 async def test_unknown_kind_is_rejected(manager: Api) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 from base64 import b64encode
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -13,8 +14,10 @@ from common.model.feature_gates import ROUTE_OPTIONS, SUPPORTED_FEATURES
 from common.model.node import EngineDescription
 from common.model.web import ProxyListenConfig
 from manager.api.web import PATH
-from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID, get_web_config
+from manager.api.web_doctor import check_custom_certificates
+from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID
 from manager.dispatcher.dispatcher import Dispatcher
+from manager.state.web_certificates import get_web_config
 from manager.store.base import PutObject
 from tests.harness.certificates import CertificateAuthority
 from tests.unit.manager.api.api import NODE, Api
@@ -209,7 +212,9 @@ async def test_route_with_custom_certificate_reports_its_status(manager: Api, tm
         return (await manager.get(PATH))[-1]
 
     def issue_pem(name: str, days: tuple[int, int]) -> str:
-        return "".join(file.read_text() for file in reversed(ca.issue(name, use="server", days=days)))
+        return "".join(
+            file.read_text() for file in reversed(ca.issue(name, use="server", host="*.example.com", days=days))
+        )
 
     good = await create_route(issue_pem("good", (1, 89)), Strip=True, Rate="20/s", Users=["ann:$2y$05$x"])
     assert good["Settings"] == {"Certificate": "pair0", "Strip": True, "Rate": "20/s", "Users": ["ann"]}
@@ -226,13 +231,44 @@ async def test_route_with_custom_certificate_reports_its_status(manager: Api, tm
 async def test_custom_certificate_is_the_one_that_matches_the_key(manager: Api, tmp_path: Path) -> None:
     ca = CertificateAuthority(tmp_path / "ca")
     other, _ = (file.read_text() for file in ca.issue("other", use="server", days=(80, 10)))
-    own, key = (file.read_text() for file in ca.issue("own", use="server", days=(1, 89)))
+    own, key = (file.read_text() for file in ca.issue("own", use="server", host="a.example.com", days=(1, 89)))
     for name, text in (("a", other + own + key), ("b", other + key)):
         await manager.post("/secrets/create", {"Name": name, "Data": b64encode(text.encode()).decode()})
         await create(manager, name, Web=[{"Host": f"{name}.example.com", "Certificate": name}])
     reordered, mismatched = await manager.get(PATH)
     assert reordered["Troubles"] == [NO_TASK]
     assert mismatched["Troubles"][1].startswith("secret b contains no valid certificate")
+
+
+async def test_custom_certificate_for_another_hostname_is_reported_for_every_path(manager: Api, tmp_path: Path) -> None:
+    files = CertificateAuthority(tmp_path / "ca").issue("own", use="server", host="other.example.com", days=(1, 89))
+    pem = b"".join(file.read_bytes() for file in files)
+    await manager.post("/secrets/create", {"Name": "own", "Data": b64encode(pem).decode()})
+    await create(manager, "web", Web=[{**SHOP, "Certificate": "own"}, {**SHOP, "Path": "/api"}])
+    error = "the certificate of secret own is not valid for shop.example.com"
+    assert [error in " ".join(route["Troubles"]) for route in await manager.get(PATH)] == [True, True]
+    (finding,) = await check_custom_certificates(manager.store.view(), manager.vault.unseal_secret)
+    assert finding.text == error
+
+
+@pytest.mark.parametrize(
+    ("days_left", "directory", "errors"),
+    [
+        (1, "", []),
+        (-1, "", ["the certificate has expired, and renewal is pending"]),
+        (1, "https://staging.example/dir", ["the certificate is from the previous CA, and renewal is pending"]),
+    ],
+)
+async def test_route_is_ok_only_with_an_unexpired_certificate_from_the_current_ca(
+    manager: Api, days_left: int, directory: str, errors: list[str]
+) -> None:
+    await create(manager, "web", Web=[SHOP])
+    spec = WebCertificateSpec(name="shop.example.com", names=["shop.example.com"])
+    expiry = manager.store.view().now + timedelta(days=days_left)
+    issued = WebCertificate(id="c1", spec=spec, chain="pem", not_after=expiry, directory=directory)
+    await manager.store.commit([PutObject(issued)])
+    [route] = await manager.get(PATH)
+    assert route["Troubles"] == [NO_TASK, *errors]
 
 
 async def test_route_list_reports_certificate_errors_of_redirect_hostnames(manager: Api) -> None:

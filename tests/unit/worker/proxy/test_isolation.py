@@ -9,6 +9,7 @@ from common.limits import MAX_ERROR_PAGE_SIZE
 from common.model import Certificate, WebRoute
 from common.model.service import SECOND
 from common.protocol.wire import Backend, ServiceEndpoint, WebSettings
+from tests.harness.certificates import CertificateAuthority
 from tests.harness.haproxy import haproxy_config_errors
 from worker.proxy import isolation, sites
 from worker.proxy.certificates import normalize_pem, select_certificates
@@ -105,6 +106,16 @@ def test_custom_certificate_serves_only_the_routes_that_reference_it(foreign_nam
     selected, errors = select_certificates((SHOP, own), certificates, lambda name: b"", LocalCA(tmp_path))
     assert selected["own.example.com"] == normalize_pem(pem) != selected["shop.example.com"]
     assert errors == {}
+
+
+@pytest.mark.parametrize("newer", ["shop.example.com", "*.example.com"])
+def test_newer_of_an_exact_and_a_wildcard_certificate_is_served(newer: str, tmp_path: Path) -> None:
+    ca, certificates = CertificateAuthority(tmp_path / "ca"), {}
+    for name in ("shop.example.com", "*.example.com"):
+        chain, key = ca.issue("leaf", use="server", host=name, days=(1, 89) if name == newer else (91, -1))
+        certificates[name] = Certificate(names=[name], chain=chain.read_text(), key=key.read_text())
+    selected, _ = select_certificates((SHOP,), certificates, lambda name: b"", LocalCA(tmp_path))
+    assert selected["shop.example.com"].startswith(certificates[newer].chain.encode())
 
 
 def test_reported_errors_are_bounded() -> None:

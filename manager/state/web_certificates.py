@@ -1,0 +1,59 @@
+"""Answers which ACME certificates are in use, and which one serves a hostname."""
+
+from __future__ import annotations
+
+from common.model import Cluster, Service, WebCertificate, WebConfig
+from common.web.service_routes import covers_hostname
+from manager.state.references import find_references
+from manager.store.base import StoreView
+from manager.store.resource_keys import resource_key
+
+
+def get_web_config(view: StoreView) -> WebConfig:
+    return next((cluster.web for cluster in view.all(Cluster)), WebConfig())
+
+
+def hostnames_needing_certificates(view: StoreView) -> list[str]:
+    """Return the hostnames for which the current routes need an ACME certificate."""
+    prefix = resource_key("certificate", "")
+    return sorted(key.removeprefix(prefix) for key in view.sizes(Service, "uses") if key.startswith(prefix))
+
+
+def is_certificate_referenced(view: StoreView, certificate: WebCertificate) -> bool:
+    """Return whether a route needs the certificate, now or after a rollback."""
+    hosts = (host for name in certificate.spec.names for host in _dependent_hostnames(view, name))
+    return any(find_references(view, "certificate", host) for host in hosts)
+
+
+def names_in_use(view: StoreView, certificate: WebCertificate) -> list[str]:
+    """Return the certificate's names that current routes need. Only these are renewed and monitored."""
+
+    def is_routed(host: str) -> bool:
+        return any(reference.is_active for reference in find_references(view, "certificate", host))
+
+    return [name for name in certificate.spec.names if any(map(is_routed, _dependent_hostnames(view, name)))]
+
+
+def _dependent_hostnames(view: StoreView, name: str) -> list[str]:
+    """Return the name itself and, for a wildcard, the hostnames that it covers and that have no separate certificate."""
+    if not name.startswith("*."):
+        return [name]
+    certified = {host for certificate in view.all(WebCertificate) for host in certificate.spec.names}
+    hosts = hostnames_needing_certificates(view)
+    return [name, *(host for host in hosts if host not in certified and covers_hostname([name], host))]
+
+
+def find_serving_certificate(view: StoreView, host: str) -> WebCertificate | None:
+    """Return the certificate that nodes present for `host`, which is the one issued last, or else the one on order."""
+    matches = (cert for cert in view.all(WebCertificate) if covers_hostname(cert.spec.names, host))
+    return max(matches, key=lambda cert: (cert.not_before, host in cert.spec.names), default=None)
+
+
+def is_from_previous_ca(view: StoreView, certificate: WebCertificate) -> bool:
+    return certificate.directory not in ("", get_web_config(view).directory_url)
+
+
+def is_overdue(view: StoreView, certificate: WebCertificate) -> bool:
+    """Return whether orders are failing and the certificate is missing, from a previous CA, or in the last quarter of its lifetime."""
+    remaining, lifetime = certificate.not_after - view.now, certificate.not_after - certificate.not_before
+    return bool(certificate.error) and (remaining < lifetime / 4 or is_from_previous_ca(view, certificate))
