@@ -17,10 +17,10 @@ from manager.api.base import Endpoints
 from manager.api.cluster_checks import ClusterCheckInput
 from manager.scheduling.scheduler.filters import NodeFilterPipeline, is_schedulable, node_filters_for_task
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
+from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT
 from manager.state.disruption import find_unhealthy_sibling_task
 from manager.state.lookup import node_name, require_object, unique_node_name
 from manager.state.slots import is_job, runs_at_most_once, should_task_run
-from manager.state.volume_topology import ADD_MANAGERS_HINT
 from manager.state.volumes import describe_nodes, find_volume_placement, has_replica, is_node_ready, local_volume_names
 from manager.store.base import StoreView
 from manager.store.indices import placement_node_ids

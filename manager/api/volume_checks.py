@@ -8,9 +8,9 @@ from datetime import timedelta
 from common.model import Service, VolumePlacement
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding
 from manager.scheduling.scheduler.replicas import has_current_replica, replica_shortage_reason, replication_lag
+from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
 from manager.state.lookup import node_name, summarize_names
 from manager.state.volume_losses import describe_volume_loss, suggest_loss_remedy
-from manager.state.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
 from manager.state.volumes import (
     find_stranded_volumes,
     find_volume_conflict,

@@ -8,7 +8,7 @@ from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import ServiceSpec
 from common.web.service_routes import traefik_routes
 from manager.scheduling.scheduler.placement import spread_preference_warnings
-from manager.state.volume_topology import replication_warnings
+from manager.scheduling.scheduler.volume_topology import replication_warnings
 from manager.state.volumes import shared_volume_warnings
 from manager.store.base import StoreView
 from manager.validation.ignored_settings import ignored_setting_warnings

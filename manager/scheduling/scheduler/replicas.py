@@ -14,9 +14,9 @@ from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.text.sizes import format_size
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
+from manager.scheduling.scheduler.volume_topology import find_sole_manager
 from manager.state.lookup import node_name, summarize_names
 from manager.state.volume_lineage import find_replica_states
-from manager.state.volume_topology import find_sole_manager
 from manager.state.volumes import colocated_volumes, is_node_ready, services_pinned_to_volume
 from manager.store.base import StoreView
 
