@@ -1,4 +1,4 @@
-"""Measures `shoal cluster recover` of a 2 GB volume, compared with `restic restore` of the same snapshots.
+"""Measures `shoal cluster recover` of a 1 GB volume, compared with `restic restore` of the same snapshots.
 
 Both read one directory repository and write to a new lab host's ext4 disk, with a cold restic cache. A recovery returns once its data
 is on disk, so restic's time includes a sync.
@@ -18,7 +18,7 @@ from examples.lab.host import Host
 from tests.harness.lab import lab
 
 DISK = "/var/tmp"
-FILES, FILE_SIZE = 2000, 10**6  # bytes
+FILES, FILE_SIZE = 1000, 10**6  # bytes
 ROUNDS = 3
 TIMEOUT = 900  # seconds
 _IMAGE = "localhost:5000/db:1"

@@ -24,6 +24,7 @@ from common.model.feature_gates import (
     AUTOSCALE,
     BACKUP_TARGETS,
     CANARY,
+    CLUSTER_BACKUPS,
     CONTAINER_EXTENSIONS,
     INTERVAL_SCHEDULES,
     REBALANCING,
@@ -109,6 +110,8 @@ def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str
             parts.append(f"{label} ({summarize_names(names)})")
     if REBALANCING not in features and any(item.auto_rebalance or item.rebalancing_since for item in view.all(Cluster)):
         parts.append("rebalancing (swarm update --rebalance)")
+    if CLUSTER_BACKUPS not in features and any(item.backup_plan for item in view.all(Cluster)):
+        parts.append("scheduled cluster backups (cluster backup-schedule)")
     return " and ".join(parts)
 
 
