@@ -1,4 +1,4 @@
-"""Records the progress of a recovery, so that a second attempt can tell its own volumes from those that it must not touch."""
+"""Records the progress of a recovery, so that a second attempt can distinguish its own volumes from those that it must not touch."""
 
 from __future__ import annotations
 
