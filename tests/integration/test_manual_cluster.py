@@ -123,7 +123,7 @@ def test_backup_guide_recovers_from_each_disaster(shared_directory: Path) -> Non
             until(
                 lambda: "BACKUP" in manager.shoal("volume", "ls", "--cluster"), "a backup starts", timeout=60, every=2
             )
-            assert "no errors were found" in reader.run_through("shoal volume check")
+            assert "no errors were found" in reader.run_through("shoal volume check spare")
             reader.run_block("cat > s3.env", offsite)
             reader.run("shoal volume move shop_uploads worker1; shoal volume backup shop_uploads --to offsite")
             recovery = _follow_recovery_guide(hosts)
