@@ -15,19 +15,21 @@ class CommandEntry:
     """Describes a command or a command group.
 
     `target` is "module:attribute", or a nested table for a group. `section` is the heading in the help, or "" for a hidden alias.
+    A group's `options` names the declaration of the options that go before its commands. That function returns the new session.
     """
 
-    def __init__(self, target: str | dict[str, CommandEntry], summary: str, section: str = "Commands") -> None:
-        self.target, self.summary, self.section = target, summary, section
+    def __init__(
+        self, target: str | dict[str, CommandEntry], summary: str, section: str = "Commands", options: str = ""
+    ) -> None:
+        self.target, self.summary, self.section, self.options = target, summary, section, options
 
     def in_section(self, section: str) -> CommandEntry:
-        return CommandEntry(self.target, self.summary, section)
+        return CommandEntry(self.target, self.summary, section, self.options)
 
 
 def load_command(entry: CommandEntry) -> CliCommand:
-    """Import and return the command of an entry that is not a group."""
-    assert isinstance(entry.target, str)
-    module, _, attribute = entry.target.partition(":")
+    """Import and return an entry's command, or the options of a group that has some."""
+    module, _, attribute = (entry.target if isinstance(entry.target, str) else entry.options).partition(":")
     __import__(module)
     command: CliCommand = getattr(sys.modules[module], attribute)
     command.summary = entry.summary
@@ -245,6 +247,23 @@ STACK = {
     "services": CommandEntry(f"{_STACK}.manage:services", "List the services of a stack"),
 }
 
+_COMPOSE = "cli.commands.compose"
+COMPOSE = {
+    "build": CommandEntry(f"{_COMPOSE}.images:build", "Build the images of services"),
+    "config": CommandEntry(f"{_COMPOSE}.config:config", "Show the project after merging and interpolation"),
+    "cp": CommandEntry(f"{_COMPOSE}.containers:cp", "Copy files between a service and the local filesystem"),
+    "down": CommandEntry(f"{_STACK}.up:down", "Stop and remove what `shoal up` deployed"),
+    "exec": CommandEntry(f"{_COMPOSE}.containers:execute", "Run a command in a running task of a service"),
+    "logs": CommandEntry(f"{_COMPOSE}.services:logs", "Show the logs of services"),
+    "ps": CommandEntry(f"{_COMPOSE}.containers:ps", "List the containers of services on all nodes"),
+    "pull": CommandEntry(f"{_COMPOSE}.images:pull", "Download the images of services"),
+    "restart": CommandEntry(f"{_COMPOSE}.services:restart", "Restart services"),
+    "start": CommandEntry(f"{_COMPOSE}.services:start", "Start stopped services"),
+    "stop": CommandEntry(f"{_COMPOSE}.services:stop", "Stop services without removing them"),
+    "up": CommandEntry(f"{_STACK}.up:up", "Build and deploy a compose project, and follow its logs"),
+    "watch": CommandEntry(f"{_STACK}.watch:watch", "Watch files and sync changes to running tasks"),
+}
+
 CONTEXT = {
     "create": CommandEntry(f"{_CTX}:create", "Create a context"),
     "import": CommandEntry(f"{_CTX}:import_", "Import a context from a user's context file"),
@@ -296,10 +315,10 @@ def _top_level_entries(
 
 
 ROOT = {
-    "up": CommandEntry(f"{_STACK}.up:up", "Build and deploy a compose project, and follow its logs", COMMON),
+    "up": COMPOSE["up"].in_section(COMMON),
     "plan": CommandEntry(f"{_STACK}.up:plan", "Show what `shoal up` would change", COMMON),
-    "down": CommandEntry(f"{_STACK}.up:down", "Stop and remove what `shoal up` deployed", COMMON),
-    "watch": CommandEntry(f"{_STACK}.watch:watch", "Watch files and sync changes to running tasks", COMMON),
+    "down": COMPOSE["down"].in_section(COMMON),
+    "watch": COMPOSE["watch"].in_section(COMMON),
     "run": CONTAINER["run"].in_section(COMMON),
     "exec": CONTAINER["exec"].in_section(COMMON),
     "ps": CONTAINER["ls"].in_section(COMMON),
@@ -317,6 +336,9 @@ ROOT = {
     "doctor": CommandEntry(f"{_S}.doctor:doctor", "Diagnose and repair problems in the cluster and its nodes", COMMON),
     "dashboard": CommandEntry("cli.commands.dashboard:dashboard", "Open the web dashboard", COMMON),
     "builder": CommandEntry(BUILDER, "Manage the image builder", MANAGEMENT),
+    "compose": CommandEntry(
+        COMPOSE, "Manage a project with the commands of Docker Compose", MANAGEMENT, f"{_COMPOSE}.group:options"
+    ),
     "container": CommandEntry(
         _with_aliases(CONTAINER, list="ls", ps="ls", remove="rm"), "Manage containers", MANAGEMENT
     ),

@@ -35,7 +35,10 @@ class LazyCommandGroup(click.Group):
         if entry is None:
             return None
         if isinstance(entry.target, dict):
-            return LazyCommandGroup(name=cmd_name, table=entry.target, help=entry.summary)
+            group = LazyCommandGroup(name=cmd_name, table=entry.target, help=entry.summary)
+            if entry.options:
+                _add_group_options(group, load_command(entry))
+            return group
         return ClickCommand(cmd_name, load_command(entry))
 
     def resolve_command(
@@ -167,6 +170,14 @@ def _to_click_callback(
             raise click.BadParameter(error.message, ctx, param) from None
 
     return call
+
+
+def _add_group_options(group: click.Group, declared: CliCommand) -> None:
+    @click.pass_context
+    def update_session(ctx: click.Context, /, **params: Any) -> None:
+        ctx.obj = declared.function(ctx.obj, **params)
+
+    group.params, group.callback = [*map(_to_click_parameter, declared.parameters)], update_session
 
 
 def create_root_group(declared: CliCommand) -> LazyCommandGroup:

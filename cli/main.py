@@ -10,13 +10,14 @@ from cli.api.errors import EXIT_INTERRUPTED, CliError
 from cli.endpoint import ConnectionOptions
 from cli.escape import escape_controls_keep_newlines
 from cli.flags import fast_parser
-from cli.flags.grammar import CommandContext, UsageError, command, current_invocation, option
+from cli.flags.grammar import CliCommand, CommandContext, UsageError, command, current_invocation, option
 from cli.session import CliSession
 from common.version import VERSION
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from types import TracebackType
+    from typing import Any
 
 
 @command(interspersed=False)
@@ -92,12 +93,10 @@ def _dispatch(args: list[str]) -> int:
 
 def _parse_args(args: list[str]) -> CommandContext | None:
     """Parse the command line with the fast parser. Return None for --version. Raises FallbackToClick."""
-    values, rest = fast_parser.split_options_and_arguments(options, args)
-    context = CommandContext(options, {}, None, "shoal")
-    fast_parser.fill_params(options, values, context)
-    if context.params["version"]:
+    params, rest = _parse_leading_options(options, args)
+    if params["version"]:
         return None
-    table, path = catalog.ROOT, "shoal"
+    table, path, session = catalog.ROOT, "shoal", options.function(**params)
     while rest:
         name = rest.pop(0)
         entry = table.get(name)
@@ -105,11 +104,21 @@ def _parse_args(args: list[str]) -> CommandContext | None:
             break
         path = f"{path} {name}"
         if isinstance(entry.target, str):
-            return fast_parser.parse_command(
-                catalog.load_command(entry), rest, options.function(**context.params), path
-            )
+            return fast_parser.parse_command(catalog.load_command(entry), rest, session, path)
+        if entry.options:
+            group = catalog.load_command(entry)
+            params, rest = _parse_leading_options(group, rest)
+            session = group.function(session, **params)
         table = entry.target
     raise fast_parser.FallbackToClick
+
+
+def _parse_leading_options(declared: CliCommand, args: list[str]) -> tuple[dict[str, Any], list[str]]:
+    """Return the values of the options that precede a command name, and the remaining arguments. Raises FallbackToClick."""
+    values, rest = fast_parser.split_options_and_arguments(declared, args)
+    context = CommandContext(declared, {}, None, "shoal")
+    fast_parser.fill_params(declared, values, context)
+    return context.params, rest
 
 
 def _report_error(message: str, code: int) -> int:

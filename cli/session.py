@@ -8,6 +8,10 @@ from cli.api.address import Endpoint
 from cli.api.client import DaemonClient
 from cli.endpoint import ConnectionOptions, resolve_daemon_endpoint
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from cli.compose.find import ComposeProjectOptions
+
 
 class CliSession:
     """Holds the global options and a lazily created API client. Commands receive it through `@grammar.pass_session`."""
@@ -15,6 +19,7 @@ class CliSession:
     def __init__(self, connection_options: ConnectionOptions, debug: bool = False) -> None:
         self.connection_options = connection_options
         self.debug = debug
+        self.project_options: ComposeProjectOptions | None = None  # set by `shoal compose`
         self._endpoint: Endpoint | None = None
         self._client: DaemonClient | None = None
 

@@ -9,9 +9,20 @@ from cli.flags.grammar import CliCommand
 from common.notation.renamed import REGISTRY_COMMANDS, flag_renames
 from common.text.suggest import closest_match
 
-_PROGRAM_NAMES = ("compose", "docker", "docker-compose", "shoal")  # typed before the command out of habit
+_PROGRAM_NAMES = ("docker", "shoal")  # typed before the command out of habit
 _COMMAND_ALIASES = {"list": "ls", "remove": "rm", "delete": "rm"}
 _ALTERNATIVE_COMMANDS = {
+    "shoal compose images": ["shoal compose config --images"],
+    "shoal compose kill": ["shoal kill SERVICE"],
+    "shoal compose ls": ["shoal stack ls"],
+    "shoal compose port": ["shoal port SERVICE"],
+    "shoal compose push": ["shoal compose build"],
+    "shoal compose rm": ["shoal service rm SERVICE"],
+    "shoal compose scale": ["shoal compose up --scale SERVICE=NUMBER"],
+    "shoal compose stats": ["shoal stats SERVICE"],
+    "shoal compose top": ["shoal top SERVICE"],
+    "shoal compose version": ["shoal version"],
+    "shoal compose wait": ["shoal wait SERVICE"],
     "shoal ls": ["shoal ps", "shoal service ls", "shoal images"],
     "shoal service restart": ["shoal service update --force SERVICE"],
     "shoal service start": ["shoal service scale SERVICE=1"],
@@ -29,6 +40,8 @@ _MAX_SUGGESTIONS = 3
 def unknown_command_message(path: str, table: Mapping[str, CommandEntry], args: Sequence[str]) -> str:
     """Return the error message for args[0], which is not a command in `table`."""
     name = _COMMAND_ALIASES.get(args[0], args[0])
+    if table is ROOT and name == "docker-compose":
+        return f"unknown command: {path} {name}. Did you mean `shoal compose`?"
     if table is ROOT and name in _PROGRAM_NAMES and args[1:] and (matches := _matching_commands(args[1])):
         return f"unknown command: {path} {name}. Did you mean `{matches[0]}`?"
     matches = _ALTERNATIVE_COMMANDS.get(f"{path} {name}") or ([f"{path} {name}"] if name in table else [])

@@ -170,6 +170,9 @@ def _format_commands(table: Mapping[str, CommandEntry], path: tuple[str, ...]) -
                 )
         else:
             yield f"## {' '.join((*path, name))}\n\n{entry.summary}.\n"
+            if entry.options:
+                flags = _format_flag_table(ClickCommand(name, load_command(entry)))
+                yield f"These flags go before the command:\n\n{flags}"
             yield from _format_commands(entry.target, (*path, name))
 
 

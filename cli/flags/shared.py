@@ -41,6 +41,9 @@ task_list_options = option_group(
     no_trunc_option,
     quiet_option,
 )
+stop_timeout_option = grammar.option(
+    "-t", "--timeout", "--time", type=int, help="Seconds to wait before killing the container (-1 to wait indefinitely)"
+)
 force_option = grammar.option("-f", "--force", is_flag=True, help="Do not prompt for confirmation")
 
 

@@ -46,10 +46,15 @@ def start_services_and_wait(client: DaemonClient, services: Iterable[Service]) -
 
 
 def restart_services_in_order(
-    client: DaemonClient, services: Iterable[Service], timeout: int | None, signal: str | None
+    client: DaemonClient,
+    services: Iterable[Service],
+    timeout: int | None,
+    signal: str | None,
+    *,
+    dependents: bool = True,
 ) -> None:
     """Restart containers in place, one at a time, waiting for each to become healthy. Exited tasks run again."""
-    for service in sort_by_dependencies(_with_restart_dependents(client, services)):
+    for service in sort_by_dependencies(_with_restart_dependents(client, services) if dependents else services):
         tasks = running_tasks(client, service)
         for task in tasks:
             container = task_container_id(task)

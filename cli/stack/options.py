@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 from cli.compose.find import ComposeProjectOptions
@@ -9,6 +10,7 @@ from cli.flags import grammar
 from cli.flags.field import option_group
 from cli.flags.shared import names_argument
 from cli.flags.types import OptionValueType
+from cli.session import CliSession
 
 
 def _parse_scale(text: str) -> tuple[str, int]:
@@ -51,6 +53,14 @@ service_options = option_group(
 )
 
 
-def project_options_from(options: dict[str, Any]) -> ComposeProjectOptions:
-    selectors = (options["files"], options["project"], options["env_files"], options["profiles"])
-    return ComposeProjectOptions(*selectors, options.get("names", ()), options.get("scales", ()))
+def project_options_from(session: CliSession, options: Mapping[str, Any]) -> ComposeProjectOptions:
+    """Combine a command's own options with those that followed `shoal compose`."""
+    outer = session.project_options or ComposeProjectOptions()
+    return ComposeProjectOptions(
+        files=(*outer.files, *options.get("files", ())),
+        name=options.get("project") or outer.name,
+        env_files=(*outer.env_files, *options.get("env_files", ())),
+        profiles=(*outer.profiles, *options.get("profiles", ())),
+        services=options.get("names", ()),
+        scales=options.get("scales", ()),
+    )

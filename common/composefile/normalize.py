@@ -71,11 +71,11 @@ def apply_profiles(compose: MergedComposeFiles, profiles: str) -> tuple[MergedCo
         for name, service in services.items():
             check_dependencies(service, compose["services"], f"services.{name}")
     return compose.with_services(
-        {name: _drop_dependencies(service, disabled) for name, service in services.items()}
+        {name: drop_dependencies(service, disabled) for name, service in services.items()}
     ), disabled
 
 
-def _drop_dependencies(service: Entry, disabled: list[str]) -> Entry:
+def drop_dependencies(service: Entry, disabled: list[str]) -> Entry:
     depends_on = service.get("depends_on")
     if isinstance(depends_on, list):
         return {**service, "depends_on": [name for name in depends_on if name not in disabled]}

@@ -98,3 +98,41 @@ def test_exec_forwards_input_to_a_service(shop: Project) -> None:
 def test_exec_warns_about_input_that_a_container_does_not_receive(shop: Project) -> None:
     assert shop.run("exec", "shop_web.1", "wc", "-c", stdin="x") == (0, "0\n", "WARNING: input is ignored without -i\n")
     assert shop.run("exec", "shop_web.1", "wc", "-c") == (0, "0\n", "")
+
+
+def test_compose_exec_and_cp_reach_a_service(shop: Project) -> None:
+    assert shop.run("compose", "exec", "-T", "web", "sh", "-c", "cat; exit 7", stdin="in") == (7, "in", "")
+    shop.output("compose", "cp", "key", "web:/copied")
+    shop.output("compose", "-p", "shop", "cp", "web:/copied", "back")
+    assert (shop.directory / "back").read_text() == "secret\n"
+
+
+def test_logs_and_ps_default_to_the_project(shop: Project) -> None:
+    for args in (("logs",), ("logs", "web", "db"), ("compose", "logs")):
+        assert {"web.1 | web here", "db.1 | db here"} <= {
+            " ".join(line.split()) for line in shop.output(*args).splitlines()
+        }
+    with shop.spawn("compose", "logs", "-f", "-n1", "--no-log-prefix", "web", "db") as process:
+        try:
+            assert {process.stdout.readline(), process.stdout.readline()} == {"web here\n", "db here\n"}
+        finally:
+            process.kill()
+    assert shop.output("compose", "ps", "--format", "{{.Service}} {{.State}}") == "db running\nweb running\n"
+
+
+def test_stop_start_and_force_recreate(shop: Project) -> None:
+    assert shop.output("stop") == "shop\n"
+    shop.output("compose", "up", "-d", "--no-deps", "web")
+    assert shop.output("compose", "ps", "--services") == "web\n"
+    shop.output("compose", "start", "db")
+    before = shop.output("compose", "ps", "-q").split()
+    shop.output("compose", "up", "-d", "--force-recreate", "web")
+    after = shop.output("compose", "ps", "-q").split()
+    assert [container in after for container in before] == [True, False]
+
+
+def test_up_exits_with_the_code_of_a_service(shop: Project) -> None:
+    code, out, errors = shop.run("compose", "up", "--exit-code-from", "check", "check")
+    shop.output("service", "rm", "shop_check")
+    assert code == 3, errors
+    assert "checked" in out

@@ -12,11 +12,19 @@ from cli.copy.paths import CopyPath, PathExistence, copies_directory_contents, p
 from cli.copy.remote import download_archive, follow_container_symlink, resolve_container_copy_target, upload_archive
 from cli.copy.unpack import extract_tar
 from cli.flags import grammar
+from cli.flags.field import option_group
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument
 from cli.names.containers import resolve_container_id
 from cli.session import CliSession
 from cli.show.files import open_input, read_chunks, save_stream
+
+copy_options = option_group(
+    grammar.option("-a", "--archive", is_flag=True, help="Preserve user and group IDs"),
+    grammar.option("-L", "--follow-link", is_flag=True, help="Follow symbolic links in the source"),
+    name_argument("SOURCE", "source"),
+    name_argument("TARGET", "target"),
+)
 
 
 @command(
@@ -28,10 +36,7 @@ from cli.show.files import open_input, read_chunks, save_stream
         "tar c site | shoal cp - web:/srv",
     ],
 )
-@grammar.option("-a", "--archive", is_flag=True, help="Preserve user and group IDs")
-@grammar.option("-L", "--follow-link", is_flag=True, help="Follow symbolic links in the source")
-@name_argument("SOURCE", "source")
-@name_argument("TARGET", "target")
+@copy_options
 @grammar.pass_session
 def cp(session: CliSession, archive: bool, follow_link: bool, source: str, target: str) -> None:
     """Use `-` to read a tar archive from STDIN or write one to STDOUT."""
@@ -41,14 +46,19 @@ def cp(session: CliSession, archive: bool, follow_link: bool, source: str, targe
     client = session.client
     if src.container:
         src = src._replace(container=resolve_container_id(client, src.container))
-        _copy_from_container(client, src, dest, owners=archive, follow=follow_link)
     elif dest.container:
         dest = dest._replace(container=resolve_container_id(client, dest.container))
-        _copy_to_container(client, src, dest, owners=archive, follow=follow_link)
-        if sys.stderr.isatty():
-            grammar.echo(f"Copied to {target}", err=True)
     else:
         raise grammar.UsageError("must specify at least one container source, as CONTAINER:PATH")
+    copy_files(client, src, dest, owners=archive, follow=follow_link)
+    if dest.container and sys.stderr.isatty():
+        grammar.echo(f"Copied to {target}", err=True)
+
+
+def copy_files(client: DaemonClient, src: CopyPath, dest: CopyPath, *, owners: bool, follow: bool) -> None:
+    """Copy between this machine and a container, whose ID is in one of the two paths."""
+    copy = _copy_from_container if src.container else _copy_to_container
+    copy(client, src, dest, owners=owners, follow=follow)
 
 
 def _copy_from_container(client: DaemonClient, src: CopyPath, dest: CopyPath, *, owners: bool, follow: bool) -> None:

@@ -9,7 +9,7 @@ from cli.api.errors import EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, ApiError, Silent
 from cli.api.execs import wait_exec_exit_code
 from cli.api.urls import object_path
 from cli.flags import grammar
-from cli.flags.field import build_request_body, request_field_flag, request_field_option
+from cli.flags.field import build_request_body, option_group, request_field_flag, request_field_option
 from cli.flags.grammar import as_usage_error, command, trailing_args
 from cli.flags.shared import name_argument
 from cli.names.containers import pick_task_container, run_on_container_or_services
@@ -24,21 +24,25 @@ if TYPE_CHECKING:
 
     from cli.names.services import ServiceOrStackMatch
 
+exec_options = option_group(
+    grammar.option("-d", "--detach", is_flag=True, help="Run the command in the background"),
+    grammar.option("--detach-keys", default="", help="Key sequence for detaching"),
+    grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Set an environment variable"),
+    grammar.option("--env-file", multiple=True, metavar="FILE", help="Read environment variables from a file"),
+    request_field_flag("Privileged", "--privileged", help="Give extended privileges to the command"),
+    request_field_option("User", "-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group"),
+    request_field_option("WorkingDir", "-w", "--workdir", help="Working directory in the container"),
+)
+
 
 @command(
     usage="CONTAINER|SERVICE COMMAND [ARG...]",
     interspersed=False,
     examples=["shoal exec -it web sh", "shoal exec db psql < dump.sql", "shoal exec -u root -e DEBUG=1 web reload"],
 )
-@grammar.option("-d", "--detach", is_flag=True, help="Run the command in the background")
-@grammar.option("--detach-keys", default="", help="Key sequence for detaching")
-@grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Set an environment variable")
-@grammar.option("--env-file", multiple=True, metavar="FILE", help="Read environment variables from a file")
+@exec_options
 @grammar.option("-i", "--interactive", is_flag=True, default=None, help="Keep standard input open")
-@request_field_flag("Privileged", "--privileged", help="Give extended privileges to the command")
 @grammar.option("-t", "--tty", is_flag=True, help="Allocate a pseudo-TTY")
-@request_field_option("User", "-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group")
-@request_field_option("WorkingDir", "-w", "--workdir", help="Working directory in the container")
 @name_argument("CONTAINER|SERVICE", "container")
 @trailing_args()
 @grammar.pass_session
@@ -71,7 +75,7 @@ def exec_request_body(ctx: grammar.CommandContext) -> dict[str, Any]:
     """Build the body of POST /containers/{id}/exec."""
     params = ctx.params
     if not params["words"]:
-        raise grammar.UsageError("'shoal exec' requires at least 2 arguments: a container and a command")
+        raise grammar.UsageError(f"'{ctx.path}' requires at least 2 arguments: a container and a command")
     request = build_request_body(ctx)
     with as_usage_error():
         variables = collect_environment(params["env_file"], params["env"])

@@ -6,7 +6,7 @@ from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import name_argument, names_argument
+from cli.flags.shared import name_argument, names_argument, stop_timeout_option
 from cli.names.containers import run_on_container_or_services
 from cli.session import CliSession
 from cli.show.objects import for_each_name, remove_each
@@ -20,9 +20,6 @@ if TYPE_CHECKING:
     from cli.names.services import Service, ServiceOrStackMatch
 
 _signal_option = grammar.option("-s", "--signal", help="Signal to send, instead of the container's stop signal")
-_timeout_option = grammar.option(
-    "-t", "--timeout", "--time", type=int, help="Seconds to wait before killing the container (-1 to wait indefinitely)"
-)
 
 
 def _for_each_target(
@@ -42,17 +39,27 @@ def _for_each_target(
     )
 
 
+def apply_to_current_project(session: CliSession, action: Callable[[list[Service]], Any]) -> None:
+    """Apply `action` to the services of the project in the current directory, and print its name."""
+    from cli.stack.current import match_current_project
+
+    match = match_current_project(session, "CONTAINER|SERVICE|STACK")
+    action(match.services)
+    print(match.stack)
+
+
 @command(
-    usage="CONTAINER|SERVICE|STACK...", examples=["shoal stop web", "shoal stop -t 30 web db", "shoal stop shop_web"]
+    usage="[CONTAINER|SERVICE|STACK...]", examples=["shoal stop web", "shoal stop -t 30 web db", "shoal stop shop_web"]
 )
 @_signal_option
-@_timeout_option
-@names_argument("CONTAINER|SERVICE|STACK")
+@stop_timeout_option
+@names_argument("CONTAINER|SERVICE|STACK", required=False)
 @grammar.pass_session
 def stop(session: CliSession, signal: str | None, timeout: int | None, names: tuple[str, ...]) -> None:
     """A stopped service has no tasks until it is started, updated or redeployed.
 
-    If you stop a single task, its service replaces it according to the restart policy.
+    If you stop a single task, its service replaces it according to the restart policy. Without a name, stops the project in the
+    current directory.
     """
     client = session.client
 
@@ -70,6 +77,8 @@ def stop(session: CliSession, signal: str | None, timeout: int | None, names: tu
             hint = f"service {service} may replace this task: run `shoal stop {service}` to stop the service"
             grammar.echo(hint, err=True)
 
+    if not names:
+        apply_to_current_project(session, stop_services)
     _for_each_target(client, names, stop_container, stop_services)
 
 
@@ -78,13 +87,16 @@ def _service_of_task(client: DaemonClient, name: str) -> str:
     return str(labels.get("com.docker.swarm.service.name", ""))
 
 
-@command(usage="CONTAINER|SERVICE|STACK...", examples=["shoal restart web", "shoal restart shop"])
+@command(usage="[CONTAINER|SERVICE|STACK...]", examples=["shoal restart web", "shoal restart shop"])
 @_signal_option
-@_timeout_option
-@names_argument("CONTAINER|SERVICE|STACK")
+@stop_timeout_option
+@names_argument("CONTAINER|SERVICE|STACK", required=False)
 @grammar.pass_session
 def restart(session: CliSession, signal: str | None, timeout: int | None, names: tuple[str, ...]) -> None:
-    """A service's tasks are restarted one at a time, each after the previous one is healthy. They keep their containers and files."""
+    """A service's tasks are restarted one at a time, each after the previous one is healthy. They keep their containers and files.
+
+    Without a name, restarts the project in the current directory.
+    """
     client = session.client
 
     def restart_services(services: list[Service]) -> None:
@@ -92,6 +104,8 @@ def restart(session: CliSession, signal: str | None, timeout: int | None, names:
 
         restart_services_in_order(client, services, timeout, signal)
 
+    if not names:
+        apply_to_current_project(session, restart_services)
     _for_each_target(
         client,
         names,

@@ -5,9 +5,9 @@ from __future__ import annotations
 from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import name_argument
+from cli.flags.shared import names_argument
 from cli.flags.types import TIMESTAMP
-from cli.names.containers import run_on_container_or_services
+from cli.names.containers import resolve_services, run_on_container_or_services
 from cli.session import CliSession
 from cli.terminal.frames import copy_raw_to_stdout, demux_frames_to_stdio
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 @command(
-    usage="CONTAINER|SERVICE|STACK",
+    usage="[CONTAINER|STACK|SERVICE...]",
     examples=["shoal logs -f --tail 100 web", "shoal logs --since 10m shop_web", "shoal logs -f shop"],
 )
 @grammar.option("--details", is_flag=True, help="Show extra details provided by the log driver")
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 @grammar.option("-n", "--tail", default="all", help="Number of lines to show from the end of the logs")
 @grammar.option("-t", "--timestamps", is_flag=True, help="Show timestamps")
 @grammar.option("--until", type=TIMESTAMP, help="Show logs before a timestamp or a relative time")
-@name_argument("CONTAINER|SERVICE|STACK")
+@names_argument("CONTAINER|SERVICE|STACK", required=False)
 @grammar.pass_session
 def logs(
     session: CliSession,
@@ -40,8 +40,9 @@ def logs(
     tail: str,
     timestamps: bool,
     until: str | None,
-    name: str,
+    names: tuple[str, ...],
 ) -> None:
+    """Without a name, shows the logs of the project in the current directory."""
     query = {
         "stdout": True,
         "stderr": True,
@@ -65,4 +66,18 @@ def logs(
 
         print_service_logs(client, match, query)
 
-    run_on_container_or_services(client, name, print_container_logs, print_services_logs)
+    if len(names) == 1:
+        run_on_container_or_services(client, names[0], print_container_logs, print_services_logs)
+    else:
+        print_services_logs(_match_services(session, names))
+
+
+def _match_services(session: CliSession, names: tuple[str, ...]) -> ServiceOrStackMatch:
+    """Return the named services, or the current project if there are no names."""
+    from cli.names.services import ServiceOrStackMatch
+    from cli.stack.current import match_current_project
+
+    if not names:
+        return match_current_project(session, "CONTAINER|SERVICE|STACK")
+    services = {service["ID"]: service for name in names for service in resolve_services(session.client, name)}
+    return ServiceOrStackMatch([*services.values()])

@@ -22,14 +22,23 @@ if TYPE_CHECKING:
 
 
 @command(
-    usage="CONTAINER|SERVICE|STACK...", examples=["shoal start web db", "shoal start shop_web", "shoal start -ai shell"]
+    usage="[CONTAINER|SERVICE|STACK...]",
+    examples=["shoal start web db", "shoal start shop_web", "shoal start -ai shell"],
 )
 @grammar.option("-a", "--attach", is_flag=True, help="Attach STDOUT and STDERR, and forward signals")
 @grammar.option("--detach-keys", default="", help="Key sequence for detaching")
 @grammar.option("-i", "--interactive", is_flag=True, help="Attach STDIN")
-@names_argument("CONTAINER|SERVICE|STACK")
+@names_argument("CONTAINER|SERVICE|STACK", required=False)
 @grammar.pass_session
 def start(session: CliSession, attach: bool, detach_keys: str, interactive: bool, names: tuple[str, ...]) -> None:
+    """Without a name, starts the project in the current directory."""
+    if not names:
+        from cli.commands.container.lifecycle import apply_to_current_project
+        from cli.names.actions import start_services_and_wait
+
+        if attach or interactive:
+            raise grammar.UsageError("--attach and --interactive require the name of a container")
+        apply_to_current_project(session, lambda services: start_services_and_wait(session.client, services))
     if not (attach or interactive):
         for_each_name(names, lambda n: _start_by_name(session.client, n))
         return

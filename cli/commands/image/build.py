@@ -22,6 +22,8 @@ from common.notation.devices import parse_ulimit
 from common.notation.networks import parse_add_host_flag
 from common.notation.pairs import collect_labels
 
+_PROJECT_BUILD_FLAGS = ("--build-arg", "--no-cache", "--pull", "--quiet")  # these also apply to a compose project
+
 
 def _parse_build_arg(text: str) -> tuple[str, str | None]:
     """Parse NAME[=VALUE]. A bare NAME uses the environment variable, or the Dockerfile's default if that is unset."""
@@ -108,7 +110,7 @@ _options = option_group(
 
 
 @command(
-    usage="PATH|URL|-",
+    usage="[PATH|URL|-]",
     examples=[
         "shoal build -t web:1.2 .",
         "shoal build -f docker/Dockerfile.prod --target web --build-arg VERSION=1.2 .",
@@ -119,7 +121,7 @@ _options = option_group(
     ],
 )
 @_options
-@name_argument("PATH|URL|-", "place")
+@name_argument("PATH|URL|-", "place", required=False, default=None)
 @grammar.pass_context
 def build(
     ctx: grammar.CommandContext,
@@ -133,15 +135,35 @@ def build(
     secrets: tuple[tuple[str, bytes], ...],
     contexts: tuple[tuple[str, str], ...],
     agents: tuple[SshAgent, ...],
-    place: str,
+    place: str | None,
     **_: Any,
 ) -> None:
-    """The context is a directory, a tar archive, STDIN (-), a git repository (URL#REF:DIRECTORY) or the URL of an archive."""
+    """The context is a directory, a tar archive, STDIN (-), a git repository (URL#REF:DIRECTORY) or the URL of an archive.
+
+    Without a context, builds the services of the project in the current directory.
+    """
+    if place is None:
+        _build_current_project(ctx)
+        return
     sources = BuildSources(place, dockerfile, None, secrets, dict(contexts), agents)
     image = _run_build(
         ctx.session, _build_query(ctx, label), sources, create_build_display(progress, quiet=quiet), compress=compress
     )
     _report_image_id(image, iidfile, quiet=quiet)
+
+
+def _build_current_project(ctx: grammar.CommandContext) -> None:
+    from cli.commands.compose.images import build_services
+    from cli.stack.current import load_current_project, require_current_project
+
+    for option in ctx.command.parameters:
+        is_given = option.names and ctx.params.get(option.name) not in (None, (), option.default)
+        if is_given and option.names[-1] not in _PROJECT_BUILD_FLAGS:
+            raise grammar.UsageError(f"Missing argument 'PATH|URL|-': {option.names[-1]} requires a build context")
+    require_current_project(ctx.session, "PATH|URL|-")
+    no_cache, pull, quiet = (bool(ctx.params[name]) for name in ("no_cache", "pull", "quiet"))
+    project, args = load_current_project(ctx.session), dict(ctx.params["build_arg"])
+    build_services(ctx.session, project, args, no_cache=no_cache, pull=pull, quiet=quiet)
 
 
 def _build_query(ctx: grammar.CommandContext, label: Iterable[tuple[str, str]]) -> dict[str, Any]:

@@ -16,7 +16,7 @@ from common.notation.references import split_image_reference
 
 
 @command(
-    usage="NAME[:TAG|@DIGEST]",
+    usage="[NAME[:TAG|@DIGEST]]",
     examples=[
         "shoal pull nginx",
         "shoal pull --platform linux/arm64 registry.example.com/web:1.2",
@@ -26,9 +26,19 @@ from common.notation.references import split_image_reference
 @grammar.option("-a", "--all-tags", is_flag=True, help="Download all tagged images in the repository")
 @grammar.option("--platform", help="Platform to pull (e.g. linux/arm64)")
 @grammar.option("-q", "--quiet", is_flag=True, help="Only print the image name")
-@name_argument("NAME[:TAG|@DIGEST]", "image")
+@name_argument("NAME[:TAG|@DIGEST]", "image", required=False, default=None)
 @grammar.pass_session
-def pull(session: CliSession, all_tags: bool, platform: str | None, quiet: bool, image: str) -> None:
+def pull(session: CliSession, all_tags: bool, platform: str | None, quiet: bool, image: str | None) -> None:
+    """Without a name, pulls the images of the project in the current directory."""
+    if image is None:
+        from cli.commands.compose.images import pull_services
+        from cli.stack.current import load_current_project, require_current_project
+
+        if all_tags or platform:
+            raise grammar.UsageError("--all-tags and --platform require an image name")
+        require_current_project(session, "NAME[:TAG|@DIGEST]")
+        pull_services(session, load_current_project(session), quiet=quiet)
+        return
     repository, tag = _repository_and_tag(image, all_tags=all_tags, quiet=quiet)
     pull_image(session.client, repository, tag, platform=platform, quiet=quiet)
     print(repository if all_tags else f"{repository}{'@' if ':' in tag else ':'}{tag}")

@@ -6,22 +6,22 @@ import os
 from typing import Any
 
 from cli.api.client import DaemonClient
-from cli.compose.coerce import coerce_types
 from cli.compose.diagnostics import print_compose_warnings, reporting_compose_errors
 from cli.compose.find import ComposeProject
+from cli.compose.render import render_compose_sections
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument, no_progress_option
 from cli.service.pinning import warn_unpinned_image
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
+from cli.stack.current import load_current_project, require_current_project
 from cli.stack.node import DeployTargetNode
 from cli.stack.plan import Plan, print_plan_notes
 from cli.stack.request import encode_deployment
 from cli.stack.request import send_deployment as deploy_stack
 from common.compose.names import IMAGE_LABEL, STACK_LABEL, check_stack_name
 from common.composefile.contents import read_secrets_and_configs
-from common.composefile.interpolate import escape_dollars
 from common.composefile.load import MergedComposeFiles, load_compose
 from common.composefile.normalize import apply_profiles, normalize_project
 
@@ -132,14 +132,15 @@ def _report_steps(plan: Plan, present: list[Service]) -> list[Service]:
 @command()
 @_FILES_OPTION
 @grammar.option("--skip-interpolation", is_flag=True, help="Do not interpolate variables")
-def config(files: tuple[str, ...], skip_interpolation: bool) -> None:
-    import yaml
-
-    compose = _load_compose(files, variables=not skip_interpolation)
-    sections: Any = {name: section for name, section in compose.sections.items() if section}
-    if not skip_interpolation:
-        sections = escape_dollars(coerce_types(sections))  # so that deploying the output does not interpolate again
-    print(yaml.safe_dump(sections, sort_keys=False, allow_unicode=True), end="")
+@grammar.pass_session
+def config(session: CliSession, files: tuple[str, ...], skip_interpolation: bool) -> None:
+    """Without -c, shows the project in the current directory, as `shoal up` reads it."""
+    if files or skip_interpolation:
+        compose = _load_compose(files, variables=not skip_interpolation)
+    else:
+        require_current_project(session, "-c FILE")
+        compose = load_current_project(session).compose
+    print(render_compose_sections(compose.sections, interpolated=not skip_interpolation), end="")
 
 
 @reporting_compose_errors()

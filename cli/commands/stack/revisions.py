@@ -17,6 +17,7 @@ from cli.show.listing import Columns, print_list
 from cli.show.status_area import StatusLines
 from cli.show.style import colorize, should_use_color
 from cli.show.units import format_timestamp_age
+from cli.stack.current import require_current_project
 from cli.stack.plan import format_deploy_plan
 from cli.stack.request import deploying_user, stack_api_path
 from common.compose.spelling import with_current_key_names
@@ -32,13 +33,13 @@ _COLUMNS: Columns = {
 _DIFF_COLORS = {"+": "green", "-": "red", "@": "cyan"}
 
 
-@command(usage="STACK", examples=["shoal stack history shop"])
+@command(usage="[STACK]", examples=["shoal stack history shop"])
 @list_format_option
-@name_argument("STACK")
+@name_argument("STACK", required=False, default=None)
 @grammar.pass_session
-def history(session: CliSession, form: str, name: str) -> None:
+def history(session: CliSession, form: str, name: str | None) -> None:
     """Shows the last 10 revisions, newest first. For a stack that follows a git repository, also shows why a commit failed to deploy."""
-    stack = session.client.get(stack_api_path(name))
+    stack = session.client.get(stack_api_path(require_current_project(session, "STACK") if name is None else name))
     revisions = stack["Revisions"] if "Follow" in stack else _require_revisions(stack)
     print_list([*reversed(revisions)], _COLUMNS, [*_COLUMNS], form=form)
     if follow := stack.get("Follow"):

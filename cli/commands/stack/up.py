@@ -11,6 +11,9 @@ from cli.api.errors import EXIT_INTERRUPTED, ApiError, CliError, SilentExit
 from cli.compose.find import ComposeProject, directory_scope, load_compose_project, project_name
 from cli.flags import grammar
 from cli.flags.grammar import command
+from cli.flags.shared import stop_timeout_option
+from cli.names.actions import stop_services_in_order
+from cli.names.services import compose_service_name
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.stack.addresses import print_service_addresses
@@ -23,6 +26,14 @@ from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
 from cli.stack.request import build_deployment, send_deployment
 from cli.stack.takeover import confirm_service_takeover
 from cli.stack.teardown import remove_stack
+from cli.stack.up_flags import (
+    PULL_POLICIES,
+    override_pull_policy,
+    recreate_unchanged_tasks,
+    select_without_dependencies,
+    stop_after_exit,
+)
+from common.compose.names import STACK_LABEL
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -50,6 +61,19 @@ _remove_orphans_option = grammar.option(
 @service_options
 @grammar.option("--build", is_flag=True, help="Accepted for compatibility: images are built by default")
 @grammar.option("--no-build", is_flag=True, help="Do not build; use the most recently built images")
+@grammar.option("--no-deps", is_flag=True, help="Do not deploy the dependencies of the named services")
+@grammar.option("--pull", type=grammar.ChoiceType(PULL_POLICIES), help="Override the pull_policy of the services")
+@grammar.option(
+    "--quiet-pull", is_flag=True, expose_value=False, help="Accepted for compatibility: nodes pull silently"
+)
+@grammar.option("--force-recreate", is_flag=True, help="Replace tasks even if nothing has changed")
+@grammar.option("--abort-on-container-exit", "abort", is_flag=True, help="Stop all services when one of them exits")
+@grammar.option(
+    "--exit-code-from",
+    default="",
+    metavar="SERVICE",
+    help="Stop all services when this one exits, and use its exit code",
+)
 @_remove_orphans_option
 @grammar.option(
     "-V", "--renew-anon-volumes", "renew", is_flag=True, help="Recreate the anonymous volumes of replaced tasks"
@@ -74,6 +98,11 @@ def up(
     session: CliSession,
     build: bool,
     no_build: bool,
+    no_deps: bool,
+    pull: str | None,
+    force_recreate: bool,
+    abort: bool,
+    exit_code_from: str,
     remove_orphans: bool,
     renew: bool,
     detach: bool,
@@ -96,12 +125,28 @@ def up(
         raise CliError("--rm removes the whole stack and cannot be combined with service names")
     if develop and (detach or wait or dry_run or as_json):
         raise CliError("--watch cannot be combined with --detach, --wait, --dry-run or --json")
+    abort = abort or bool(exit_code_from)
+    if abort and (detach or wait or as_json or develop):
+        raise CliError(
+            "--abort-on-container-exit and --exit-code-from cannot be combined with --detach, --wait, --json or --watch"
+        )
+    if abort:
+        grammar.warn_ignored({"--wait-timeout": wait_timeout}, "while waiting for a service to exit")
+    if dry_run:
+        grammar.warn_ignored({"--force-recreate": force_recreate}, "with --dry-run")
     if detach and not wait:
         grammar.warn_ignored({"--rm": rm, "--wait-timeout": wait_timeout}, "with --detach unless you also pass --wait")
     if develop:
         grammar.warn_ignored({"--wait-timeout": wait_timeout}, "with --watch")
-    project, client = load_compose_project(project_options_from(given)), session.client
+    project, client = load_compose_project(project_options_from(session, given)), session.client
     project = project._replace(keep_orphans=project.keep_orphans and not remove_orphans)
+    if no_deps and given["names"]:
+        project = select_without_dependencies(client, project, given["names"])
+    if pull:
+        project = override_pull_policy(project, pull)
+    changed = project.only or [*project.compose["services"]]
+    if exit_code_from and exit_code_from not in changed:
+        raise CliError(f"--exit-code-from: no such service: {exit_code_from} (available: {', '.join(changed)})")
     node = DeployTargetNode(client)
     if dry_run:
         _print_plan(
@@ -115,10 +160,11 @@ def up(
     lines, started_at = StatusLines(project.only or project.compose["services"], quiet=as_json), time.time()
     built = find_built_images(node, project) if no_build else build_project_images(node, project, lines)
     plan = send_deployment(node, project, {**build_deployment(node, project, built), "RenewVolumes": renew})
+    if force_recreate:
+        recreate_unchanged_tasks(client, plan, given["names"] or changed)
     print_plan_notes(plan)
     if as_json:
         _print_plan(plan, as_json=True)
-    changed = project.only or [*project.compose["services"]]
     if detach and not wait:
         DeploymentMonitor(client, plan).wait_until_started(lines)
         if not as_json:
@@ -130,6 +176,9 @@ def up(
             StackLogs(client, project.name, started_at).follow_in_background(DeploymentMonitor(client, plan))
             watcher.run(plan)
             return
+        if abort:
+            StackLogs(client, project.name, started_at).follow_in_background(DeploymentMonitor(client, plan))
+            raise SilentExit(stop_after_exit(client, plan, exit_code_from))
         wait_only = wait or as_json
         monitor = wait_for_stack(client, plan, lines, timeout=wait_timeout, strict=wait_only)
         if not as_json:
@@ -185,7 +234,7 @@ def wait_for_stack(
 @grammar.pass_session
 def plan(session: CliSession, as_json: bool, **given: Any) -> None:
     """Does not build or change anything. Exits with 2 if there are pending changes."""
-    result = _compute_plan(DeployTargetNode(session.client), load_compose_project(project_options_from(given)))
+    result = _compute_plan(DeployTargetNode(session.client), load_compose_project(project_options_from(session, given)))
     _print_plan(result, as_json=as_json)
     if result["Changed"]:
         raise SilentExit(EXIT_CHANGES_PENDING)
@@ -194,18 +243,23 @@ def plan(session: CliSession, as_json: bool, **given: Any) -> None:
 @command(examples=["shoal down", "shoal down -v -p shop"])
 @project_options
 @grammar.option("-v", "--volumes", is_flag=True, help="Also remove the stack's volumes on all nodes")
+@stop_timeout_option
 @_remove_orphans_option
 @grammar.pass_session
-def down(session: CliSession, volumes: bool, remove_orphans: bool, **given: Any) -> None:
+def down(session: CliSession, volumes: bool, timeout: int | None, remove_orphans: bool, **given: Any) -> None:
     """Removes the stack's services, and its networks, secrets and configs once nothing else uses them.
 
     Succeeds if the stack does not exist.
     """
-    options = project_options_from(given)
+    options = project_options_from(session, given)
     name = project_name(options)
     scope = {} if remove_orphans else directory_scope(options, name)
     if scope:
         confirm_service_takeover(session.client, name, scope["directory"], scope["services"].split(","), "removes")
+    if timeout is not None:
+        services = session.client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
+        own = [s for s in services if not scope or compose_service_name(s) in scope["services"].split(",")]
+        stop_services_in_order(session.client, own, timeout)
     try:
         remove_stack(session.client, name, volumes=volumes, scope=scope)
     except ApiError as error:

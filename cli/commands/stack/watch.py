@@ -30,7 +30,7 @@ def watch(session: CliSession, no_up: bool, prune: bool, quiet: bool, **given: A
 
     Ctrl-C leaves the stack running.
     """
-    project, client = load_compose_project(project_options_from(given)), session.client
+    project, client = load_compose_project(project_options_from(session, given)), session.client
     with FileWatchSession(client, project, quiet=quiet, prune=prune) as watcher:
         plan = None
         if not no_up:

@@ -1,0 +1,1 @@
+"""Implements `shoal compose`, which maps the commands and flags of Docker Compose to the existing commands."""

@@ -1,0 +1,40 @@
+"""Implements `shoal compose config`."""
+
+from __future__ import annotations
+
+from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
+from cli.compose.render import render_compose_sections
+from cli.flags import grammar
+from cli.flags.grammar import command
+from cli.flags.shared import names_argument
+from cli.session import CliSession
+from cli.stack.current import load_current_project
+from cli.stack.shared_images import built_image_name
+from common.composefile.normalize import normalize_project
+
+
+@command(usage="[SERVICE...]", examples=["shoal compose config", "shoal compose config --services"])
+@grammar.option("--format", "form", type=grammar.ChoiceType(("yaml", "json")), default="yaml", help="Output format")
+@grammar.option("--images", is_flag=True, help="Only print the image names")
+@grammar.option("-q", "--quiet", is_flag=True, help="Only validate the files")
+@grammar.option("--services", is_flag=True, help="Only print the service names")
+@grammar.option("--volumes", is_flag=True, help="Only print the volume names")
+@names_argument("SERVICE", required=False)
+@grammar.pass_session
+def config(
+    session: CliSession, form: str, images: bool, quiet: bool, services: bool, volumes: bool, names: tuple[str, ...]
+) -> None:
+    """Does not contact the daemon. `shoal plan` also checks the project against the cluster."""
+    project = load_current_project(session, names)
+    with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
+        normalize_project(project.compose)
+    selected = {name: project.compose["services"][name] for name in project.only or project.compose["services"]}
+    if quiet:
+        return
+    if services or volumes or images:
+        image_names = (entry.get("image") or built_image_name(project, name) for name, entry in selected.items())
+        for line in selected if services else project.compose["volumes"] if volumes else image_names:
+            print(line)
+        return
+    sections = {**project.compose.sections, "services": selected}
+    print(render_compose_sections(sections, name=project.name, as_json=form == "json"), end="")

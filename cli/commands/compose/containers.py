@@ -1,0 +1,154 @@
+"""Implements `shoal compose ps`, `exec` and `cp`."""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import Any
+
+from cli.api.errors import CliError, SilentExit
+from cli.commands.container.cp import copy_files, copy_options
+from cli.commands.container.exec import create_exec, exec_options, exec_request_body, start_exec
+from cli.commands.container.ls import container_list_columns, list_containers
+from cli.copy.paths import parse_copy_path
+from cli.flags import grammar
+from cli.flags.field import option_group
+from cli.flags.grammar import command, trailing_args
+from cli.flags.shared import (
+    filter_option,
+    list_format_option,
+    name_argument,
+    names_argument,
+    no_trunc_option,
+    quiet_option,
+)
+from cli.names.containers import running_tasks, task_container_id
+from cli.names.services import compose_service_name
+from cli.session import CliSession
+from cli.show.listing import Columns, print_list
+from cli.stack.current import current_project_name, find_project_services
+from cli.terminal.tty import check_stdin_is_tty
+from common.compose.names import STACK_LABEL
+
+_SERVICE_ID_LABEL = "com.docker.swarm.service.id"
+_PS_COLUMNS = ["Name", "Image", "Command", "Service", "RunningFor", "Status", "Ports"]
+_index_option = grammar.option("--index", type=int, default=0, help="Replica to use, counting from 1")
+terminal_options = option_group(
+    grammar.option("-i", "--interactive", is_flag=True, default=True, help="Forward standard input (default true)"),
+    grammar.option("-t", "--tty", is_flag=True, default=None, help="Allocate a pseudo-TTY (default: on a terminal)"),
+    grammar.option("-T", "--no-tty", "--no-TTY", "no_tty", is_flag=True, help="Do not allocate a pseudo-TTY"),
+)
+
+
+def should_allocate_tty(params: dict[str, Any]) -> bool:
+    """Decide from `terminal_options` and --detach. Raises CliError if -t is given and the input is not a terminal."""
+    if params["no_tty"] or params["tty"] is None:
+        return not (params["no_tty"] or params["detach"]) and os.isatty(0) and os.isatty(1)
+    check_stdin_is_tty(params["interactive"] and not params["detach"], params["tty"])
+    return bool(params["tty"])
+
+
+@command(usage="[SERVICE...]", examples=["shoal compose ps", "shoal compose ps -q web"])
+@grammar.option("-a", "--all", "everything", is_flag=True, help="Also show stopped containers")
+@filter_option("status=running", "--filter")
+@list_format_option
+@no_trunc_option
+@quiet_option
+@grammar.option("--services", "only_services", is_flag=True, help="Only show service names")
+@grammar.option("--status", multiple=True, help="Only show containers in this state, such as running or exited")
+@names_argument("SERVICE", required=False)
+@grammar.pass_session
+def ps(
+    session: CliSession,
+    everything: bool,
+    filters: dict[str, list[str]],
+    form: str,
+    no_trunc: bool,
+    quiet: bool,
+    only_services: bool,
+    status: tuple[str, ...],
+    names: tuple[str, ...],
+) -> None:
+    services = {service["ID"]: compose_service_name(service) for service in find_project_services(session, names)}
+    filters = {**filters, "label": [*filters.get("label", ()), f"{STACK_LABEL}={current_project_name(session)}"]}
+    if status:
+        filters["status"] = [*filters.get("status", ()), *status]
+    containers = [
+        {**container, "Service": services[id]}
+        for container in list_containers(session.client, True, filters=filters, all=everything or "status" in filters)
+        if (id := container["Labels"].get(_SERVICE_ID_LABEL)) in services
+    ]
+    containers.sort(key=lambda container: (container["Service"], container["Names"]))
+    if only_services:
+        for name in dict.fromkeys(container["Service"] for container in containers):
+            print(name)
+        return
+    trunc = not (no_trunc or quiet)
+    visible = [*_PS_COLUMNS, *(["Node"] if len({container.get("Node") for container in containers}) > 1 else [])]
+    columns = _container_columns(trunc, digests=bool(form))
+    print_list(containers, columns, visible, form=form, quiet="ID" if quiet else "", trunc=trunc)
+
+
+def _container_columns(trunc: bool, *, digests: bool) -> Columns:
+    columns = container_list_columns(trunc, digests=digests)
+    return {
+        **columns,
+        "Name": ("NAME", columns["Names"][1]),
+        "Service": ("SERVICE", lambda container: container["Service"]),
+        "Health": ("HEALTH", _format_health),
+    }
+
+
+def _format_health(container: dict[str, Any]) -> str:
+    match = re.search(r"(healthy|unhealthy|starting)\)$", container["Status"])
+    return match[1] if match else ""
+
+
+@command(
+    usage="SERVICE COMMAND [ARG...]",
+    interspersed=False,
+    examples=["shoal compose exec web sh", "shoal compose exec -T db psql < dump.sql"],
+)
+@exec_options
+@_index_option
+@terminal_options
+@name_argument("SERVICE", "service")
+@trailing_args()
+@grammar.pass_session
+def execute(session: CliSession, /, service: str, index: int, **_: object) -> None:
+    """Exits with the command's exit code."""
+    ctx = grammar.current_invocation()
+    ctx.params["tty"] = should_allocate_tty(ctx.params)
+    request = exec_request_body(ctx)
+    exec_id = create_exec(session.client, _find_containers(session, service, index)[0], request)
+    raise SilentExit(start_exec(session.client, exec_id, request))
+
+
+@command(usage="SERVICE:PATH PATH|-  or  PATH|- SERVICE:PATH", examples=["shoal compose cp web:/var/log/app.log ."])
+@copy_options
+@_index_option
+@grammar.pass_session
+def cp(session: CliSession, archive: bool, follow_link: bool, index: int, source: str, target: str) -> None:
+    """Copies from the service's first task, or to all of its tasks."""
+    src, dest = parse_copy_path(source), parse_copy_path(target)
+    if bool(src.container) == bool(dest.container):
+        raise grammar.UsageError("exactly one of the paths must be in a service, as SERVICE:PATH")
+    containers = _find_containers(session, src.container or dest.container, index)
+    if src.container:
+        copy_files(session.client, src._replace(container=containers[0]), dest, owners=archive, follow=follow_link)
+        return
+    if src.is_stdio and len(containers) > 1:
+        raise CliError(f"standard input can be copied to only one task of {dest.container}: select it with --index")
+    for container in containers:
+        copy_files(session.client, src, dest._replace(container=container), owners=archive, follow=follow_link)
+
+
+def _find_containers(session: CliSession, name: str, index: int) -> list[str]:
+    """Return the IDs of a service's running containers, or only that of replica `index`. Raises CliError if there are none."""
+    (service,) = find_project_services(session, [name])
+    tasks = enumerate(running_tasks(session.client, service), 1)
+    containers = [task_container_id(task) for position, task in tasks if index in (0, task.get("Slot") or position)]
+    if not containers:
+        subject = f"replica {index} of service {name}" if index else f"service {name}"
+        raise CliError(f"{subject} is not running: run `shoal service ps {service['Spec']['Name']}` to see why")
+    return containers

@@ -1,0 +1,97 @@
+"""Implements `shoal compose build` and `pull`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from cli.api.errors import ApiError
+from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
+from cli.compose.find import ComposeProject
+from cli.flags import grammar
+from cli.flags.grammar import command
+from cli.flags.shared import names_argument, no_progress_option
+from cli.pull import pull_image
+from cli.session import CliSession
+from cli.show.status_area import StatusLines
+from cli.stack.current import load_current_project
+from cli.stack.images import build_project_images
+from cli.stack.node import DeployTargetNode
+from cli.stack.shared_images import find_image_building_services
+from common.compose.keys import require_compose_map
+from common.compose.values import as_key_value_map
+from common.notation.references import split_image_reference
+
+
+@command(usage="[SERVICE...]", examples=["shoal compose build", "shoal compose build --no-cache web"])
+@grammar.option("--build-arg", multiple=True, metavar="NAME[=VALUE]", help="Set a build argument")
+@grammar.option("--no-cache", is_flag=True, help="Do not use the build cache")
+@grammar.option("--pull", is_flag=True, help="Always check for newer base images")
+@no_progress_option
+@grammar.option("--with-dependencies", is_flag=True, help="Also build the services that these depend on")
+@names_argument("SERVICE", required=False)
+@grammar.pass_session
+def build(
+    session: CliSession,
+    build_arg: tuple[str, ...],
+    no_cache: bool,
+    pull: bool,
+    quiet: bool,
+    with_dependencies: bool,
+    names: tuple[str, ...],
+) -> None:
+    """Pushes the images to the cluster's registry, for `shoal up --no-build`. Running services do not change."""
+    project = load_current_project(session, names)
+    project = project if with_dependencies else project._replace(only=names)
+    args = {name: value if equals else None for name, equals, value in (text.partition("=") for text in build_arg)}
+    build_services(session, project, args, no_cache=no_cache, pull=pull, quiet=quiet)
+
+
+def build_services(
+    session: CliSession, project: ComposeProject, args: Mapping[str, Any], *, no_cache: bool, pull: bool, quiet: bool
+) -> None:
+    """Build the selected services' images. The arguments override those in the `build` sections."""
+    flags = {key: True for key, is_set in (("no_cache", no_cache), ("pull", pull)) if is_set}
+    services = dict(project.compose["services"])
+    for name, service in services.items():
+        if section := service.get("build"):
+            where = f"services.{name}.build"
+            with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
+                section = {"context": section} if isinstance(section, str) else require_compose_map(section, where)
+                merged = {**as_key_value_map(section.get("args"), f"{where}.args"), **args}
+            services[name] = {**service, "build": {**section, **flags, "args": merged}}
+    project = project._replace(compose=project.compose.with_services(services))
+    lines = StatusLines(project.only or services, quiet=quiet)
+    if not build_project_images(DeployTargetNode(session.client), project, lines):
+        grammar.echo("WARNING: nothing to build: no selected service has a build section", err=True)
+
+
+@command(usage="[SERVICE...]", examples=["shoal compose pull", "shoal compose pull db"])
+@grammar.option("--ignore-buildable", is_flag=True, help="Accepted for compatibility: built images are never pulled")
+@grammar.option("--ignore-pull-failures", is_flag=True, help="Continue if an image cannot be pulled")
+@grammar.option("--include-deps", is_flag=True, help="Also pull the images of the services that these depend on")
+@no_progress_option
+@names_argument("SERVICE", required=False)
+@grammar.pass_session
+def pull(
+    session: CliSession, ignore_pull_failures: bool, include_deps: bool, quiet: bool, names: Sequence[str], **_: object
+) -> None:
+    """Pulls to the node that you are connected to. Other nodes pull an image when they start a task."""
+    project = load_current_project(session, names)
+    project = project if include_deps else project._replace(only=names)
+    pull_services(session, project, quiet=quiet, ignore_failures=ignore_pull_failures)
+
+
+def pull_services(session: CliSession, project: ComposeProject, *, quiet: bool, ignore_failures: bool = False) -> None:
+    """Pull the selected services' images, except those that the project builds or that `pull_policy` excludes."""
+    services, shared = project.compose["services"], find_image_building_services(project)
+    selected = (services[name] for name in project.only or services if name not in shared)
+    images = (s.get("image") for s in selected if not s.get("build") and s.get("pull_policy") != "never")
+    for image in dict.fromkeys(map(str, filter(None, images))):
+        repository, tag = split_image_reference(image)
+        try:
+            pull_image(session.client, repository, tag or "latest", quiet=quiet)
+        except ApiError as error:
+            if not ignore_failures:
+                raise
+            grammar.echo(f"WARNING: cannot pull {image}: {error.reason}", err=True)

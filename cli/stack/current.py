@@ -1,0 +1,57 @@
+"""Finds the current project, which is the one that `shoal compose` selects or else the one in the working directory."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from cli.api.errors import CliError
+from cli.compose.find import (
+    EXIT_NO_COMPOSE_FILE,
+    ComposeProject,
+    ComposeProjectOptions,
+    load_compose_project,
+    project_name,
+)
+from cli.flags.grammar import UsageError
+from cli.names.services import Service, ServiceOrStackMatch, compose_service_name
+from cli.session import CliSession
+from common.compose.names import STACK_LABEL
+
+
+def current_project_name(session: CliSession) -> str:
+    return project_name(session.project_options or ComposeProjectOptions())
+
+
+def require_current_project(session: CliSession, missing: str) -> str:
+    """Return the name of the project that stands in for the omitted argument `missing`. Raises UsageError if there is none."""
+    try:
+        return current_project_name(session)
+    except CliError as error:
+        if error.exit_code != EXIT_NO_COMPOSE_FILE:
+            raise
+        raise UsageError(f"Missing argument '{missing}', and there is no compose file in this directory") from None
+
+
+def match_current_project(session: CliSession, missing: str) -> ServiceOrStackMatch:
+    """Return the deployed stack that stands in for the omitted argument `missing`. Raises UsageError or CliError."""
+    stack = require_current_project(session, missing)
+    if not (services := find_project_services(session)):
+        raise CliError(f"stack {stack} is not deployed: run `shoal up` to deploy it")
+    return ServiceOrStackMatch(services, stack)
+
+
+def load_current_project(session: CliSession, names: Sequence[str] = ()) -> ComposeProject:
+    """Load the project, with the services `names` and their dependencies selected."""
+    return load_compose_project((session.project_options or ComposeProjectOptions())._replace(services=names))
+
+
+def find_project_services(session: CliSession, names: Sequence[str] = ()) -> list[Service]:
+    """Return the project's deployed services with these compose names, or all of them. Raises CliError if one is missing."""
+    stack = current_project_name(session)
+    listed = session.client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
+    deployed = {compose_service_name(service): service for service in listed}
+    for name in names:
+        if name not in deployed:
+            known = f"deployed: {', '.join(sorted(deployed))}" if deployed else "run `shoal up` to deploy it"
+            raise CliError(f"no such service in stack {stack}: {name} ({known})")
+    return [deployed[name] for name in dict.fromkeys(names or sorted(deployed))]

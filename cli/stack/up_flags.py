@@ -1,0 +1,84 @@
+"""Implements the flags that `shoal up` shares with `docker compose up` and that change what is deployed or how the command ends."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Sequence
+from typing import Any
+
+from cli.api.client import DaemonClient
+from cli.api.errors import CliError
+from cli.api.urls import object_path
+from cli.compose.find import ComposeProject
+from cli.names.actions import stop_services_in_order, wait_task_exit_codes
+from cli.names.services import compose_service_name
+from cli.service.health import fetch_service_health
+from cli.stack.monitor import STACK_POLL_INTERVAL, DeploymentMonitor
+from cli.stack.plan import Plan
+from common.compose.names import STACK_LABEL
+from common.composefile.normalize import drop_dependencies
+
+PULL_POLICIES = ("always", "missing", "never")
+
+
+def select_without_dependencies(client: DaemonClient, project: ComposeProject, names: Sequence[str]) -> ComposeProject:
+    """Select only `names`. Dependencies that are stopped or not deployed are dropped, because tasks would wait for them forever."""
+    deployed = fetch_service_health(client, label=[f"{STACK_LABEL}={project.name}"])
+    available = {*names, *(compose_service_name(service) for service, health in deployed if health.desired)}
+    services = project.compose["services"]
+    absent = [name for name in services if name not in available]
+    selected = {name: drop_dependencies(services[name], absent) for name in names}
+    return project._replace(compose=project.compose.with_services({**services, **selected}), only=sorted(selected))
+
+
+def override_pull_policy(project: ComposeProject, policy: str) -> ComposeProject:
+    """Set the `pull_policy` of services that are not built. "always" is the default, so it only replaces an explicit policy."""
+
+    def override(service: dict[str, Any]) -> dict[str, Any]:
+        is_default = policy == "always" and "pull_policy" not in service
+        return service if is_default or service.get("build") else {**service, "pull_policy": policy}
+
+    services = {name: override(service) for name, service in project.compose["services"].items()}
+    return project._replace(compose=project.compose.with_services(services))
+
+
+def recreate_unchanged_tasks(client: DaemonClient, plan: Plan, names: Collection[str]) -> None:
+    """Force an update of the named services whose tasks the deployment kept, and record that in the plan."""
+    full_names = {f"{plan['Name']}_{name}" for name in names}
+    for step in plan["Steps"]:
+        is_kept = step["Action"] in ("keep", "update") and not step.get("Restarts")
+        if step["Kind"] == "service" and step["Name"] in full_names and is_kept:
+            service = client.get(object_path("services", step["Name"]))
+            template = service["Spec"]["TaskTemplate"]
+            template["ForceUpdate"] = template.get("ForceUpdate", 0) + 1
+            path = object_path("services", service["ID"], "update")
+            client.post(path, service["Spec"], version=service["Version"]["Index"])
+            step["Action"], plan["Changed"] = "update", True
+
+
+def stop_after_exit(client: DaemonClient, plan: Plan, awaited: str) -> int:
+    """Wait until the service `awaited` exits, or any service if it is "". Then stop the plan's services and return the exit code.
+
+    Raises CliError if another service fails first.
+    """
+    monitor = DeploymentMonitor(client, plan)
+    while True:
+        states = monitor.poll_health()
+        if not states or (awaited and awaited not in states):
+            raise CliError(f"{f'service {awaited}' if awaited else 'the stack'} was removed before it exited")
+        ended = [name for name, health in states.items() if health.has_ended]
+        if decisive := [name for name in ended if awaited in ("", name)] or [
+            name for name in ended if states[name].failure_reason
+        ]:
+            break
+        time.sleep(STACK_POLL_INTERVAL)
+    listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={plan['Name']}"]})
+    services = {name: service for service in listed if (name := compose_service_name(service)) in states}
+    name = decisive[0]
+    try:
+        if awaited not in ("", name):
+            raise CliError(f"service {name} failed before {awaited} exited: {states[name].failure_reason}")
+        return next(filter(None, wait_task_exit_codes(client, [services[name]])), 0)
+    finally:
+        stop_services_in_order(client, [services[key] for key in services if key not in ended], None)
+        time.sleep(STACK_POLL_INTERVAL)  # let the last log lines arrive

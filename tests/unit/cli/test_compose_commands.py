@@ -1,0 +1,119 @@
+"""Tests how `shoal compose`, and commands without an argument, select a project and its services."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cli.commands.compose import images
+from cli.compose.find import ComposeProjectOptions, load_compose_project
+from cli.main import run_command_line
+from cli.stack.build_config import plan_builds
+from cli.stack.up_flags import override_pull_policy
+from common.compose.names import STACK_LABEL
+from tests.unit.cli.fake import FakeDaemon, chunked_response, fake_daemon, json_response
+
+COMPOSE = """
+name: shop
+services:
+  web: {build: {context: ., args: [A=1, B=2]}, image: app, depends_on: [db]}
+  worker: {image: app}
+  db: {image: "postgres:${TAG}"}
+  tool: {image: tool, profiles: [tools]}
+"""
+RESPONSES = {
+    "GET /services": json_response([{"ID": "s1", "Spec": {"Name": "shop_web", "Labels": {STACK_LABEL: "shop"}}}]),
+    "GET /tasks": json_response([]),
+    "POST /images/create": chunked_response(b"{}\n"),
+}
+
+
+@pytest.fixture(autouse=True)
+def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeDaemon]:
+    for name, text in {
+        "compose.yaml": COMPOSE,
+        ".env": "TAG=16",
+        "other.env": "TAG=17",
+        "Dockerfile": "FROM a",
+    }.items():
+        (tmp_path / name).write_text(text)
+    monkeypatch.chdir(tmp_path)
+    for name in ("SHOAL_CONFIG", "DOCKER_CONFIG"):
+        monkeypatch.setenv(name, str(tmp_path))
+    with fake_daemon(tmp_path, RESPONSES) as fake:
+        monkeypatch.setenv("SHOAL_HOST", fake.url)
+        yield fake
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("compose config --services", "web worker db"),
+        ("compose --profile tools config --services", "web worker db tool"),
+        ("compose -f compose.yaml --env-file other.env config --images db", "postgres:17"),
+        ("compose config -q", ""),
+    ],
+)
+def test_options_before_the_command_select_the_project(
+    line: str, expected: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run_command_line(line.split()) == 0
+    assert capsys.readouterr().out.split() == expected.split()
+
+
+def test_config_shows_the_current_project(capsys: pytest.CaptureFixture[str]) -> None:
+    assert run_command_line(["compose", "-p", "other", "config", "--format", "json"]) == 0
+    assert json.loads(capsys.readouterr().out)["name"] == "other"
+    assert run_command_line(["stack", "config"]) == 0
+    assert "postgres:16" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("line", ["pull -q", "compose pull -q"])
+def test_pull_skips_images_that_the_project_builds(line: str, daemon: FakeDaemon) -> None:
+    assert run_command_line(line.split()) == 0
+    assert daemon.lines == ["POST /images/create?fromImage=postgres&tag=16"]
+
+
+@pytest.mark.parametrize("command", ["build", "compose build"])
+def test_build_flags_override_the_file(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    builds: dict[str, Any] = {}
+    monkeypatch.setattr(
+        images, "build_project_images", lambda node, project, lines: builds.update(plan_builds(project))
+    )
+    assert run_command_line([*command.split(), "--no-cache", "--build-arg", "B=3"]) == 0
+    assert builds["web"].query["nocache"]
+    arguments = builds["web"].query["buildargs"]
+    assert (json.loads(arguments) if isinstance(arguments, str) else arguments) == {"A": "1", "B": "3"}
+
+
+@pytest.mark.parametrize(("policy", "expected"), [("always", None), ("never", "never")])
+def test_pull_flag_overrides_the_policy_of_pulled_images(policy: str, expected: str | None) -> None:
+    services = override_pull_policy(load_compose_project(ComposeProjectOptions()), policy).compose["services"]
+    assert [services[name].get("pull_policy") for name in ("web", "db")] == [None, expected]
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("compose stop wbe", "no such service in stack shop: wbe (deployed: web)"),
+        ("compose exec web sh", "service web is not running"),
+        ("compose cp a b", "exactly one of the paths must be in a service"),
+        ("compose up -d --exit-code-from web", "cannot be combined with --detach"),
+        ("compose up --exit-code-from wbe", "no such service: wbe"),
+        ("build -t app", "--tag requires a build context"),
+        ("pull -a", "require an image name"),
+        ("start -a", "require the name of a container"),
+    ],
+)
+def test_invalid_commands_are_explained(line: str, message: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run_command_line(line.split()) == 1
+    assert message in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("line", ["logs", "stop", "start", "restart", "build", "pull", "stack history", "stack config"])
+def test_argument_is_required_outside_a_project(line: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "compose.yaml").unlink()
+    assert run_command_line(line.split()) == 1
+    assert "Missing argument" in capsys.readouterr().err
