@@ -19,12 +19,14 @@ CONTAINER_EXTENSIONS = (
 )  # fmt: skip
 # all fields that Docker's service specs lack
 EXTENSION_FIELDS: dict[type[object], tuple[str, ...]] = {
-    ServiceSpec: ("depends_on", "confined", "web", "one_by_one", "canary", "autoscale", "traefik", "schedule"),
+    ServiceSpec: (
+        "depends_on", "confined", "web", "one_by_one", "canary", "autoscale", "traefik", "schedule", "traefik_middlewares",
+    ),
     ContainerSpec: CONTAINER_EXTENSIONS,
     Placement: ("pinned",),
     NetworkAttachmentConfig: ("ipv4_address", "ipv6_address", "gw_priority", "mac_address"),
     PortConfig: ("host_ip", "policy", "health_port", "proxy_protocol"),
-}
+}  # fmt: skip
 HOST_IP, IMAGE_MOUNT, MAC_ADDRESS = "port.host_ip", "mount.image", "network.mac_address"
 ON_CHANGE = "on_change"
 ROUTE_PORTS = "route ports"  # an older node would drop `Task.route_ports`, and its assignment digest would differ

@@ -405,6 +405,7 @@ class ServiceSpec(Spec, frozen=True, kw_only=True):
     - `canary`: the first phase of an update.
     - `autoscale`: scales replicas with the load (manager/controllers/autoscale).
     - `traefik`: Traefik labels also define routes. Only managers set it, from the cluster setting (manager/validation/normalization.py).
+    - `traefik_middlewares`: the labels of other services' middlewares that its routers use (manager/validation/traefik.py).
     - `schedule`: the job runs at these times instead of on creation and update.
     """
 
@@ -424,6 +425,7 @@ class ServiceSpec(Spec, frozen=True, kw_only=True):
     autoscale: Annotated[Autoscale | None, Policy(noun="autoscale url or metric")] = None
     traefik: Derived[bool] = False
     schedule: Plain[Schedule | None] = None
+    traefik_middlewares: Annotated[dict[str, str], Policy(setter=Setter.MANAGER, mask=Mask.LABELS)] = {}
 
 
 class VirtualIP(Spec, frozen=True, kw_only=True):

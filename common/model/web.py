@@ -39,7 +39,7 @@ class WebRoute(Spec, frozen=True, kw_only=True):
     - `errors`: a config with a custom page for each status. Secrets and configs are given by name and stored by ID.
     - `weight`: this service's share of the traffic if several services have the same route.
     - `redirect`: a URL to redirect to instead of proxying, with 308 if `redirect_permanent` is set and 307 otherwise. If the URL has
-      a path, it replaces `path`; otherwise the whole request path is kept.
+      a path, it replaces `path`; otherwise the whole request path is kept. A URL that ends in # is used as it is, without the #.
     - `hsts`: send Strict-Transport-Security over HTTPS.
     - `cors_origins`: the origins that browsers let read responses, or *. The proxy then responds to preflight requests itself.
       Empty `cors_methods` and `cors_headers` allow whatever is requested. `cors_max_age` is in nanoseconds.

@@ -19,7 +19,7 @@ CHOICES = {
     "proxy_protocol": ("", "v1", "v2"),
 }
 _HEADER = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")  # RFC 9110, 5.6.2
-_ORIGIN = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://([A-Za-z0-9_.-]+|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?")
+ORIGIN = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://([A-Za-z0-9_.-]+|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?")
 RATE = re.compile(r"[1-9][0-9]{0,8}/(s|m|h)")
 _ERROR_PAGE_STATUSES = (
     "400",
@@ -77,7 +77,7 @@ def check_web_route(route: WebRoute) -> None:
 
 def _check_cors(route: WebRoute, prefix: str) -> None:
     for origin in route.cors_origins:
-        if origin != "*" and not _ORIGIN.fullmatch(origin):
+        if origin != "*" and not ORIGIN.fullmatch(origin):
             raise InvalidArgument(
                 f"{prefix}: invalid origin {origin!r} in cors_origins: use * or SCHEME://HOST[:PORT], without a path or wildcard"
             )

@@ -17,28 +17,50 @@ from common.model.web import TLS_BOTH, TLS_HTTPS, TLS_OFF, WebRoute
 from common.notation.fields import parse_bool_field
 from common.specs.route_checks import check_web_route
 from common.traefik.fields import TraefikLabelFields
-from common.traefik.middlewares import IGNORED_MIDDLEWARES, REDIRECT, UNRESTRICTIVE, apply_traefik_middleware
+from common.traefik.middlewares import (
+    IGNORED_MIDDLEWARES,
+    REDIRECT,
+    REDIRECT_REGEX,
+    UNRESTRICTIVE,
+    apply_traefik_middleware,
+)
+from common.traefik.precedence import (
+    TLS_ENTRY_POINT,
+    RouteCandidate,
+    SkippedRouterScope,
+    is_valid_route,
+    select_routes,
+    with_scope,
+)
+from common.traefik.redirects import apply_redirect_regex
 from common.traefik.rule import HostPathMatch, parse_traefik_rule, possible_rule_matches
+from common.traefik.shared_middlewares import LABEL_PROVIDERS, is_traefik_enabled
 
 _HTTP, _ROUTERS, _SERVICES, _MIDDLEWARES = "traefik.http.", "routers", "services", "middlewares"
 # Traefik's choice of networks and containers does not apply here.
 _IGNORED_LABELS = ("traefik.enable", "traefik.docker.", "traefik.swarm.", "traefik.constraint", "traefik.tags")
 # Names of public entry points. Users choose the names, so any other may be restricted to a private network.
 _PUBLIC_ENTRY_POINT = re.compile(r"((web|https?|secure|insecure|tls|ssl|public|external|80|443)[-_]?)+")
-_TLS_ENTRY_POINT = re.compile(r"(?<!in)secure|https|tls|ssl|443")
-# harmless middlewares that are often defined elsewhere
-_HTTPS_REDIRECT_NAME = re.compile("redirect.*https|https.*redirect")
-_LABEL_PROVIDERS = ("docker", "swarm")  # providers that read labels, as in NAME@docker
+# Names of a harmless middleware that is often defined in Traefik's own files.
+_HTTPS_REDIRECT_NAME = re.compile(r"(redirect[-_]?(http[-_]?)?(to[-_]?)?https|https[-_]?redirect(scheme)?)$")
+_LABEL_ADVICE = {
+    ("traefik.tcp.", "traefik.udp."): ": publish the port, or use `tls: passthrough` in x-shoal.web",
+    ("traefik.frontend.", "traefik.backend", "traefik.port"): ": replace the labels of Traefik 1 with x-shoal.web",
+}
 _PROTOCOLS = {"": "", "http": "", "h2c": "h2c", "https": "https"}
 _MAX_MIDDLEWARES = 100  # per router; nested chains multiply
-_ACCESS_FIELDS = ("users", "allow", "exact")
+_MAX_ROUTES = 1000  # per service; rules without a host and redirects of paths multiply
 
 
 class TraefikRoutes(NamedTuple):
-    """Holds the routes. `notes` has a warning for each unsupported label and each skipped router."""
+    """Holds the routes. `notes` has a warning for each unsupported label and each skipped router.
+
+    `priorities` has the priority of each route's router, by host and path.
+    """
 
     routes: tuple[WebRoute, ...] = ()
     notes: tuple[str, ...] = ()
+    priorities: Mapping[str, int] = {}
 
 
 class TraefikMiddleware(NamedTuple):
@@ -47,39 +69,6 @@ class TraefikMiddleware(NamedTuple):
     kind: str
     label: str
     fields: TraefikLabelFields
-
-
-class TraefikRouteCandidate(NamedTuple):
-    """Holds a route produced by one router. `redirect_only` means that the router only redirects to HTTPS."""
-
-    route: WebRoute
-    priority: int
-    redirect_only: bool
-    entry_points: frozenset[str]
-
-
-class SkippedRouterRestriction(NamedTuple):
-    """Marks requests that a skipped router might protect, so no route may serve them. Empty `entry_points` means all."""
-
-    scope: HostPathMatch
-    priority: int
-    entry_points: frozenset[str]
-
-    def overrides(self, candidate: TraefikRouteCandidate) -> bool:
-        """Return whether Traefik could give some of the route's requests to the skipped router."""
-        route, scope = candidate.route, self.scope
-        if scope.host not in ("", route.host) or not (candidate.redirect_only or self._shares_entry_point(candidate)):
-            return False
-        if route.path == scope.path:
-            return True
-        is_below = not scope.exact and route.path.startswith(f"{scope.path}/")
-        return is_below and (candidate.redirect_only or self.priority >= candidate.priority)
-
-    def _shares_entry_point(self, candidate: TraefikRouteCandidate) -> bool:
-        if not self.entry_points or not candidate.entry_points or self.entry_points & candidate.entry_points:
-            return True
-        # Traefik's static configuration often redirects the whole HTTP entry point to the HTTPS one.
-        return candidate.route.tls == TLS_OFF and any(map(_TLS_ENTRY_POINT.search, self.entry_points))
 
 
 @lru_cache(maxsize=1000)
@@ -95,57 +84,92 @@ class _Translator:
             kind: _group_labels(labels, f"{_HTTP}{kind}.") for kind in (_ROUTERS, _SERVICES, _MIDDLEWARES)
         }
         prefixes = (*(f"{_HTTP}{kind}." for kind in self._sections), *_IGNORED_LABELS)
-        self._notes = [
-            f"label {name} is not supported" for name in sorted(labels) if not name.lower().startswith(prefixes)
-        ]
+        self._notes = [_describe_label(name) for name in sorted(labels) if not name.lower().startswith(prefixes)]
         self._used: dict[str, TraefikLabelFields] = {}  # by label prefix
-        self._restrictions: list[SkippedRouterRestriction] = []
+        self._candidates: list[RouteCandidate] = []
+        self._skipped: list[SkippedRouterScope] = []
+        rules = (TraefikLabelFields(router).get_str("rule") for router in self._sections[_ROUTERS].values())
+        self._hosts = sorted({match.host for rule in rules for match in possible_rule_matches(rule)} - {""})
 
     def translate(self) -> TraefikRoutes:
-        if self._labels.get("traefik.enable", "true").lower() not in ("true", "1"):
+        if not is_traefik_enabled(self._labels):
             return TraefikRoutes()
-        candidates = [
-            candidate for name in sorted(self._sections[_ROUTERS]) for candidate in self._translate_router(name)
-        ]
-        routes = self._block_restricted_paths(candidates, self._merge_candidates(candidates))
-        self._notes += [
-            f"{route.host_path} responds with status 503 because its access control is not supported: define it in x-shoal.web"
-            for route in routes
-            if route.maintenance
-        ]
+        for name in sorted(self._sections[_ROUTERS]):
+            self._add_router(name)
+        if sum(not each.scope.host for each in self._skipped) * len(self._hosts) > _MAX_ROUTES:
+            self._skipped.append(SkippedRouterScope(HostPathMatch(""), sys.maxsize, frozenset(), is_protected=True))
+            self._skipped = [each for each in self._skipped if each.scope.host or not each.scope.path]
+        selected, notes = select_routes(self._candidates, self._skipped)
+        if self._candidates and "traefik.enable" not in self._labels:
+            notes.append(
+                "the service is exposed although label traefik.enable is not set: set it to true, or to false to remove the routes"
+            )
         unread = (
-            f"label {label}.{name}".rstrip(".") for label, fields in self._used.items() for name in fields.unread_labels
+            f"{label}.{name}".rstrip(".") for label, fields in self._used.items() for name in fields.unread_labels
         )
-        return TraefikRoutes(routes, (*self._notes, *(f"{label} is not supported" for label in unread)))
+        return TraefikRoutes(
+            tuple(candidate.route for candidate in selected),
+            (*self._notes, *notes, *map(_describe_label, unread)),
+            {candidate.route.host_path: candidate.priority for candidate in selected},
+        )
 
-    def _translate_router(self, name: str) -> list[TraefikRouteCandidate]:
-        """Return a router's routes, or none if it has an unsupported setting that may protect the service."""
+    def _add_router(self, name: str) -> None:
+        """Add a router's routes. If it has an unsupported setting, record the requests that it could match instead."""
         used = dict(self._used)
         router = self._fields(_ROUTERS, name)
         try:
-            tls, steps = _tls_mode(router), [*self._resolve_middlewares(router.get_list("middlewares"))]
-            redirects = tls == TLS_OFF and any(step.kind == REDIRECT for step in steps)
-            if redirects and "regexp(" in router.get_str("rule").lower():
-                return []  # a catch-all redirect to HTTPS, which is already the default
-            matches = parse_traefik_rule(router.get_str("rule"))
-            target = replace(self._backend_settings(router), tls=tls)
-            priority = _read_priority(router)
-            routes = [replace(target, host=match.host, path=match.path, exact=match.exact) for match in matches]
-            return [
-                TraefikRouteCandidate(_apply_middlewares(steps, route), priority, redirects, _read_entry_points(router))
-                for route in routes
-            ]
-        except (ValueError, InvalidArgument) as error:
-            if self._may_restrict_access(router):
-                self._restrictions += _find_restrictions(router)
+            self._candidates += [*self._translate_router(name, router)]
+        except (ValueError, InvalidArgument, RecursionError) as error:
+            self._skipped += self._skipped_scopes(router)
             self._used = used
             self._notes.append(f"{_HTTP}{_ROUTERS}.{name} is skipped: {error}")
-            return []
+
+    def _translate_router(self, name: str, router: TraefikLabelFields) -> Iterator[RouteCandidate]:
+        """Yield a router's routes. Raises ValueError or InvalidArgument if they cannot express it."""
+        tls, steps = _tls_mode(router), [*self._resolve_middlewares(router.get_list("middlewares"))]
+        rule = router.get_str("rule")
+        if self._only_redirects_to_https(router) and not any(match.host for match in possible_rule_matches(rule)):
+            return  # a catch-all redirect to HTTPS, which is already the default
+        matches, target = parse_traefik_rule(rule), replace(self._backend_settings(router), tls=tls)
+        priority, entry_points = _read_priority(router), _read_entry_points(router)
+        # A route for any host would also take requests for the hostnames of other services and users.
+        hosts = self._hosts or ["localhost"]
+        scopes = (m._replace(host=host) for m in matches for host in ([m.host] if m.host else hosts))
+        routes = (route for scope in scopes for route in _apply_middlewares(steps, with_scope(target, scope)))
+        for total, route in enumerate(routes, len(self._candidates) + 1):
+            if total > _MAX_ROUTES:
+                raise ValueError(f"the labels produce more than {_MAX_ROUTES} routes")
+            yield RouteCandidate(route, priority, tls == TLS_OFF and route.tls == TLS_HTTPS, entry_points)
+        if not all(match.host for match in matches):
+            self._notes.append(
+                f"{_HTTP}{_ROUTERS}.{name} applies only to {', '.join(hosts)}: add Host(`NAME`) to its rule for other hostnames"
+            )
+
+    def _skipped_scopes(self, router: TraefikLabelFields) -> Iterator[SkippedRouterScope]:
+        is_protected = self._may_restrict_access(router)
+        if not is_protected and self._only_redirects_to_https(router):
+            return
+        try:
+            priority = _read_priority(router)
+        except ValueError:
+            priority = sys.maxsize
+        for match in possible_rule_matches(router.get_str("rule")):
+            # If no route can express the path, the scope is the whole host.
+            has_valid_path = is_valid_route(WebRoute(host="localhost", path=match.path))
+            scope = match if has_valid_path else HostPathMatch(match.host)
+            yield SkippedRouterScope(scope, priority, _read_entry_points(router), is_protected)
+
+    def _only_redirects_to_https(self, router: TraefikLabelFields) -> bool:
+        try:
+            steps = self._resolve_middlewares(router.get_list("middlewares"))
+            return _tls_mode(router) == TLS_OFF and any(step.kind == REDIRECT for step in steps)
+        except ValueError:
+            return False
 
     def _may_restrict_access(self, router: TraefikLabelFields) -> bool:
         """Return whether the router could reject requests. A service such as noop@internal is one way to do that."""
         provider = router.get_str("service").lower().partition("@")[2]
-        if _has_tls_options(router) or (provider and provider not in _LABEL_PROVIDERS):
+        if _has_tls_options(router) or (provider and provider not in LABEL_PROVIDERS):
             return True
         try:
             return any(
@@ -154,27 +178,11 @@ class _Translator:
         except ValueError:
             return True
 
-    def _block_restricted_paths(
-        self, candidates: Iterable[TraefikRouteCandidate], merged: Iterable[WebRoute]
-    ) -> tuple[WebRoute, ...]:
-        """Add a blocked route for each restricted path. Otherwise, any service with a shorter path prefix could get its requests."""
-        routes = {route.host_path: route for route in merged}
-        by_host = {candidate.route.host: candidate.route for candidate in candidates}
-        for host, path, _ in dict.fromkeys(
-            restriction.scope for restriction in self._restrictions if restriction.scope.path
-        ):
-            for name in (host,) if host else by_host:
-                sibling = by_host.get(name, WebRoute(tls=TLS_OFF))  # plain HTTP needs no certificate
-                blocked = WebRoute(host=name, path=path, tls=sibling.tls, port=sibling.port, maintenance=True)
-                if (blocked.host_path not in routes or routes[blocked.host_path].exact) and _is_valid(blocked):
-                    routes[blocked.host_path] = blocked
-        return tuple(routes.values())
-
     def _backend_settings(self, router: TraefikLabelFields) -> WebRoute:
         """Return a route with the backend settings of the router's service."""
         services = self._sections[_SERVICES]
         name, _, provider = router.get_str("service").lower().partition("@")
-        if (provider and provider not in _LABEL_PROVIDERS) or (name and services and name not in services):
+        if (provider and provider not in LABEL_PROVIDERS) or (name and services and name not in services):
             raise ValueError(f"service {router.get_str('service')} is not defined in these labels")
         if not name and len(services) > 1:
             raise ValueError(f"several services are defined, so the router must name one of {', '.join(services)}")
@@ -201,8 +209,17 @@ class _Translator:
             if name not in self._sections[_MIDDLEWARES] and _HTTPS_REDIRECT_NAME.search(name):
                 yield TraefikMiddleware(REDIRECT, name, TraefikLabelFields({"scheme": "https"}))
                 continue
-            if name not in self._sections[_MIDDLEWARES] or (provider and provider not in _LABEL_PROVIDERS) or not depth:
-                raise ValueError(f"middleware {reference} is not defined in this service's labels")
+            if provider and provider not in LABEL_PROVIDERS:
+                raise ValueError(
+                    f"middleware {reference} is defined outside of labels: define it in this service's labels"
+                )
+            if name not in self._sections[_MIDDLEWARES]:
+                raise ValueError(
+                    f"middleware {reference} has no definition that this service can use, or several different ones: "
+                    "define it on one service of this stack"
+                )
+            if not depth:
+                raise ValueError(f"middleware {reference} is in a chain that is nested too deeply")
             labels = self._sections[_MIDDLEWARES][name]
             for kind in dict.fromkeys(label.partition(".")[0].lower() for label in labels):
                 label = f"{_HTTP}{_MIDDLEWARES}.{name}.{kind}"
@@ -216,37 +233,10 @@ class _Translator:
     def _fields(self, section: str, name: str) -> TraefikLabelFields:
         return self._used.setdefault(f"{_HTTP}{section}.{name}", TraefikLabelFields(self._sections[section][name]))
 
-    def _merge_candidates(self, candidates: Iterable[TraefikRouteCandidate]) -> Iterator[WebRoute]:
-        """Yield one route per host and path, from the router that Traefik would pick. Plain HTTP stays enabled if a router serves it."""
-        groups: defaultdict[str, list[TraefikRouteCandidate]] = defaultdict(list)
-        for c in candidates:
-            groups[c.route.host_path].append(c)
-        for host_path, group in groups.items():
-            serving = [c for c in group if not c.redirect_only] or group
-            route = max(serving, key=lambda c: (c.route.tls != TLS_OFF, c.priority)).route
-            if any(getattr(c.route, name) != getattr(route, name) for c in serving for name in _ACCESS_FIELDS):
-                self._notes.append(f"{host_path} is not routed because its routers have different access rules")
-                self._restrictions.append(
-                    SkippedRouterRestriction(HostPathMatch(route.host, route.path, exact=True), 0, frozenset())
-                )
-                continue
-            if any(restriction.overrides(c) for restriction in self._restrictions for c in serving):
-                route = replace(route, maintenance=True)
-            tls_modes = {c.route.tls for c in group}
-            yield replace(route, tls=TLS_BOTH if len(tls_modes) > 1 else route.tls)
 
-
-def _find_restrictions(router: TraefikLabelFields) -> Iterator[SkippedRouterRestriction]:
-    try:
-        priority = _read_priority(router)
-    except ValueError:
-        priority = sys.maxsize
-    for match in possible_rule_matches(router.get_str("rule")):
-        # If no route can express the path, restrict the whole host.
-        has_valid_path = _is_valid(WebRoute(host="localhost", path=match.path))
-        yield SkippedRouterRestriction(
-            match if has_valid_path else HostPathMatch(match.host), priority, _read_entry_points(router)
-        )
+def _describe_label(label: str) -> str:
+    advice = next((text for prefixes, text in _LABEL_ADVICE.items() if label.lower().startswith(prefixes)), "")
+    return f"label {label} is not supported{advice}"
 
 
 def _read_priority(router: TraefikLabelFields) -> int:
@@ -263,25 +253,26 @@ def _has_tls_options(router: TraefikLabelFields) -> bool:
     return bool(options) and not options.startswith("default")
 
 
-def _is_valid(route: WebRoute) -> bool:
-    try:
-        check_web_route(route)
-    except InvalidArgument:
-        return False
-    return True
+def _apply_middlewares(steps: Iterable[TraefikMiddleware], route: WebRoute) -> list[WebRoute]:
+    """Return the route with the middlewares applied, and a route for each path that they redirect.
 
-
-def _apply_middlewares(steps: Iterable[TraefikMiddleware], route: WebRoute) -> WebRoute:
-    """Apply the middlewares to a route. Raises ValueError naming an unsupported one."""
+    Raises ValueError naming an unsupported middleware.
+    """
+    path_routes: list[WebRoute] = []
     for step in steps:
         if route.redirect:
             break  # redirected requests never reach later middlewares
         try:
-            route = apply_traefik_middleware(step.kind, step.fields, route)
+            if step.kind == REDIRECT_REGEX:
+                route, *redirected = apply_redirect_regex(step.fields, route)
+                path_routes += redirected
+            else:
+                route = apply_traefik_middleware(step.kind, step.fields, route)
         except (ValueError, InvalidArgument) as error:
             raise ValueError(f"{step.label}: {error}") from None
-    check_web_route(route)
-    return route
+    for each in (routes := [route, *path_routes]):
+        check_web_route(each)
+    return routes
 
 
 def _tls_mode(router: TraefikLabelFields) -> str:
@@ -295,7 +286,7 @@ def _tls_mode(router: TraefikLabelFields) -> str:
         )
     if unknown := next((name for name in names if not _PUBLIC_ENTRY_POINT.fullmatch(name)), ""):
         raise ValueError(f"entry point {unknown} may be private: use web, websecure, http or https")
-    secure = [name for name in names if _TLS_ENTRY_POINT.search(name)]
+    secure = [name for name in names if TLS_ENTRY_POINT.search(name)]
     if router.is_enabled("tls") or secure == names:
         return TLS_HTTPS
     return TLS_BOTH if secure else TLS_OFF

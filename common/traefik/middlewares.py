@@ -5,18 +5,17 @@ A middleware that controls access or changes requests must be translated complet
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from ipaddress import ip_network
 
 from msgspec.structs import replace
 
-from common.model.web import TLS_HTTPS, TLS_OFF, WebRoute
+from common.model.web import TLS_HTTPS, WebRoute
 from common.notation.units import parse_duration
-from common.text.regexes import compile_regex
+from common.specs.route_checks import ORIGIN
 from common.traefik.fields import TraefikLabelFields
 
-REDIRECT = "redirectscheme"
+REDIRECT, REDIRECT_REGEX = "redirectscheme", "redirectregex"
 # safe to omit
 IGNORED_MIDDLEWARES = (
     "retry",
@@ -29,6 +28,8 @@ IGNORED_MIDDLEWARES = (
 UNRESTRICTIVE = (REDIRECT, "addprefix", "buffering", "compress", "headers", "ratelimit", "stripprefix")
 _SECOND = 1_000_000_000  # nanoseconds
 _WINDOWS = {"s": 1, "m": 60, "h": 3600}
+# What browsers allow if a preflight response lists nothing. An empty list in a route would allow everything.
+_SAFELISTED_METHODS, _SAFELISTED_HEADERS = ("GET", "HEAD", "POST"), ("Accept",)
 _BOOLEAN_HEADERS = {  # boolean options of `headers`, and the header each sets
     "framedeny": ("X-Frame-Options", "DENY"),
     "contenttypenosniff": ("X-Content-Type-Options", "nosniff"),
@@ -70,35 +71,11 @@ def _redirect_scheme(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
     return replace(route, tls=TLS_HTTPS)
 
 
-def _redirect_regex(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
-    """Apply a redirect to the same path on another host, such as from www.example.com to example.com.
-
-    Other redirects affect only single paths, so the route works without them. Raises InvalidArgument for an invalid regex.
-    """
-    fields.get_str("permanent")
-    scheme, path = "http" if route.tls == TLS_OFF else "https", f"{route.path}/a?b=c"
-    url = f"{scheme}://{route.host}{path}"
-    match = compile_regex(fields.get_str("regex")).search(url)
-    if match is None:
-        return route
-    groups = {str(number): text for number, text in enumerate((match[0], *match.groups()))} | match.groupdict()
-    replacement = re.sub(
-        r"\$(?:\{(\w+)\}|(\w+))", lambda name: groups.get(name[1] or name[2]) or "", fields.get_str("replacement")
-    )
-    target = url[: match.start()] + replacement + url[match.end() :]
-    if target.endswith(path) and target != url:
-        base = target.removesuffix(path)
-        return replace(
-            route, redirect=f"{base}{route.path}" if base.count("/") > 2 else base
-        )  # a path replaces the route's
-    fields.mark_unsupported("replacement")
-    return route
-
-
 def _strip_prefix(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
     fields.get_str("forceslash")
     prefixes = [prefix.rstrip("/") for prefix in fields.get_list("prefixes")]
-    if not route.path or route.path not in prefixes:
+    stripped = next(filter(route.path.startswith, prefixes), "")  # Traefik strips the first prefix that matches
+    if not stripped or stripped != route.path:
         raise ValueError(f"prefixes {', '.join(prefixes)} do not match the path of {route.host_path}")
     return replace(route, strip=True)
 
@@ -107,10 +84,17 @@ def _basic_auth(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
     fields.get_str("realm")
     if fields.get_str("usersfile") or not (users := fields.get_list("users")):
         raise ValueError("users must be listed in basicauth.users")
-    return replace(route, users=[*route.users, *users])
+    if route.users not in ([], users):
+        raise ValueError("only one list of users is supported per router")
+    removed = {"Authorization": ""} if fields.is_enabled("removeheader") else {}
+    return replace(
+        route, users=users, user_header=fields.get_str("headerfield"), request_headers=route.request_headers | removed
+    )
 
 
 def _headers(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
+    if fields.get_list("allowedhosts") and route.host not in map(str.lower, fields.get_list("allowedhosts")):
+        raise ValueError(f"allowedHosts does not list {route.host}")
     for name in _REDUNDANT_OPTIONS:
         fields.get_str(name), fields.get_nested(name)
     added = {header: value for name, (header, value) in _BOOLEAN_HEADERS.items() if fields.is_enabled(name)}
@@ -120,9 +104,29 @@ def _headers(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
         directives = f"{'; includeSubDomains' if subdomains else ''}{'; preload' if preload else ''}"
         added["Strict-Transport-Security"] = f"max-age={seconds}{directives}"
     return replace(
-        route,
+        _with_cors(fields, route),
         headers=route.headers | added | fields.get_nested("customresponseheaders"),
         request_headers=route.request_headers | fields.get_nested("customrequestheaders"),
+    )
+
+
+def _with_cors(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
+    """Apply the CORS options of `headers`. Values that no browser would accept are reported and omitted."""
+    listed = fields.get_list("accesscontrolalloworiginlist")
+    origins = [origin for origin in listed if origin == "*" or ORIGIN.fullmatch(origin)]
+    if origins != listed:
+        fields.mark_unsupported("accesscontrolalloworiginlist")
+    if not origins:
+        return route
+    fields.get_str("addvaryheader")
+    return replace(
+        route,
+        cors_origins=origins,
+        cors_methods=fields.get_list("accesscontrolallowmethods") or [*_SAFELISTED_METHODS],
+        cors_headers=fields.get_list("accesscontrolallowheaders") or [*_SAFELISTED_HEADERS],
+        cors_expose_headers=fields.get_list("accesscontrolexposeheaders"),
+        cors_credentials="*" not in origins and fields.is_enabled("accesscontrolallowcredentials"),
+        cors_max_age=max(0, fields.get_int("accesscontrolmaxage")) * _SECOND,
     )
 
 
@@ -132,6 +136,10 @@ def _compress(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
 
 def _ip_allowlist(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
     networks = fields.get_list("sourcerange")
+    if fields.get_nested("ipstrategy"):
+        raise ValueError(
+            "ipStrategy is not supported: remove it, and list front proxies with `shoal web update --trusted`"
+        )
     if route.allow or not networks:
         raise ValueError("exactly one non-empty sourcerange is required per router")
     return replace(route, allow=[str(ip_network(network, strict=False)) for network in networks])
@@ -153,7 +161,6 @@ def _buffering(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
 
 _HANDLERS: dict[str, Callable[[TraefikLabelFields, WebRoute], WebRoute]] = {
     REDIRECT: _redirect_scheme,
-    "redirectregex": _redirect_regex,
     "stripprefix": _strip_prefix,
     "basicauth": _basic_auth,
     "headers": _headers,

@@ -11,15 +11,27 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 _TOKENS = re.compile(r"""\s*(&&|\|\||[!(),]|`[^`]*`|"[^"]*"|\w+)""")
+_ANY_HOST = re.compile(r"\^?\.[*+]\$?|\{\w+:\.[*+]\}")  # in the syntax of Traefik 3 or 2
 _MAX_COMBINATIONS = 100  # per rule
 
 
 class HostPathMatch(NamedTuple):
-    """Matches a host and a path prefix, or only that path if `exact` is set."""
+    """Matches requests like the WebRoute fields of the same names. An empty host stands for any host."""
 
     host: str
     path: str = ""
     exact: bool = False
+    string_prefix: bool = False
+
+    def covers(self, other: HostPathMatch) -> bool:
+        """Return whether this matches every request that `other` matches."""
+        if self.host not in ("", other.host):
+            return False
+        if self.exact:
+            return other.exact and other.path == self.path
+        if self.string_prefix:
+            return other.path.startswith(self.path)
+        return other.path.startswith(f"{self.path}/") or (other.path == self.path and not other.string_prefix)
 
 
 class TraefikRuleMatcher(NamedTuple):
@@ -43,7 +55,7 @@ def parse_traefik_rule(rule: str) -> list[HostPathMatch]:
 
 
 def possible_rule_matches(rule: str) -> list[HostPathMatch]:
-    """Return hosts and paths that cover every request the rule could match. An empty host stands for any host.
+    """Return hosts and paths that cover every request the rule could match.
 
     Negations and unsupported matchers are assumed to match, and so is a rule that cannot be parsed.
     """
@@ -51,12 +63,7 @@ def possible_rule_matches(rule: str) -> list[HostPathMatch]:
         alternatives = _RuleParser(rule, ignore_negations=True).parse()
     except (ValueError, RecursionError):
         return [HostPathMatch("")]
-    matches: list[HostPathMatch] = []
-    for alternative in alternatives:
-        matchers = tuple(filter(_is_supported, alternative))
-        has_host = any(matcher.name.lower() == "host" for matcher in matchers)
-        matches += _resolve_conjunction(matchers if has_host else (*matchers, TraefikRuleMatcher("host", "")))
-    return matches
+    return [match for matchers in alternatives for match in _resolve_conjunction((*filter(_is_supported, matchers),))]
 
 
 class _RuleParser:
@@ -134,19 +141,22 @@ def _resolve_conjunction(matchers: Conjunction) -> Iterator[HostPathMatch]:
     for matcher in matchers:
         if not _is_supported(matcher):
             raise ValueError(f"{matcher} is not supported")
-    hosts = {matcher.value.lower() for matcher in matchers if matcher.name.lower() == "host"}
-    if not hosts:
-        raise ValueError("the rule has no Host matcher")
-    prefixes = [_strip_trailing_slash(matcher.value) for matcher in matchers if matcher.name.lower() == "pathprefix"]
-    paths = {_strip_trailing_slash(matcher.value) for matcher in matchers if matcher.name.lower() == "path"}
-    longest = max((*prefixes, *paths), key=len, default="")
-    if len(hosts) == 1 and len(paths) < 2 and all(f"{longest}/".startswith(f"{path}/") for path in (*prefixes, *paths)):
-        yield HostPathMatch(hosts.pop(), longest, bool(paths))
+    hosts = {matcher.value.lower() for matcher in matchers if matcher.name.lower() == "host"} or {""}
+    prefixes = [matcher.value for matcher in matchers if matcher.name.lower() == "pathprefix"]
+    paths = {matcher.value for matcher in matchers if matcher.name.lower() == "path"}
+    path = max(paths or prefixes, key=len, default="/")
+    if len(hosts) > 1 or len(paths) > 1 or not all(map(path.startswith, prefixes)):
+        return
+    if paths:
+        yield HostPathMatch(hosts.pop(), path, exact=True)
+    else:
+        yield HostPathMatch(hosts.pop(), path.rstrip("/"), string_prefix=not path.endswith("/"))
 
 
 def _is_supported(matcher: TraefikRuleMatcher) -> bool:
-    return matcher.name.lower() in ("host", "pathprefix", "path") and "{" not in matcher.value
-
-
-def _strip_trailing_slash(path: str) -> str:
-    return path.rstrip("/")
+    name = matcher.name.lower()
+    if name == "hostregexp":
+        return bool(_ANY_HOST.fullmatch(matcher.value))
+    if name == "host":
+        return bool(matcher.value) and "{" not in matcher.value
+    return name in ("pathprefix", "path") and matcher.value.startswith("/") and "{" not in matcher.value

@@ -13,6 +13,7 @@ from common.compose.names import COMPOSE_MODE_LABEL, EXPOSE_LABEL, STACK_LABEL
 from common.model import ServiceSpec, WebRoute
 from common.model.web import TLS_BOTH, TLS_HTTPS
 from common.notation.web import WEB_LABEL, normalize_hostname, parse_route_labels
+from common.traefik.shared_middlewares import MiddlewareLabels, defined_middlewares, referenced_middlewares
 
 if TYPE_CHECKING:
     from common.traefik.labels import TraefikRoutes
@@ -45,7 +46,7 @@ def explicit_web_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
         routes = tuple(normalize_routes(routes))  # earlier releases stored any text in `redirect_from`
     if spec.traefik:
         defined = {route.host_path for route in routes}
-        routes = (*routes, *(route for route in traefik_routes(spec).routes if route.host_path not in defined))
+        routes = (*routes, *(r for r in traefik_routes(spec).routes if r.host_path.rstrip("/") not in defined))
     if port := _default_route_port(spec):
         routes = tuple(
             route if route.port or route.redirect else msgspec.structs.replace(route, port=port) for route in routes
@@ -92,16 +93,28 @@ def traefik_routes(spec: ServiceSpec) -> TraefikRoutes:
     """Translate the Traefik labels of the service and its containers, even if Traefik support is disabled."""
     from common.traefik.labels import TraefikRoutes, translate_traefik_labels  # most clusters never need it
 
-    container = spec.task_template.container_spec
-    labels = {**(container.labels if container else {}), **spec.labels}
-    routes = translate_traefik_labels(
-        frozenset((name, text) for name, text in labels.items() if is_traefik_label(name))
-    )
+    routes = translate_traefik_labels(frozenset((spec.traefik_middlewares | own_traefik_labels(spec)).items()))
     if routes.routes and spec.endpoint_spec and spec.endpoint_spec.mode == "dnsrr":
         return TraefikRoutes(
             notes=("Traefik labels are ignored because routes are not supported with endpoint mode dnsrr",)
         )
     return routes
+
+
+def own_traefik_labels(spec: ServiceSpec) -> dict[str, str]:
+    """Return the Traefik labels of the service and its containers."""
+    container = spec.task_template.container_spec
+    labels = (container.labels if container else {}) | spec.labels
+    return {name: text for name, text in labels.items() if is_traefik_label(name)}
+
+
+def defined_traefik_middlewares(spec: ServiceSpec) -> dict[str, MiddlewareLabels]:
+    return defined_middlewares(own_traefik_labels(spec))
+
+
+def referenced_traefik_middlewares(spec: ServiceSpec) -> set[str]:
+    """Return the names of the middlewares that the service uses, or none if its Traefik labels are not in effect."""
+    return referenced_middlewares(spec.traefik_middlewares | own_traefik_labels(spec)) if spec.traefik else set()
 
 
 def is_traefik_label(label: str) -> bool:

@@ -23,6 +23,7 @@ from manager.loops.root_rotation import RootCARotationLoop
 from manager.loops.scheduler import Scheduler
 from manager.loops.schedules import CronLoop
 from manager.loops.stack_gc import StackGarbageCollector
+from manager.loops.traefik_middlewares import TraefikMiddlewareLoop
 from manager.loops.updater import RollingUpdateLoop
 from manager.loops.volume_failover import VolumePlacementLoop
 from manager.loops.volume_lineage import VolumeLineageLoop
@@ -41,6 +42,7 @@ def create_control_loops(
     return [
         VolumeLineageLoop(),
         VolumePlacementLoop(heartbeat_age),
+        TraefikMiddlewareLoop(),
         ConstraintEnforcer(),
         ReplicatedServiceLoop(ids),
         GlobalServiceLoop(ids),

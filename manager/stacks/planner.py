@@ -33,6 +33,7 @@ from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement import PolicyViolation
 from manager.validation.spec_warnings import spec_warnings
+from manager.validation.traefik import collect_planned_middlewares
 from manager.validation.version_skew import find_outdated_manager
 
 
@@ -178,6 +179,7 @@ class _DeployPlanner:
             elif not (service.pending_delete or self._deployment.only or service.spec.name in spared):
                 step = DeployPlanStep(kind="service", name=service.spec.name, action="remove")
                 self._add_object_plan(ObjectDeployPlan(step, tuple(service_removal_changes(self._view, service))))
+        middlewares = collect_planned_middlewares(specs.values())
         for key, spec in specs.items():
             name = spec.name.lower()
             existing = current.get(name) or next(iter(self._view.find(Service, "name", name)), None)
@@ -190,6 +192,7 @@ class _DeployPlanner:
                 self._deployment.renew_volumes,
                 self._start_stopped,
                 self._rerun_exited,
+                middlewares,
             )
             if existing:
                 self._planned_view.put(existing)

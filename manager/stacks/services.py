@@ -45,6 +45,7 @@ from manager.state.vault import Vault
 from manager.store.base import PutObject, StoreView
 from manager.validation.admission import admit_new_service, admit_service_update
 from manager.validation.references import referenced_object_ids
+from manager.validation.traefik import PlannedMiddlewares
 
 
 class MissingReference(ComposeError):
@@ -68,6 +69,7 @@ class DesiredService(NamedTuple):
     renew_volumes: bool = False
     start_stopped: bool = True
     rerun_exited: bool = True
+    middlewares: PlannedMiddlewares | None = None
 
 
 def plan_service(
@@ -87,7 +89,8 @@ def plan_service(
     if existing is None:
         id = ids()
         service = replace(
-            admit_new_service(view, id, spec), credentials=pull_credentials.seal_service_credentials(vault, id, header)
+            admit_new_service(view, id, spec, desired.middlewares),
+            credentials=pull_credentials.seal_service_credentials(vault, id, header),
         )
         fields = diff_service_specs(view, ServiceSpec(), service.spec)
         shown = [*describe_new_service(service.spec, fields), *describe_registry_credentials(view, None, service)]
@@ -101,7 +104,7 @@ def plan_service(
     forced = existing.spec.task_template.force_update
     renewed = {name: version for name, version in existing.spec.labels.items() if name == VOLUMES_RENEWED_LABEL}
     spec = replace(spec, labels=spec.labels | renewed, task_template=replace(spec.task_template, force_update=forced))
-    updated = admit_service_update(view, existing, spec)
+    updated = admit_service_update(view, existing, spec, desired.middlewares)
     account, previous = pull_credentials.credentials_after_update(vault, existing, header)
     stuck = is_update_paused(existing) and not awaits_approval(existing)
     stopped = [FieldChange(name="state", old="stopped", new="running")] if existing.stopped else []
@@ -130,7 +133,7 @@ def plan_service(
     step = _with_restarts(view, step, existing, updated)
     if desired.renew_volumes and step.restarts:
         labels = {**spec.labels, VOLUMES_RENEWED_LABEL: str(updated.spec_version.index)}
-        updated = admit_service_update(view, existing, replace(spec, labels=labels))
+        updated = admit_service_update(view, existing, replace(spec, labels=labels), desired.middlewares)
     updated = replace(updated, credentials=account, previous_credentials=previous)
     tasks = finished_tasks(view, updated) if reruns else []  # excludes tasks of earlier versions
     return ObjectDeployPlan(step, rerun_tasks(view, updated, tasks, ids) if tasks else (PutObject(updated),))

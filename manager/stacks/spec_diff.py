@@ -8,6 +8,7 @@ from itertools import accumulate
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from common.compose import schedule
 from common.compose.extensions import SIMPLE_FIELDS
@@ -111,6 +112,7 @@ class FieldChange(Spec, frozen=True, kw_only=True):
 
 
 def diff_service_specs(view: StoreView, old: ServiceSpec, new: ServiceSpec) -> list[FieldChange]:
+    old, new = (replace(spec, traefik_middlewares={}) for spec in (old, new))  # shown for the service that defines them
     changes = _diff_values(_with_network_names(view, old), _with_network_names(view, new))
     return [field for field in changes if field.name not in _HIDDEN_FIELDS]
 

@@ -31,7 +31,12 @@ from common.model import (
     VolumePlacement,
 )
 from common.model.registry import repository_object_id
-from common.web.service_routes import explicit_web_routes, route_secret_and_config_ids
+from common.web.service_routes import (
+    defined_traefik_middlewares,
+    explicit_web_routes,
+    referenced_traefik_middlewares,
+    route_secret_and_config_ids,
+)
 from manager.store.resource_keys import revision_resource_keys, spec_resource_keys, template_resource_keys
 
 KeyExtractor = Callable[[Any], Iterable[str]]
@@ -255,6 +260,8 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "host": _index_on("spec")(
             lambda service: dict.fromkeys(route.host for route in explicit_web_routes(service.spec))
         ),
+        "defines_middleware": _index_on("spec")(lambda service: tuple(defined_traefik_middlewares(service.spec))),
+        "uses_middleware": _index_on("spec")(lambda service: sorted(referenced_traefik_middlewares(service.spec))),
         "redirect": _index_on("spec")(
             lambda service: dict.fromkeys(
                 name for route in explicit_web_routes(service.spec) for name in route.redirect_from

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from common.auth import caller
 from common.auth.caller import DAEMON, DEPLOY, Caller
 from common.compose.names import STACK_LABEL
-from common.errors import Conflict, InvalidArgument, Unsupported
+from common.errors import Conflict, InvalidArgument, ShoalError, Unsupported
 from common.model import ContainerSpec, Node, Service, ServiceSpec, Task, UpdateStatus, User, Version
 from common.model.feature_gates import ON_CHANGE
 from common.model.service import JobStatus
@@ -28,7 +28,7 @@ from manager.state.runs import reschedule_job, start_job_run
 from manager.state.scale import preserve_autoscaled_replicas, with_replica_count
 from manager.state.scoped_view import view_for_caller
 from manager.state.slots import current_generation, current_job_iteration, desired_replicas, is_job, should_task_run
-from manager.state.specs import apply_service_spec, is_same_task_template
+from manager.state.specs import apply_service_spec, is_same_task_template, uses_ingress
 from manager.state.volumes import single_writer_volume
 from manager.store.base import StoreView
 from manager.validation.confinement import (
@@ -49,19 +49,26 @@ from manager.validation.references import (
 )
 from manager.validation.service import check_service_spec, is_same_service_mode
 from manager.validation.service_limits import check_service_limits, check_service_size
+from manager.validation.traefik import PlannedMiddlewares, with_imported_middlewares
 from manager.validation.version_skew import check_service_features
 from manager.validation.volume_hooks import check_hooks_can_run
 from manager.validation.web import check_web_routes_unclaimed
 
 
-def _admit_spec(view: StoreView, spec: ServiceSpec, current: Service | None, identity: Caller) -> ServiceSpec:
+def _admit_spec(
+    view: StoreView,
+    spec: ServiceSpec,
+    current: Service | None,
+    identity: Caller,
+    planned: PlannedMiddlewares | None = None,
+) -> ServiceSpec:
     """Return the form of `spec` to store in `current`, or in a new service. Raises ShoalError if it is rejected."""
     old, service_id = (current.spec, current.id) if current else (ServiceSpec(), "")
     visible = view_for_caller(view, identity, referenced_object_ids(old))
 
     # 1. Limit the size, and normalize.
     check_service_size(replace(spec, traefik=uses_traefik_labels(view, spec)), old)
-    spec = normalize_spec(view, spec, old)
+    spec = with_imported_middlewares(visible, normalize_spec(view, spec, old), planned, users=view.all(User))
 
     # 2. Validate.
     check_service_spec(spec)
@@ -92,17 +99,21 @@ def _admit_spec(view: StoreView, spec: ServiceSpec, current: Service | None, ide
     return spec
 
 
-def admit_new_service(view: StoreView, id: str, requested: ServiceSpec) -> Service:
-    spec = _admit_spec(view, requested, None, caller.current_caller())
+def admit_new_service(
+    view: StoreView, id: str, requested: ServiceSpec, planned: PlannedMiddlewares | None = None
+) -> Service:
+    spec = _admit_spec(view, requested, None, caller.current_caller(), planned)
     service = Service(id=id, spec=preserve_autoscaled_replicas(spec, spec), spec_version=Version(index=1))
     if spec.schedule:
         return reschedule_job(service, service, view.now)
     return replace(service, job_status=JobStatus(last_execution=view.now)) if is_job(service) else service
 
 
-def admit_service_update(view: StoreView, service: Service, requested: ServiceSpec) -> Service:
+def admit_service_update(
+    view: StoreView, service: Service, requested: ServiceSpec, planned: PlannedMiddlewares | None = None
+) -> Service:
     identity = caller.current_caller()
-    spec = _admit_spec(view, requested, service, identity)
+    spec = _admit_spec(view, requested, service, identity, planned)
     updated = apply_service_spec(service, spec, in_place=_supports_in_place_update(view, service))
     updated = replace(advance_job_iteration(view, service, updated), previous_spec=service.spec, update_status=None)
     if not service.canary_state or updated.spec_version != service.spec_version:  # scaling does not take over a canary
@@ -167,6 +178,21 @@ def _wake_to_verify_update(view: StoreView, before: Service, after: Service) -> 
         return after
     status = UpdateStatus(state="updating", started_at=view.now, message=IN_PROGRESS_MESSAGE)
     return replace(admit_replica_count(after, 1), update_status=status)
+
+
+def refresh_traefik_middlewares(view: StoreView, service: Service) -> Service:
+    """Import the current definitions of other services' middlewares. If the new routes are rejected, import none, which closes them."""
+    spec = with_imported_middlewares(view, service.spec, users=view.all(User))
+    if spec == service.spec:
+        return service
+    try:
+        check_web_routes_unclaimed(view, spec, service.spec, service.id)
+        check_added_hostnames_granted(view, service.spec, spec)
+    except ShoalError:
+        spec = replace(spec, traefik_middlewares={})
+    if is_job(service) or uses_ingress(spec) == uses_ingress(service.spec):
+        return replace(service, spec=spec)
+    return replace(apply_service_spec(service, spec), stopped=service.stopped)
 
 
 def _update_author(view: StoreView, service: Service) -> Caller:

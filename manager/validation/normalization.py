@@ -9,7 +9,7 @@ from common.model import Cluster, ServiceMode, ServiceSpec
 from common.model.service import Canary
 from common.model.shared import Mount
 from common.notation.renamed import MOUNT_LABELS, SERVICE_LABELS
-from common.web.service_routes import is_traefik_label, with_normalized_redirects
+from common.web.service_routes import own_traefik_labels, with_normalized_redirects
 from manager.state.slots import desired_replicas, total_completions
 from manager.store.base import StoreView
 
@@ -30,9 +30,7 @@ def uses_traefik_labels(view: StoreView, spec: ServiceSpec) -> bool:
 
     The result is stored in `ServiceSpec.traefik`, so that code that reads a spec does not need the cluster setting.
     """
-    container = spec.task_template.container_spec
-    labels = (*spec.labels, *(container.labels if container else ()))
-    return any(cluster.web.traefik for cluster in view.all(Cluster)) and any(map(is_traefik_label, labels))
+    return any(cluster.web.traefik for cluster in view.all(Cluster)) and bool(own_traefik_labels(spec))
 
 
 def _with_job_defaults(mode: ServiceMode) -> ServiceMode:

@@ -14,7 +14,7 @@ from common.errors import InvalidArgument
 from common.model import Config, ContainerSpec, Node, Service, ServiceMode, ServiceSpec
 from common.model.service import Placement
 from common.notation.web import WEB_LABEL
-from common.web.service_routes import is_traefik_label
+from common.web.service_routes import own_traefik_labels
 from manager.state.slots import desired_replicas
 from manager.store.base import StoreView
 from manager.store.indices import scale_key
@@ -43,8 +43,7 @@ def _sizes(spec: ServiceSpec) -> Iterator[tuple[str, str, int]]:
     label_routes = len(_split_list(spec.labels.get(WEB_LABEL, "")))
     settings = {name: len(_split_list(text)) for name, text in spec.labels.items() if name.startswith(f"{WEB_LABEL}.")}
     redirects = sum(count for name, count in settings.items() if name.endswith(_REDIRECT_SETTINGS))
-    labels = container.labels | spec.labels if spec.traefik else {}
-    traefik = {name: text for name, text in labels.items() if is_traefik_label(name)}
+    traefik = own_traefik_labels(spec) if spec.traefik else {}
     matchers = (
         sum(text.count("`") + text.count('"') for name, text in traefik.items() if name.lower().endswith(".rule")) // 2
     )

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import ServiceSpec
-from common.web.service_routes import traefik_routes
 from manager.scheduling.scheduler.placement import spread_preference_warnings
 from manager.scheduling.scheduler.volume_topology import replication_warnings
 from manager.state.volumes import shared_volume_warnings
 from manager.store.base import StoreView
 from manager.validation.ignored_settings import ignored_setting_warnings
+from manager.validation.traefik import traefik_label_warnings
 
 
 def spec_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
@@ -21,7 +21,7 @@ def spec_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     yield from _restart_policy_warnings(spec)
     yield from replication_warnings(view, spec)
     yield from shared_volume_warnings(view, spec)
-    yield from _traefik_label_warnings(spec)
+    yield from traefik_label_warnings(view, spec)
 
 
 def _restart_policy_warnings(spec: ServiceSpec) -> Iterator[str]:
@@ -29,11 +29,3 @@ def _restart_policy_warnings(spec: ServiceSpec) -> Iterator[str]:
     defaults = ("", "any", "none") if COMPOSE_MODE_LABEL in spec.labels else ("", "any")
     if spec.autoscale and policy and (policy.max_attempts or policy.condition not in defaults):
         yield "the restart condition and attempt limit have no effect: an autoscaled service replaces every task that exits"
-
-
-def _traefik_label_warnings(spec: ServiceSpec) -> Iterator[str]:
-    if spec.traefik:
-        routes = traefik_routes(spec)
-        yield from routes.notes
-        if routes.notes and not routes.routes:
-            yield "no routes were created from its Traefik labels"

@@ -6,6 +6,8 @@ from collections import Counter
 from collections.abc import Collection, Iterable
 from urllib.parse import urlsplit
 
+from msgspec.structs import replace
+
 from common.errors import InvalidArgument
 from common.model import Node, Service, ServiceSpec, WebRoute
 from common.model.web import ProxyListenConfig
@@ -15,6 +17,7 @@ from manager.state.lookup import redact_if_hidden
 from manager.store.base import StoreView
 
 _EXCLUSIVE, _WEIGHTED = "exclusive", "weighted"
+_CLOSED = "closed"  # by a Traefik router that is not supported
 
 
 def check_routes(spec: ServiceSpec) -> None:
@@ -57,6 +60,8 @@ def check_web_routes_unclaimed(view: StoreView, spec: ServiceSpec, old: ServiceS
                     if {sharing_key, other_key} <= {_EXCLUSIVE, _WEIGHTED}
                     else "a hostname in redirect_from cannot be shared, so choose another one"
                 )
+                if _CLOSED in (sharing_key, other_key):
+                    advice = "an unsupported Traefik router closes it, so remove that router or change its rule"
                 raise InvalidArgument(f"route {address} is already in use by {owner}: {advice}", ("service", other.id))
 
 
@@ -64,7 +69,10 @@ def _claimed_addresses(spec: ServiceSpec) -> dict[str, str]:
     """Map each claimed address to a sharing key. Services with equal keys can share an address, except for `_EXCLUSIVE`."""
     routes = explicit_web_routes(spec)
     redirects = {name: f"redirect to {route.host}" for route in routes for name in route.redirect_from}
-    return redirects | {route.host_path: _WEIGHTED if route.weight else _EXCLUSIVE for route in routes}
+    translated = routes[len(explicit_web_routes(replace(spec, traefik=False))) :] if spec.traefik else ()
+    closed = [route.host_path for route in translated if route.maintenance]
+    claims = {route.host_path: _WEIGHTED if route.weight else _EXCLUSIVE for route in routes}
+    return redirects | claims | dict.fromkeys(closed, _CLOSED)
 
 
 def describe_unreachable_forward_auth(view: StoreView, route: WebRoute, own_routes: Iterable[WebRoute] = ()) -> str:

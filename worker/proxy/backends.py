@@ -115,7 +115,8 @@ def _redirect_rules(route: WebRoute) -> Iterator[str]:
     """Yield the redirect. A URL with a path replaces the route's path, and one with a query or fragment is used as it is."""
     code, url = f"code {308 if route.redirect_permanent else 307}", quoting.quote_haproxy_log_format(route.redirect)
     if "?" in route.redirect or "#" in route.redirect:
-        yield f"  http-request redirect location {url} {code}"
+        location = quoting.quote_haproxy_log_format(route.redirect.removesuffix("#"))
+        yield f"  http-request redirect location {location} {code}"
         return
     has_path = urlsplit(route.redirect).path not in (("",) if route.exact else ("", "/"))
     if has_path and (route.path or route.exact):

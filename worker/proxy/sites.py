@@ -36,7 +36,7 @@ class ProxySite(msgspec.Struct, frozen=True):
 
 
 def build_proxy_sites(endpoints: Iterable[ServiceEndpoint]) -> tuple[ProxySite, ...]:
-    """Group routes into sites. Services share a route only if all set a weight; otherwise the first unweighted one wins."""
+    """Group routes into sites. Services share a route only if all set a weight; otherwise a closed or the first unweighted one wins."""
     pools: defaultdict[str, list[ServiceBackendPool]] = defaultdict(list)
     for endpoint in sorted(endpoints, key=lambda endpoint: endpoint.service_id):
         for route in normalize_routes(endpoint.web):  # an older manager sends hostnames as they were typed
@@ -47,7 +47,7 @@ def build_proxy_sites(endpoints: Iterable[ServiceEndpoint]) -> tuple[ProxySite, 
 def _select_pools(pools: list[ServiceBackendPool]) -> tuple[ServiceBackendPool, ...]:
     if all(pool.route.weight for pool in pools):
         return tuple(sorted(pools, key=lambda pool: -pool.route.weight))
-    return (next(pool for pool in pools if not pool.route.weight),)
+    return (max((pool for pool in pools if not pool.route.weight), key=lambda pool: pool.route.maintenance),)
 
 
 def _backend_name(host_path: str) -> str:

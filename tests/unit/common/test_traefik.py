@@ -14,12 +14,14 @@ HTTP_LABEL_PREFIX = "traefik.http."
 def parse_labels(text: str) -> TraefikRoutes:
     """Parse one label per line, adding the prefix `traefik.http.` unless the label starts with `traefik`."""
     lines = [line.strip() for line in text.strip().splitlines()]
-    return translate_traefik_labels(
+    lines += [] if "traefik.enable" in text else ["traefik.enable=true"]
+    result = translate_traefik_labels(
         frozenset(
             (label if label.startswith("traefik") else HTTP_LABEL_PREFIX + label, value)
             for label, _, value in (line.partition("=") for line in lines)
         )
     )
+    return TraefikRoutes(result.routes, result.notes)
 
 
 @pytest.mark.parametrize(
@@ -37,12 +39,16 @@ def parse_labels(text: str) -> TraefikRoutes:
         (
             "Host(`a.example`) && (PathPrefix(`/api`) || Path(`/login`)) || Host(`b.example`)",
             [
-                HostPathMatch("a.example", "/api"),
+                HostPathMatch("a.example", "/api", string_prefix=True),
                 HostPathMatch("a.example", "/login", True),
                 HostPathMatch("b.example"),
             ],
         ),
-        ("Host(`a.example`) && PathPrefix(`/`) && PathPrefix(`/api/v1`)", [HostPathMatch("a.example", "/api/v1")]),
+        (
+            "Host(`a.example`) && PathPrefix(`/`) && PathPrefix(`/api/v1`)",
+            [HostPathMatch("a.example", "/api/v1", string_prefix=True)],
+        ),
+        ("HostRegexp(`.+`) && Path(`/x/`)", [HostPathMatch("", "/x/", True)]),
         ("Host(`a.example`) && Host(`b.example`) || Host(`c.example`) && PathPrefix(`/a`) && PathPrefix(`/b`)", []),
     ],
 )
@@ -57,7 +63,6 @@ def test_rules_are_parsed_into_hosts_and_paths(rule: str, expected: list[HostPat
         ("Host(`a.example`) && !PathPrefix(`/admin`)", "'!' is not supported in the rule"),
         ("Host(`a.example`) && Method(`GET`)", "Method(`GET`) is not supported"),
         ("Host(`a.example`) && PathPrefix(`/{id:[0-9]+}`)", "PathPrefix(`/{id:[0-9]+}`) is not supported"),
-        ("PathPrefix(`/api`)", "the rule has no Host matcher"),
         ("Host(`a.example`", "missing ')' in the rule"),
         ("Host(`a.example`) Path(`/`)", "unexpected 'Path' in the rule"),
         ("Host('a.example')", "invalid rule syntax at \"'a.example')\""),
@@ -121,7 +126,7 @@ def test_redirectregex_becomes_redirect_to_or_from_www() -> None:
     assert result == TraefikRoutes(
         (
             WebRoute(host="example.com", users=["ann:x"]),
-            WebRoute(host="www.example.com", redirect="https://example.com"),
+            WebRoute(host="www.example.com", redirect="https://example.com", redirect_permanent=True),
         )
     )
     other = parse_labels(r"""
@@ -153,7 +158,7 @@ def test_chained_middlewares_become_route_options() -> None:
     """)
     assert result == TraefikRoutes((
         WebRoute(
-            host="example.com", path="/api", port=9000, protocol="h2c", tls="off", strip=True, compress=True,
+            host="example.com", path="/api", string_prefix=True, port=9000, protocol="h2c", tls="off", strip=True, compress=True,
             allow=["10.0.0.0/8", "192.168.1.7/32"], rate="250/m", max_body=2_000_000,
         ),
     ))  # fmt: skip
@@ -186,7 +191,7 @@ def test_separate_http_and_https_routers_serve_both_schemes() -> None:
 @pytest.mark.parametrize(
     ("labels", "reason"),
     [
-        ("middlewares=auth@file", "middleware auth@file is not defined in this service's labels"),
+        ("middlewares=auth@file", "middleware auth@file is defined outside of labels: define it in this service's labels"),
         ("service=api@internal", "service api@internal is not defined in these labels"),
         ("entrypoints=lan", "entry point lan may be private: use web, websecure, http or https"),
         ("tls.options=mutual@file", "tls.options mutual@file is not supported and may require client certificates"),
@@ -204,33 +209,42 @@ def test_separate_http_and_https_routers_serve_both_schemes() -> None:
             "traefik.http.middlewares.p.basicauth: users must be listed in basicauth.users",
         ),
         ("service=b\nservices.c.loadbalancer.server.port=1", "service b is not defined in these labels"),
-        ("middlewares=loop\nmiddlewares.loop.chain.middlewares=loop", "middleware loop is not defined in this service's labels"),
+        ("middlewares=loop\nmiddlewares.loop.chain.middlewares=loop", "middleware loop is in a chain that is nested too deeply"),
+        (
+            "middlewares=p,q\nmiddlewares.p.basicauth.users=ann:x\nmiddlewares.q.basicauth.users=bob:x",
+            "traefik.http.middlewares.q.basicauth: only one list of users is supported per router",
+        ),
+        (
+            "middlewares=p\nmiddlewares.p.headers.allowedhosts=b.example",
+            "traefik.http.middlewares.p.headers: allowedHosts does not list a.example",
+        ),
     ],
 )  # fmt: skip
 def test_router_is_dropped_if_translation_could_widen_access(labels: str, reason: str) -> None:
-    """A router with an unsupported part yields no route. Other routers are unaffected."""
+    """A router with an unsupported part serves no requests. Other routers are unaffected."""
     result = parse_labels(f"routers.a.rule=Host(`a.example`)\nrouters.b.rule=Host(`b.example`)\nrouters.a.{labels}")
-    assert [route.host for route in result.routes] == ["b.example"]
-    assert result.notes == (f"traefik.http.routers.a is skipped: {reason}",)
+    assert [route.host for route in result.routes if not route.maintenance] == ["b.example"]
+    assert result.notes[0] == f"traefik.http.routers.a is skipped: {reason}"
 
 
-def test_routers_with_conflicting_access_rules_yield_no_route() -> None:
+def test_routers_with_conflicting_access_rules_close_the_route() -> None:
     result = parse_labels("""
         routers.a.rule=Host(`a.example`)
-        routers.b.rule=Host(`a.example`) && Path(`/`)
+        routers.b.rule=Host(`a.example`) && PathPrefix(`/`)
         routers.b.middlewares=m
         middlewares.m.basicauth.users=ann:x
     """)
-    assert result == TraefikRoutes(notes=("a.example is not routed because its routers have different access rules",))
+    assert [route.maintenance for route in result.routes] == [True]
+    assert result.notes[0] == "the routers of a.example have different access rules or ports"
 
 
 def test_unsupported_optional_labels_warn_but_keep_the_route() -> None:
     result = parse_labels(r"""
         routers.a.rule=Host(`a.example`)
         routers.a.middlewares=cors,again,slash
-        middlewares.cors.headers.accessControlAllowOriginList=*
+        middlewares.cors.headers.accessControlAllowOriginList=app.example
         middlewares.again.retry.attempts=3
-        middlewares.slash.redirectregex.regex=^(https?://[^/]+/app)$
+        middlewares.slash.redirectregex.regex=^(https?://[^/]+/[a-z]+)$
         middlewares.slash.redirectregex.replacement=${1}/
         middlewares.unused.plugin.x.y=1
         services.a.loadbalancer.healthcheck.path=/health
@@ -238,15 +252,52 @@ def test_unsupported_optional_labels_warn_but_keep_the_route() -> None:
         traefik.frontend.rule=Host:a.example
     """)
     assert [route.host for route in result.routes] == ["a.example"]
-    assert result.notes == tuple(f"label {label} is not supported" for label in (
+    assert tuple(note.partition(":")[0] for note in result.notes) == tuple(f"label {label} is not supported" for label in (
         "traefik.frontend.rule",
         "traefik.tcp.routers.db.rule",
         "traefik.http.middlewares.cors.headers.accesscontrolalloworiginlist",
         "traefik.http.middlewares.again.retry.attempts",
-        "traefik.http.middlewares.slash.redirectregex.replacement",
+        "traefik.http.middlewares.slash.redirectregex.regex",
         "traefik.http.services.a.loadbalancer.healthcheck.path",
     ))  # fmt: skip
 
 
 def test_enable_false_yields_no_routes() -> None:
     assert parse_labels("traefik.enable=false\nrouters.a.rule=Host(`a.example`)") == TraefikRoutes()
+
+
+def test_missing_enable_label_is_reported() -> None:
+    _, (note,), _ = translate_traefik_labels(frozenset({("traefik.http.routers.a.rule", "Host(`a.example`)")}))
+    assert "traefik.enable is not set" in note
+
+
+@pytest.mark.parametrize(("other", "host"), [("Host(`a.example`)", "a.example"), ("Path(`/x`)", "localhost")])
+def test_rule_without_host_applies_to_the_services_own_hosts(other: str, host: str) -> None:
+    routes, notes, _ = parse_labels(f"routers.a.rule=PathPrefix(`/api/v1`)\nrouters.b.rule={other}")
+    assert (routes[0].host_path, {route.host for route in routes}) == (f"{host}/api/v1", {host})
+    assert notes[0].startswith(f"traefik.http.routers.a applies only to {host}")
+
+
+@pytest.mark.parametrize(("protected", "paths"), [("site", [""]), ("api", ["/api", ""])])
+def test_higher_priority_replaces_a_longer_path_unless_that_removes_protection(
+    protected: str, paths: list[str]
+) -> None:
+    routes, (note,), _ = parse_labels(f"""
+        routers.site.rule=Host(`a.example`)
+        routers.site.priority=100
+        routers.api.rule=Host(`a.example`) && PathPrefix(`/api`)
+        routers.{protected}.middlewares=auth
+        middlewares.auth.basicauth.users=ann:x
+    """)
+    assert [route.path for route in routes] == paths
+    assert note.endswith("has a higher priority")
+
+
+def test_cors_allows_no_more_than_the_labels_list() -> None:
+    (route,) = parse_labels("""
+        routers.a.rule=Host(`a.example`)
+        routers.a.middlewares=cors
+        middlewares.cors.headers.accessControlAllowOriginList=*
+        middlewares.cors.headers.accessControlAllowCredentials=true
+    """).routes
+    assert (route.cors_origins, route.cors_methods, route.cors_credentials) == (["*"], ["GET", "HEAD", "POST"], False)

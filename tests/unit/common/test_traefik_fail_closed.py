@@ -25,6 +25,9 @@ def read_routes(*labels: str) -> dict[str, str]:
         "routers.admin.middlewares=m\nmiddlewares.m.basicauth.users=ann:x\nrouters.admin.entrypoints=main",
         "routers.admin.tls.options=mutual@file",
         "routers.admin.service=noop@internal",
+        "routers.admin.middlewares=m\nmiddlewares.m.addprefix.prefix=/v1",
+        "routers.admin.middlewares=https-redirect-and-auth@file",
+        "routers.admin.middlewares=m\nmiddlewares.m.ipallowlist.sourcerange=10.0.0.0/8\nmiddlewares.m.ipallowlist.ipstrategy.depth=1",
     ],
 )
 def test_protected_path_is_blocked(labels: str) -> None:
@@ -83,9 +86,20 @@ def test_path_with_conflicting_access_rules_is_blocked() -> None:
     [
         f"routers.admin.rule=Host(`a.example`)\nrouters.admin.entrypoints=lan\n{SSO}",
         f"routers.admin.rule=Host(`a.example`)\nrouters.admin.entrypoints=web\n{SSO}",
-        f"routers.admin.rule=Host(`b.example`)\n{SSO}",
         "routers.ws.rule=Host(`a.example`) && Header(`Upgrade`, `websocket`)\nrouters.ws.middlewares=m\nmiddlewares.m.compress=true",
     ],
 )
 def test_skipped_router_that_does_not_protect_a_route_leaves_it_open(labels: str) -> None:
     assert read_routes(SITE, labels) == {"a.example": "open"}
+
+
+def test_protected_host_is_blocked_so_that_no_wildcard_route_serves_it() -> None:
+    assert read_routes(SITE, "routers.admin.rule=Host(`b.example`)", SSO) == {
+        "a.example": "open",
+        "b.example": "blocked",
+    }
+
+
+def test_blocked_prefix_covers_longer_segments() -> None:
+    longer = "routers.z.rule=Host(`a.example`) && Path(`/admins`)"
+    assert read_routes(ADMIN, SSO, longer) == {"a.example/admin": "blocked", "a.example/admins": "blocked"}

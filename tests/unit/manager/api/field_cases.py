@@ -190,6 +190,7 @@ DERIVED_CASES: dict[str, tuple[Json, Any]] = {
     "networks": ({"Networks": [{"Target": "host"}]}, []),
     "confined": ({"Confined": False}, True),
     "traefik": ({"Traefik": True}, False),
+    "traefik_middlewares": ({"TraefikMiddlewares": {"traefik.http.middlewares.zip.compress": "true"}}, {}),
 }
 
 

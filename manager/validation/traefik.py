@@ -1,0 +1,107 @@
+"""Handles the Traefik labels that concern several services: shared middlewares and router priorities.
+
+A service stores a copy of each middleware that it uses from another service, so that its routes follow from its spec alone.
+manager/loops/traefik_middlewares.py keeps the copies current.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from common.auth import caller
+from common.compose.names import STACK_LABEL
+from common.model import Service, ServiceSpec, User
+from common.traefik.shared_middlewares import MiddlewareLabels, import_middlewares
+from common.web.service_routes import defined_traefik_middlewares, own_traefik_labels, traefik_routes
+from manager.state.scoped_view import view_for_caller
+from manager.store.base import StoreView
+
+
+class PlannedMiddlewares(NamedTuple):
+    """Holds the definitions in a stack deploy, by middleware name. They supersede the stored ones of the deployed services."""
+
+    service_names: frozenset[str]
+    definitions: dict[str, list[MiddlewareLabels]]
+
+
+def collect_planned_middlewares(specs: Iterable[ServiceSpec]) -> PlannedMiddlewares:
+    names, definitions = set(), defaultdict(list)
+    for spec in specs:
+        names.add(spec.name)
+        for name, labels in defined_traefik_middlewares(spec).items():
+            definitions[name].append(labels)
+    return PlannedMiddlewares(frozenset(names), dict(definitions))
+
+
+def with_imported_middlewares(
+    view: StoreView, spec: ServiceSpec, planned: PlannedMiddlewares | None = None, *, users: Iterable[User]
+) -> ServiceSpec:
+    """Return `spec` with copies of the middlewares that it uses from other services.
+
+    Definitions in its own stack take precedence. Other stacks count only if neither stack has deploy users, who could otherwise read
+    another stack's password hashes or define its access control.
+    """
+    if not spec.traefik:
+        return replace(spec, traefik_middlewares={})
+    superseded, planned_definitions = planned or PlannedMiddlewares(frozenset(), {})
+    delegated_stacks = {stack for user in users for stack in user.spec.stacks}
+
+    def is_delegated(each: ServiceSpec) -> bool:
+        return each.confined or _stack_of(each) in delegated_stacks
+
+    def find_definitions(name: str) -> list[MiddlewareLabels]:
+        services = view.find(Service, "defines_middleware", name)
+        others = [s.spec for s in services if not (s.pending_delete or s.spec.name in superseded)]
+        sources = [other for other in others if _stack_of(other) == _stack_of(spec) and other.name != spec.name]
+        if not (sources or name in planned_definitions or _stack_of(spec) in delegated_stacks):
+            sources = [other for other in others if not is_delegated(other) and other.name != spec.name]
+        return [*planned_definitions.get(name, ()), *(defined_traefik_middlewares(other)[name] for other in sources)]
+
+    return replace(spec, traefik_middlewares=import_middlewares(own_traefik_labels(spec), find_definitions))
+
+
+def _stack_of(spec: ServiceSpec) -> str:
+    return spec.labels.get(STACK_LABEL, "")
+
+
+def traefik_label_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
+    if not spec.traefik:
+        return
+    routes, notes, _ = traefik_routes(spec)
+    yield from notes
+    if notes and all(route.maintenance for route in routes):
+        yield "no routes were created from its Traefik labels"
+    for other in _competing_specs(view_for_caller(view, caller.current_caller()), spec):
+        yield from _priority_warnings(spec, other)
+        yield from _priority_warnings(other, spec)
+
+
+def _competing_specs(view: StoreView, spec: ServiceSpec) -> Iterable[ServiceSpec]:
+    """Return the other services with a route above one of the spec's, or anywhere on its hosts if it sets a priority."""
+    routes = traefik_routes(spec).routes
+    if any(label.lower().endswith(".priority") for label in own_traefik_labels(spec)):
+        index, keys = "host", {route.host for route in routes}
+    else:
+        index, keys = "web", {f"{route.host}{route.path[:end]}" for route in routes for end in range(len(route.path))}
+    services = (service for key in sorted(keys) for service in view.find(Service, index, key))
+    return {s.id: s.spec for s in services if s.spec.traefik and s.spec.name != spec.name}.values()
+
+
+def _priority_warnings(broad: ServiceSpec, narrow: ServiceSpec) -> Iterator[str]:
+    """Report the routes of `narrow` whose requests Traefik would give to `broad`."""
+    from common.traefik.precedence import RouteCandidate  # most clusters never need it
+
+    winners, losers = (
+        [RouteCandidate(route, priorities[route.host_path]) for route in routes]
+        for routes, _, priorities in map(traefik_routes, (broad, narrow))
+    )
+    for loser in losers:
+        if winner := next((each for each in winners if each.outranks(loser)), None):
+            yield (
+                f"service {narrow.name} receives the requests for {loser.route.host_path}, although the router of "
+                f"{winner.route.host_path} in service {broad.name} has a higher priority: between services, the longest path wins"
+            )
