@@ -20,7 +20,6 @@ from common.traefik.fields import TraefikLabelFields
 from common.traefik.middlewares import (
     IGNORED_MIDDLEWARES,
     REDIRECT,
-    REDIRECT_REGEX,
     UNRESTRICTIVE,
     apply_traefik_middleware,
 )
@@ -32,7 +31,6 @@ from common.traefik.precedence import (
     select_routes,
     with_scope,
 )
-from common.traefik.redirects import apply_redirect_regex
 from common.traefik.rule import HostPathMatch, parse_traefik_rule, possible_rule_matches
 from common.traefik.shared_middlewares import LABEL_PROVIDERS, is_traefik_enabled
 
@@ -263,11 +261,8 @@ def _apply_middlewares(steps: Iterable[TraefikMiddleware], route: WebRoute) -> l
         if route.redirect:
             break  # redirected requests never reach later middlewares
         try:
-            if step.kind == REDIRECT_REGEX:
-                route, *redirected = apply_redirect_regex(step.fields, route)
-                path_routes += redirected
-            else:
-                route = apply_traefik_middleware(step.kind, step.fields, route)
+            route, *added = apply_traefik_middleware(step.kind, step.fields, route)
+            path_routes += added
         except (ValueError, InvalidArgument) as error:
             raise ValueError(f"{step.label}: {error}") from None
     for each in (routes := [route, *path_routes]):

@@ -14,8 +14,9 @@ from common.model.web import TLS_HTTPS, WebRoute
 from common.notation.units import parse_duration
 from common.specs.route_checks import ORIGIN
 from common.traefik.fields import TraefikLabelFields
+from common.traefik.redirects import apply_redirect_regex
 
-REDIRECT, REDIRECT_REGEX = "redirectscheme", "redirectregex"
+REDIRECT = "redirectscheme"
 # safe to omit
 IGNORED_MIDDLEWARES = (
     "retry",
@@ -55,13 +56,14 @@ _REDUNDANT_OPTIONS = (
 )
 
 
-def apply_traefik_middleware(kind: str, fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
-    """Return the route with a middleware applied. Raises ValueError if a route cannot express it."""
+def apply_traefik_middleware(kind: str, fields: TraefikLabelFields, route: WebRoute) -> list[WebRoute]:
+    """Return the route with a middleware applied, followed by any routes that it adds. Raises ValueError if it is not supported."""
     if kind not in _HANDLERS:
         raise ValueError(
             "not supported: use `forward_auth` in x-shoal.web instead" if kind == "forwardauth" else "not supported"
         )
-    return _HANDLERS[kind](fields, route)
+    result = _HANDLERS[kind](fields, route)
+    return result if isinstance(result, list) else [result]
 
 
 def _redirect_scheme(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
@@ -159,8 +161,9 @@ def _buffering(fields: TraefikLabelFields, route: WebRoute) -> WebRoute:
     return replace(route, max_body=fields.get_int("maxrequestbodybytes"))
 
 
-_HANDLERS: dict[str, Callable[[TraefikLabelFields, WebRoute], WebRoute]] = {
+_HANDLERS: dict[str, Callable[[TraefikLabelFields, WebRoute], WebRoute | list[WebRoute]]] = {
     REDIRECT: _redirect_scheme,
+    "redirectregex": apply_redirect_regex,
     "stripprefix": _strip_prefix,
     "basicauth": _basic_auth,
     "headers": _headers,

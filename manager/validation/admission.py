@@ -68,7 +68,8 @@ def _admit_spec(
 
     # 1. Limit the size, and normalize.
     check_service_size(replace(spec, traefik=uses_traefik_labels(view, spec)), old)
-    spec = with_imported_middlewares(visible, normalize_spec(view, spec, old), planned, users=view.all(User))
+    spec = normalize_spec(view, spec, old)
+    spec = with_imported_middlewares(visible, spec, planned, users=view.all(User))
 
     # 2. Validate.
     check_service_spec(spec)

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
+from urllib.parse import urljoin
 
 import pytest
 from aiohttp import web
@@ -164,7 +165,7 @@ async def serve_engine_api(request: web.Request) -> web.StreamResponse:
 
 @asynccontextmanager
 async def running_traefik(program: str, testbed: ProxyTestbed) -> AsyncIterator[None]:
-    runner = web.ServerRunner(web.Server(serve_engine_api), shutdown_timeout=0.1)
+    runner = web.ServerRunner(web.Server(serve_engine_api, handler_cancellation=True), shutdown_timeout=0.1)
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", ENGINE_PORT).start()
     process = await asyncio.create_subprocess_exec(
@@ -187,7 +188,7 @@ async def running_traefik(program: str, testbed: ProxyTestbed) -> AsyncIterator[
         await runner.cleanup()
 
 
-def summarize(response: CurlResponse) -> dict[str, object]:
+def summarize(url: str, response: CurlResponse) -> dict[str, object]:
     """Return what the client and the backend can observe, without what identifies the proxy."""
     summary: dict[str, object] = {"status": EQUIVALENT_STATUS.get(response.status, response.status)}
     if response.status < 400:
@@ -195,6 +196,10 @@ def summarize(response: CurlResponse) -> dict[str, object]:
         summary |= {
             name: value.replace(", ", ",") for name, value in response.headers.items() if name.startswith(compared)
         }
+    if "location" in summary:
+        summary["location"] = urljoin(url, response.headers["location"])
+    if "access-control-allow-origin" not in summary:
+        summary.pop("access-control-allow-credentials", None)  # Traefik always sends it, but it has no effect alone
     if response.body.startswith("{"):
         echoed = response.echoed
         summary |= echoed | {
@@ -210,7 +215,7 @@ def summarize(response: CurlResponse) -> dict[str, object]:
 async def send_requests(testbed: ProxyTestbed, requests: list[tuple[str, ...]]) -> dict[str, dict[str, object]]:
     return {
         " ".join(part[:60] for part in (version, url, *options)): summarize(
-            await testbed.get(f"https://{url}", version, *options)
+            f"https://{url}", await testbed.get(f"https://{url}", version, *options)
         )
         for url, *options in requests
         for version in ("--http1.1", "--http2")

@@ -77,8 +77,8 @@ def test_nested_traefik_chains_are_limited() -> None:
         "traefik.http.middlewares.inner.chain.middlewares": ",".join(["gzip"] * 20),
         "traefik.http.middlewares.gzip.compress": "true",
     }
-    routes, notes = translate_traefik_labels(frozenset(labels.items()))
-    assert not routes
+    routes, notes, _ = translate_traefik_labels(frozenset(labels.items()))
+    assert [route.maintenance for route in routes] == [True]
     assert "it has more than 100 middlewares" in notes[0]
 
 
