@@ -101,8 +101,8 @@ def select_replica_nodes(view: StoreView, placement: VolumePlacement, preferred:
     `preferred` holds the IDs of the nodes with replicas of colocated volumes.
     """
     existing = [id for id in placement.replicas if id != placement.primary and view.get(Node, id) is not None]
-    if not is_node_ready(view, placement.primary):
-        return existing  # one of them may have to be promoted
+    if not is_node_ready(view, placement.primary) or placement.unverified:
+        return existing  # one of them may have to be promoted, or may have been promoted since the cluster backup
     count = placement.spec.copies
     retained = sorted(
         (id for id in existing if _can_keep_replica(view, placement, id)),

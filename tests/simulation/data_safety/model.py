@@ -135,6 +135,7 @@ class DataSafetyModel:
         self._cluster, self._random, self._log = cluster, Random(seed), log
         self._settings = settings or StackSettings(copies=self._random.choice((0, 1, 1, 2)))
         self._is_deployed = self._was_deployed_at_backup = False
+        self._was_wiped_since_backup = False
         self._last_row = 0
         self._required: dict[int, float] = {}  # the rows that must be present, and since when the database has had each
         self._excused: set[int] = set()  # rows that the user deleted or that a reported loss covers
@@ -212,11 +213,12 @@ class DataSafetyModel:
                 return self._restore(node)
             case "back_up_cluster":
                 if is_accepted := cluster.back_up_cluster():
-                    self._was_deployed_at_backup = self._is_deployed
+                    self._was_deployed_at_backup, self._was_wiped_since_backup = self._is_deployed, False
                 return is_accepted
             case "restore_cluster":
                 return self._restore_cluster()
             case "remove_node" | "wipe":
+                self._was_wiped_since_backup |= name == "wipe"
                 if node in self._unheard_nodes:  # the cluster cannot report data that it has no record of
                     self._excuse_all(is_accepted=True)
                 return getattr(cluster, name)(node)
@@ -258,6 +260,9 @@ class DataSafetyModel:
             return False
         self._is_deployed = self._was_deployed_at_backup
         self._unheard_nodes = set(self._cluster.nodes)
+        self._excuse_all(
+            self._was_wiped_since_backup
+        )  # neither the restored state nor any disk may have a record of that data
         return True
 
     # -- the invariant

@@ -8,6 +8,7 @@ from common.errors import Conflict, NotFound
 from manager.api.volume_checks import check_conflicts
 from manager.api.volume_choice import ChooseVolumeRequest, choose_volume
 from manager.loops.volume_failover import OUTAGE_TIMEOUT_FACTOR
+from manager.scheduling.scheduler.replicas import DOWN_NODE_GRACE_PERIOD
 from tests.simulation.data_safety.machine import VOLUME
 from tests.simulation.data_safety.model import FAILOVER_AFTER, StackSettings
 from tests.simulation.data_safety.world import SimulatedDatabaseCluster, simulated_database_cluster
@@ -88,7 +89,7 @@ def test_restored_state_does_not_start_on_a_primary_that_had_failed_over(world: 
     world.crash(replica)
     world.restore_cluster()
     world.boot(primary)
-    world.wait(FAILOVER_TIME)
+    world.wait(DOWN_NODE_GRACE_PERIOD.total_seconds() + FAILOVER_TIME)  # the down replica node would now be replaced
     assert database(world) is None
     assert f"waiting for node {world.machines[replica].node_id} to connect" in world.waiting_reason()
     world.boot(replica)
