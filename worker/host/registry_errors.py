@@ -52,6 +52,10 @@ class PullDenied(NotFound):
     """Signals that a pull was denied, and might succeed with other credentials."""
 
 
+class TokenDenied(Forbidden):
+    """Signals that a registry's token server denied a request, which might succeed with other credentials."""
+
+
 def pull_error(error: RegistryError, reference: ImageReference) -> ShoalError:
     """Convert an error from pulling `reference`. The result is never a 401, which would make Docker's client prompt for credentials."""
     subject = ("image", reference.familiar_reference)

@@ -10,8 +10,8 @@ import aiohttp
 import msgspec
 
 from common.api.http import read_bounded, read_first_bytes
-from common.errors import Forbidden, Unavailable, Unsupported
-from worker.host.registry_errors import RegistryError
+from common.errors import Unavailable, Unsupported
+from worker.host.registry_errors import RegistryError, TokenDenied
 from worker.images.distribution import challenge
 from worker.images.distribution.credentials import RegistryCredentials
 
@@ -92,7 +92,7 @@ class RegistryAuthorizer:
 async def _read_token_response(response: aiohttp.ClientResponse, realm: str) -> dict[str, Any]:
     async with response:
         if response.status in (401, 403):
-            raise Forbidden(
+            raise TokenDenied(
                 f"unauthorized: incorrect username or password: {response.url.host} denied the token request (status {response.status})"
             )
         if response.status >= 400:
