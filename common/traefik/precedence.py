@@ -103,7 +103,7 @@ def _without_outranked(candidates: Sequence[RouteCandidate], notes: list[str]) -
             yield candidate
         else:
             notes.append(
-                f"{route.host_path} has no route of its own, because the router of {winner.host_path} has a higher priority"
+                f"{route.host_path} is not routed separately, because the router of {winner.host_path} has a higher priority"
             )
 
 

@@ -50,6 +50,7 @@ def import_middlewares(
         known.add(name)
         definitions = find_definitions(name)
         if len({frozenset((label.lower(), value) for label, value in each.items()) for each in definitions}) == 1:
-            imported |= min(definitions, key=sorted)
-            needed |= referenced_middlewares(definitions[0])
+            definition = min(definitions, key=lambda each: sorted(each.items()))  # the labels can differ in case
+            imported |= definition
+            needed |= referenced_middlewares(definition)
     return imported
