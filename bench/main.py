@@ -47,6 +47,7 @@ BENCHMARKS = (
     "build",
     "context",
     "up",
+    "one_off",
     "web",
     "cp",
 )

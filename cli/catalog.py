@@ -258,6 +258,7 @@ COMPOSE = {
     "ps": CommandEntry(f"{_COMPOSE}.containers:ps", "List the containers of services on all nodes"),
     "pull": CommandEntry(f"{_COMPOSE}.images:pull", "Download the images of services"),
     "restart": CommandEntry(f"{_COMPOSE}.services:restart", "Restart services"),
+    "run": CommandEntry(f"{_COMPOSE}.run:run", "Run a one-off command with a service's configuration"),
     "start": CommandEntry(f"{_COMPOSE}.services:start", "Start stopped services"),
     "stop": CommandEntry(f"{_COMPOSE}.services:stop", "Stop services without removing them"),
     "up": CommandEntry(f"{_STACK}.up:up", "Build and deploy a compose project, and follow its logs"),

@@ -13,6 +13,7 @@ from cli.names.services import Service, service_stack_name
 from cli.service.health import fetch_service_health
 from cli.service.progress import LIVE_STATES, current_tasks
 from common.compose.names import STACK_LABEL
+from common.one_off import ONE_OFF_LABEL
 
 POLL_INTERVAL = 0.3  # seconds
 CLUSTER_PATH = "/shoal/v1/cluster"
@@ -32,7 +33,7 @@ def stop_services_in_order(client: DaemonClient, services: Iterable[Service], ti
 
 def start_services_and_wait(client: DaemonClient, services: Iterable[Service]) -> None:
     """Start all services and wait for them. The managers enforce the start order. Raises CliError if a service fails."""
-    services = sort_by_dependencies(services)
+    services = sort_by_dependencies(_without_one_offs(services))
     for service in services:
         client.post(CLUSTER_PATH + object_path("services", service["ID"], "start"))
     for service in services:
@@ -54,6 +55,7 @@ def restart_services_in_order(
     dependents: bool = True,
 ) -> None:
     """Restart containers in place, one at a time, waiting for each to become healthy. Exited tasks run again."""
+    services = _without_one_offs(services)
     for service in sort_by_dependencies(_with_restart_dependents(client, services) if dependents else services):
         tasks = running_tasks(client, service)
         for task in tasks:
@@ -65,6 +67,11 @@ def restart_services_in_order(
             client.post(CLUSTER_PATH + object_path("services", service["ID"], "start"))
         else:
             start_services_and_wait(client, [service])
+
+
+def _without_one_offs(services: Iterable[Service]) -> list[Service]:
+    """Omit the jobs of `shoal compose run`, whose commands must not run twice."""
+    return [service for service in services if ONE_OFF_LABEL not in (service["Spec"].get("Labels") or {})]
 
 
 def _with_restart_dependents(client: DaemonClient, services: Iterable[Service]) -> list[Service]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import _signal  # type: ignore[import-not-found]
 
 from cli.api.client import DaemonClient
-from cli.api.errors import EXIT_DAEMON, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, ApiError, ConnectError
+from cli.api.errors import EXIT_DAEMON, EXIT_INTERRUPTED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, ApiError, ConnectError
 from cli.api.urls import object_path
 from cli.terminal.attached import AttachOptions, relay_until_exit_or_detach
 
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from cli.api.connection import DaemonConnection
     from cli.api.response import DaemonResponse
 
+_START_TIMEOUT, _START_POLL_INTERVAL = 10.0, 0.02  # seconds
 # forwarded to the container instead of handled here
 _FORWARDED_SIGNALS = (
     "HUP",
@@ -72,6 +73,29 @@ class ContainerAttachment:
         ):
             return self._stream_until_exit(connection, wait)
 
+    def attach_and_claim(self) -> int | None:
+        """Attach to a one-off command's container and let its node start it. Return its exit code, or None if it did not start."""
+        with (
+            self.connect() as connection,
+            self._client.stream("POST", object_path("containers", self._id, "claim")) as claim,
+            SignalForwarder(self._send_signal, not self._streams.tty),
+        ):
+            if relay_until_exit_or_detach(connection, self._streams, self._resize_once_running) and self._is_running():
+                return EXIT_INTERRUPTED
+            state = self._client.get(object_path("containers", self._id, "json"))["State"]
+            return None if state["Status"] == "created" else read_exit_code(claim)
+
+    def _resize_once_running(self, rows: int, columns: int) -> None:
+        import time
+
+        deadline = time.monotonic() + _START_TIMEOUT
+        while time.monotonic() < deadline:
+            state = self._client.get(object_path("containers", self._id, "json"))["State"]
+            if state["Status"] != "created" or state["Error"]:
+                break
+            time.sleep(_START_POLL_INTERVAL)
+        self._resize(rows, columns)
+
     def start_wait_request(self, condition: str) -> DaemonResponse:
         """Register a wait with the daemon, so that the exit cannot be missed. The response body arrives on exit."""
         return self._client.stream("POST", object_path("containers", self._id, "wait"), query={"condition": condition})
@@ -100,7 +124,7 @@ def start_container_by_id(client: DaemonClient, container: str) -> None:
     try:
         client.post(object_path("containers", container, "start"))
     except ApiError as error:
-        raise ApiError(error.status, error.reason, _start_failure_exit_code(error.reason.lower())) from None
+        raise ApiError(error.status, error.reason, start_failure_exit_code(error.reason.lower())) from None
 
 
 def read_exit_code(response: DaemonResponse) -> int:
@@ -112,7 +136,7 @@ def read_exit_code(response: DaemonResponse) -> int:
     return int(result.get("StatusCode", EXIT_DAEMON))
 
 
-def _start_failure_exit_code(reason: str) -> int:
+def start_failure_exit_code(reason: str) -> int:
     if any(text in reason for text in ("executable file not found", "no such file or directory", "cannot find")):
         return EXIT_NOT_FOUND
     if "permission denied" in reason or "is a directory" in reason:

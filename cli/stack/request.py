@@ -10,7 +10,7 @@ from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
-from cli.api.urls import object_path
+from cli.api.urls import object_path, with_query
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, raise_compose_errors, reporting_compose_errors
 from cli.compose.find import ComposeProject
 from cli.credentials import image_auth_headers, stack_auth_headers
@@ -118,13 +118,19 @@ def send_deployment(
     *,
     dry_run: bool = False,
     exit_code: int = EXIT_INVALID_COMPOSE,
+    one_off: Mapping[str, bool] | None = None,
 ) -> DeploymentBody:
-    """Send a deployment and return the plan. Raises CliError that lists every error with its line."""
+    """Send a deployment and return the plan. Raises CliError that lists every error with its line.
+
+    With `one_off`, the options of a one-off command, the selected service runs once as a temporary job instead.
+    """
     body, headers = add_user_and_registry_auth(node, project.name, body)
-    backup_notes = find_backup_notes(node, project.name, (body.get("Project") or {}).get("volumes") or {})
+    volumes = (body.get("Project") or {}).get("volumes") or {}
+    backup_notes = find_backup_notes(node, project.name, volumes) if one_off is None else []
+    path = stack_api_path(project.name, "" if one_off is None else "run")
     try:
         plan: DeploymentBody = node.client.post(
-            stack_api_path(project.name) + ("?dry-run=1" if dry_run else ""), body, headers
+            with_query(path, {"dry-run": 1 if dry_run else None, **(one_off or {})}), body, headers
         )
     except ApiError as error:
         if error.status == 404:

@@ -48,6 +48,7 @@ GET    /containers/{id}/changes                             view
 GET    /containers/{id}/checkpoints
 POST   /containers/{id}/checkpoints
 DELETE /containers/{id}/checkpoints/{name}
+POST   /containers/{id}/claim                        deploy              tunnel enters
 POST   /containers/{id}/exec                         deploy              tunnel enters
 GET    /containers/{id}/export
 GET    /containers/{id}/json                         deploy view         tunnel
@@ -192,6 +193,7 @@ DELETE /shoal/v1/cluster/stacks/{name}/follow                            manager
 POST   /shoal/v1/cluster/stacks/{name}/follow                            managers
 GET    /shoal/v1/cluster/stacks/{name}/logs          deploy view         managers
 POST   /shoal/v1/cluster/stacks/{name}/rollback      deploy              managers
+POST   /shoal/v1/cluster/stacks/{name}/run           deploy
 GET    /shoal/v1/cluster/store                                           managers
 GET    /shoal/v1/cluster/usage                       deploy view
 GET    /shoal/v1/cluster/usage/history               deploy view         managers

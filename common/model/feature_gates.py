@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from common.model.service import ContainerSpec, NetworkAttachmentConfig, Placement, PortConfig, ServiceSpec, TaskSpec
+from common.one_off import ONE_OFF_LABEL
 
 CONTAINER_EXTENSIONS = (
     "domainname", "privileged", "devices", "security_opt", "shm_size", "ipc_mode", "pid_mode", "userns_mode", "uts_mode", "cgroupns_mode",
@@ -49,6 +50,7 @@ ROUTE_OPTIONS = (
     "route options"  # an older manager or node would drop `deny`, `client_ca` and others (common/web/route_support.py)
 )
 CLUSTER_BACKUPS = "cluster backups"  # an older leader would not take the scheduled backups
+ONE_OFF = "one-off commands"  # an older node would not wait for the client, and an older leader would not clean up
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -72,6 +74,7 @@ SUPPORTED_FEATURES = [
     ROUTE_OPTIONS,
     VOLUME_REVERT,
     CLUSTER_BACKUPS,
+    ONE_OFF,
 ]
 # assumed for older nodes that join without a feature list
 LEGACY_FEATURES = (
@@ -92,4 +95,6 @@ def required_features(spec: TaskSpec, ports: Iterable[PortConfig] = ()) -> set[s
         features.add(IMAGE_MOUNT)
     if any(network.mac_address for network in spec.networks):
         features.add(MAC_ADDRESS)
+    if ONE_OFF_LABEL in container.labels:
+        features.add(ONE_OFF)
     return features

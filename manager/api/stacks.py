@@ -13,6 +13,7 @@ from common.api import http
 from common.auth import caller
 from common.compose.names import check_stack_name
 from common.errors import InvalidArgument, NotFound
+from common.ids import random_object_id
 from common.model import Deployment, GitOpsSource, Revision, Service, ServiceSpec, Stack
 from common.model.feature_gates import CONTAINER_EXTENSIONS
 from manager.api.base import Endpoints
@@ -20,8 +21,9 @@ from manager.api.ports import local_port_owners
 from manager.dispatcher.liveness import current_heartbeat_timing
 from manager.stacks.capacity import add_capacity_errors_to_plan
 from manager.stacks.gitops import disable_gitops_sync, enable_gitops_sync, validate_gitops_settings
+from manager.stacks.one_off import OneOffOptions
 from manager.stacks.plan import DeployPlan, DeployRejected
-from manager.stacks.planner import PlannedDeploy, plan_deploy
+from manager.stacks.planner import PlannedDeploy, plan_deploy, plan_one_off
 from manager.stacks.ports import check_port_conflicts
 from manager.stacks.project_directories import (
     describe_foreign_services,
@@ -48,6 +50,7 @@ class StacksApi(Endpoints):
             web.get(f"{PATH}/{{name}}", self.inspect),
             web.post(f"{PATH}/{{name}}", self.deploy),
             web.post(f"{PATH}/{{name}}/rollback", self.roll_back),
+            web.post(f"{PATH}/{{name}}/run", self.run_one_off),
             web.delete(f"{PATH}/{{name}}", self.remove),
             web.post(f"{PATH}/{{name}}/follow", self.enable_gitops),
             web.delete(f"{PATH}/{{name}}/follow", self.disable_gitops),
@@ -88,6 +91,17 @@ class StacksApi(Endpoints):
             prepare_deployment, name, replace(body, author=_revision_author(body.author))
         )
         return await self._plan_or_apply(request, lambda view: plan_deploy(view, prepared, self._context.vault))
+
+    async def run_one_off(self, request: web.Request) -> web.Response:
+        """Create a temporary job from the service in `Only`. The plan's only service step names the job."""
+        name = check_stack_name(request.match_info["name"])
+        confinement.check_stack_access(name, caller.current_caller())
+        prepared = await asyncio.to_thread(prepare_deployment, name, await http.read_json(request, Deployment))
+        detach, use_aliases = http.query_bool(request, "detach"), http.query_bool(request, "use-aliases")
+        options = OneOffOptions(random_object_id()[:8], detach, use_aliases)
+        return await self._plan_or_apply(
+            request, lambda view: plan_one_off(view, prepared, self._context.vault, options)
+        )
 
     async def roll_back(self, request: web.Request) -> web.Response:
         """Roll back to revision `to`, by default the previous one."""

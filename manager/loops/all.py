@@ -14,6 +14,7 @@ from manager.loops.enforcer import ConstraintEnforcer
 from manager.loops.globals import GlobalServiceLoop
 from manager.loops.jobs import JobLoop
 from manager.loops.key_rotation import KeyRotationLoop
+from manager.loops.one_offs import OneOffGarbageCollector
 from manager.loops.orphans import OrphanedTaskLoop
 from manager.loops.reaper import TaskReaper
 from manager.loops.replicated import ReplicatedServiceLoop
@@ -56,6 +57,7 @@ def create_control_loops(
         Scheduler(usage),
         OrphanedTaskLoop(),
         TaskReaper(),
+        OneOffGarbageCollector(),
         StackGarbageCollector(),
         RootCARotationLoop(),
         NodeRoleChangeLoop(),

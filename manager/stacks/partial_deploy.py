@@ -11,6 +11,7 @@ from common.compose.attachments import host_or_none_network_mode
 from common.compose.names import StackContext
 from common.errors import Conflict, InvalidArgument
 from common.model import Deployment, Service, Stack
+from common.one_off import ONE_OFF_LABEL
 from manager.stacks.revisions import deployment_from_revision, find_stack
 from manager.stacks.translate import PreparedDeployment
 from manager.state.vault import Vault
@@ -25,16 +26,22 @@ def select_services(view: StoreView, prepared: PreparedDeployment) -> PreparedDe
     Raises InvalidArgument for an unknown service. Raises Conflict if the stack exists without a revision, because its other services
     are then not recorded.
     """
-    name, deployment, translated, specs, *_ = prepared
+    name, deployment, *_ = prepared
     if missing := [key for key in deployment.only if key not in deployment.project["services"]]:
         raise InvalidArgument(f"service {missing[0]} is not defined in the project")
     if deployment.project["services"].keys() <= {*deployment.only}:
         return prepared
     stack = find_stack(view, name)
-    if view.find(Service, "stack", name) and not (stack and stack.revisions):
+    has_services = any(ONE_OFF_LABEL not in service.spec.labels for service in view.find(Service, "stack", name))
+    if has_services and not (stack and stack.revisions):
         raise Conflict(
             f"stack {name} has no revisions: deploy the whole stack once before deploying individual services"
         )
+    return restrict_to_selected_services(prepared)
+
+
+def restrict_to_selected_services(prepared: PreparedDeployment) -> PreparedDeployment:
+    _, deployment, translated, specs, *_ = prepared
     services = _select_keys(deployment.project["services"], deployment.only)
     used = {section: _referenced_names(services.values(), section) for section in _RESOURCE_SECTIONS}
     project = {

@@ -9,19 +9,26 @@ from msgspec.structs import replace
 
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
-from common.errors import NotFound, ShoalError
+from common.errors import InvalidArgument, NotFound, ShoalError
 from common.ids import random_object_id
 from common.model import Config, Network, PinnedImage, Secret, Service, ServiceSpec, Stack, StackSpec
-from common.model.feature_gates import CONTAINER_EXTENSIONS
+from common.model.feature_gates import CONTAINER_EXTENSIONS, ONE_OFF
 from common.model.kinds import kind_noun
+from common.one_off import ONE_OFF_LABEL
 from manager.loops.reaper import service_removal_changes
 from manager.stacks import volume_warnings
 from manager.stacks.bind_mounts import keep_services_with_bind_mounts
 from manager.stacks.legacy import STACK_DEPLOY_NOTE, keep_legacy_service_specs
 from manager.stacks.networks import plan_network
 from manager.stacks.object_plan import ObjectDeployPlan
+from manager.stacks.one_off import OneOffOptions, derive_one_off_spec
 from manager.stacks.overlay_view import UncommittedChangesView
-from manager.stacks.partial_deploy import keep_inactive_services, merge_with_current_revision, select_services
+from manager.stacks.partial_deploy import (
+    keep_inactive_services,
+    merge_with_current_revision,
+    restrict_to_selected_services,
+    select_services,
+)
 from manager.stacks.plan import DeployPlan, DeployPlanStep, DeployRejected
 from manager.stacks.project_directories import keep_foreign_services, record_project_directory
 from manager.stacks.revisions import append_stack_revision, find_stack
@@ -34,7 +41,7 @@ from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement import PolicyViolation
 from manager.validation.spec_warnings import spec_warnings
 from manager.validation.traefik import collect_planned_middlewares
-from manager.validation.version_skew import find_outdated_manager
+from manager.validation.version_skew import check_managers_support, find_outdated_manager
 
 
 class PlannedDeploy(NamedTuple):
@@ -89,6 +96,30 @@ def plan_deploy(
     changed = any(step.action != "keep" or step.restarts for step in planner.steps)
     steps = [*plan_new_volumes(view, prepared), *planner.steps]
     plan = DeployPlan(name=name, revision=revised.current_revision.number, changed=changed, steps=steps, notes=notes)
+    return PlannedDeploy(plan, planner.changes)
+
+
+def plan_one_off(view: StoreView, prepared: PreparedDeployment, vault: Vault, options: OneOffOptions) -> PlannedDeploy:
+    """Plan a one-off job for the only selected service, with the objects that it needs. Raises DeployRejected.
+
+    The service itself and existing networks stay unchanged, and no revision is recorded, so a rollback never repeats the command.
+    """
+    check_managers_support(view, ONE_OFF, "one-off commands")
+    if prepared.translated.errors:
+        raise DeployRejected(prepared.translated.errors)
+    if len(prepared.deployment.only) != 1 or (key := prepared.deployment.only[0]) not in prepared.services:
+        raise InvalidArgument("a one-off command requires exactly one service of the project in Only")
+    prepared = restrict_to_selected_services(keep_services_with_bind_mounts(view, prepared))
+    prepared = prepared._replace(
+        deployment=replace(prepared.deployment, keep_networks=True),
+        services={key: derive_one_off_spec(prepared.services[key], options)},
+    )
+    planner = _DeployPlanner(view, prepared, vault, random_object_id, start_stopped=False, rerun_exited=False)
+    if planner.errors:
+        raise DeployRejected(planner.errors)
+    stack = find_stack(view, prepared.name)
+    revision = stack.current_revision.number if stack else 0
+    plan = DeployPlan(name=prepared.name, revision=revision, changed=True, steps=planner.steps, notes=[])
     return PlannedDeploy(plan, planner.changes)
 
 
@@ -176,6 +207,8 @@ class _DeployPlanner:
         for name, service in current.items():
             if name in by_name:
                 self._planned_view.put(_with_released_claims(service, by_name[name]))
+            elif ONE_OFF_LABEL in service.spec.labels:
+                continue  # a deploy does not interrupt a running command
             elif not (service.pending_delete or self._deployment.only or service.spec.name in spared):
                 step = DeployPlanStep(kind="service", name=service.spec.name, action="remove")
                 self._add_object_plan(ObjectDeployPlan(step, tuple(service_removal_changes(self._view, service))))

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from common.model import Service, Task, Version
+from common.one_off import ONE_OFF_LABEL
 from manager.state.slots import (
     IdGenerator,
     current_job_iteration,
@@ -33,7 +34,10 @@ def finished_tasks(view: StoreView, service: Service) -> list[Task]:
     """Return the last task of each slot that has finished and will not be restarted.
 
     A job reruns as a whole, and only if all tasks of its last run failed. A scheduled job waits for its next scheduled time.
+    A one-off command never reruns.
     """
+    if ONE_OFF_LABEL in service.spec.labels:
+        return []
     candidates = view.find(Task, "service", service.id)
     if is_job(service):
         candidates = [

@@ -10,6 +10,7 @@ import pytest
 
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.images import busybox_archive
+from tests.harness.wait import until
 
 COMPOSE = """
 name: shop
@@ -136,3 +137,39 @@ def test_up_exits_with_the_code_of_a_service(shop: Project) -> None:
     shop.output("service", "rm", "shop_check")
     assert code == 3, errors
     assert "checked" in out
+
+
+def service_names(shop: Project) -> set[str]:
+    return {service["Spec"]["Name"] for service in shop.host.call_api("/services")}
+
+
+def test_one_off_command_has_the_configuration_of_its_service(shop: Project) -> None:
+    shop.output("exec", "web", "sh", "-c", "echo stored >/data/file")
+    history = shop.output("stack", "history", "--format", "{{.Number}}")
+    script = "echo $WORD $EXTRA; cat /run/secrets/key /data/file -; nslookup db. >/dev/null && echo found >&2; exit 5"
+    result = shop.run("compose", "run", "--rm", "-e", "EXTRA=x", "web", "sh", "-c", script, stdin="input\n")
+    assert result == (5, "hello x\nsecret\nstored\ninput\n", "found\n")
+    assert service_names(shop) == {"shop_web", "shop_db"}
+    assert shop.output("stack", "history", "--format", "{{.Number}}") == history
+
+
+def test_one_off_command_reports_why_it_cannot_start(shop: Project) -> None:
+    code, _, errors = shop.run("compose", "run", "check", "missing")
+    assert (code, "executable file not found" in errors) == (127, True), errors
+    for user, message in (("bob", "access to stack shop is denied"), ("vera", "not allowed to run one-off commands")):
+        code, _, errors = shop.run("compose", "run", "check", user=user)
+        assert (code, message in errors) == (1, True), errors
+    code, _, errors = shop.run("compose", "run", "-v", f"{shop.directory}:/host", "check")
+    assert (code, "admin" in errors) == (1, True), errors
+
+
+def test_one_off_command_survives_a_deploy_but_not_its_client(shop: Project) -> None:
+    with shop.spawn("compose", "run", "-t", "-i=false", "web", "sh", "-c", "tty; exec sleep 100000") as client:
+        try:
+            assert client.stdout.readline().startswith("/dev/")
+            shop.output("up", "-d")
+            assert len(shop.host.call_api("/containers/json")) == 3
+        finally:
+            client.kill()
+    until(lambda: len(shop.host.call_api("/containers/json")) == 2, "the command is stopped")
+    until(lambda: service_names(shop) == {"shop_web", "shop_db"}, "its job is removed")

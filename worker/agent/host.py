@@ -26,6 +26,7 @@ from worker.agent.hooks import POST_START_EVENT, LifecycleHooks
 from worker.agent.images import ensure_task_images
 from worker.agent.manual_stop import ManualStopHandler, TaskDrainer
 from worker.agent.naming import claim_container_name
+from worker.agent.one_off import kill_if_abandoned, wait_for_claim
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.templates import build_template_context, task_name
 from worker.engine.container.container import TASK_LABEL, Container
@@ -81,6 +82,7 @@ class EngineTaskHost:
                 self._files.remove(task_id)
         for id in self._container_ids.values():
             self.hooks.fail_if_interrupted(self.containers.get(id))
+            await kill_if_abandoned(self.containers, self.containers.get(id))
         return {task_id: self._inspect(id) for task_id, id in self._container_ids.items()}
 
     async def create_container(self, task: Task, assignments: Assignments) -> ObservedContainer:
@@ -116,6 +118,7 @@ class EngineTaskHost:
     async def start(self, task_id: str) -> ObservedContainer:
         id = self._container_id(task_id)
         container = self.containers.get(id)
+        await wait_for_claim(container)
         await self.task_volumes.wait_for_predecessor(container)
         await self.lease.admit_task(container)
         claim_container_name(self.containers, container)

@@ -27,6 +27,7 @@ from common.model.container import (
 from common.model.feature_gates import CONTAINER_EXTENSIONS
 from common.model.service import Privileges, ResourceRequirements, SELinuxContext
 from common.model.shared import GenericResource, Mount, VolumeOptions
+from common.one_off import ATTACHED, ONE_OFF_LABEL
 from common.specs.volume_labels import PLACEMENT_LABELS
 from worker.agent import hooks, naming
 from worker.agent.templates import TaskTemplateContext, service_name, task_name
@@ -53,6 +54,7 @@ def container_config(task: Task, context: TaskTemplateContext) -> ContainerConfi
         working_dir=spec.dir,
         tty=spec.tty,
         open_stdin=spec.open_stdin,
+        stdin_once=spec.open_stdin and spec.labels.get(ONE_OFF_LABEL) == ATTACHED,
         labels={**spec.labels, **task_labels(task)},
         healthcheck=spec.healthcheck,
         stop_signal=spec.stop_signal,

@@ -77,7 +77,7 @@ def routes(
             extra_headers=_used_ports_header(settings, networks, containers) if publishes else _NO_HEADERS,
         )
 
-    async def deploy(request: web.Request) -> web.StreamResponse:
+    async def deploy(request: web.Request, action: str = "") -> web.StreamResponse:
         from worker.api.projects.images import pin_deployment_images
 
         manager.require_local_manager()
@@ -89,13 +89,20 @@ def routes(
             deployment = await pin_deployment_images(distribution, deployment, request.headers, credentials)
         stack = request.match_info["name"]
         deployment = replace(deployment, volumes=_stack_volume_names(volumes, stack))
-        path = f"{_STACKS_PATH}/{quote(stack, safe='')}"
+        path = f"{_STACKS_PATH}/{quote(stack, safe='')}{action}"
         return await forward_to_manager(
             manager, request, path, msgspec.json.encode(deployment), _used_ports_header(settings, networks, containers)
         )
 
+    async def run_one_off(request: web.Request) -> web.StreamResponse:
+        return await deploy(request, "/run")
+
     catch_all = web.route("*", f"/{{cluster_path:(?:{names})(?:/.*)?}}", forward_request)
-    return [web.post(f"{_STACKS_PATH}/{{name}}", deploy), catch_all]
+    return [
+        web.post(f"{_STACKS_PATH}/{{name}}", deploy),
+        web.post(f"{_STACKS_PATH}/{{name}}/run", run_one_off),
+        catch_all,
+    ]
 
 
 def _stack_volume_names(volumes: LocalVolumeStore, stack: str) -> list[str]:

@@ -28,6 +28,7 @@ from common.api.http import (
 from common.errors import InvalidArgument, NotFound, Unsupported
 from common.model.container import ContainerConfig, HostConfig, NetworkingConfig
 from common.settings import DaemonSettings
+from worker.agent.one_off import claim_container
 from worker.api.versions.creation import (
     apply_top_level_runtime,
     check_api_version_support,
@@ -63,7 +64,7 @@ class _ContainerEndpoints:
     def routes(self) -> list[web.RouteDef]:
         actions = {
             "start": self.start, "stop": self.stop, "restart": self.restart, "kill": self.kill, "update": self.update,
-            "rename": self.rename, "pause": self.pause, "unpause": self.unpause, "wait": self.wait,
+            "rename": self.rename, "pause": self.pause, "unpause": self.unpause, "wait": self.wait, "claim": self.claim,
         }  # fmt: skip
         return [
             web.get("/containers/json", self.list, allow_head=False),
@@ -162,6 +163,13 @@ class _ContainerEndpoints:
             return await stream_response(request, chunks, must_complete=True)
         async with interrupt_on_disconnect(request), aclosing(chunks):
             return web.Response(body=await anext(chunks), content_type="application/json")
+
+    async def claim(self, request: web.Request) -> web.StreamResponse:
+        """Let a one-off command start, and respond like `wait`. The command is stopped if the client disconnects."""
+        container = self._containers.get(_container_ref(request))
+        async with claim_container(self._containers, container):
+            chunks = _wait_result(self._containers.wait(container.id, "next-exit"), with_error=True)
+            return await stream_response(request, chunks, must_complete=True)
 
     async def remove(self, request: web.Request) -> web.Response:
         if query_bool(request, "link"):

@@ -45,6 +45,7 @@ class Container:
         self.log_path: Path = store.log_path(record.id)
         self.lock = asyncio.Lock()
         self.attach_waiters = AttachWaiters()
+        self.claimed = asyncio.Event()  # set while the client of a one-off command is connected
         self.ended: RecurringEvent[ContainerState] = RecurringEvent()
         self.removed: RecurringEvent[ContainerState] = RecurringEvent()
         self.restart_suppressed = asyncio.Event()

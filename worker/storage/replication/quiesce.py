@@ -10,6 +10,7 @@ from datetime import datetime
 from common.errors import NotFound, Unavailable
 from common.model import Task, TaskState, VolumePlacementSpec
 from common.notation.renamed import MOUNT_LABELS
+from common.one_off import ONE_OFF_LABEL
 from common.specs.volume_labels import LABEL_PREFIX, SLOT_TEMPLATE
 from worker.engine.bundle.exec_spec import ExecRequest
 from worker.engine.container.container import TASK_LABEL, Container
@@ -58,7 +59,8 @@ class VolumeQuiescer:
         """Run the volume's pre-copy hooks, then the block, then its post-copy hooks, even after a failure.
         `tasks` holds this node's tasks by ID. Raises Unavailable.
         """
-        writers = [container for container in self.find_writers(spec.name) if container.running]
+        # A one-off command mounts the volume like its service, but does not run the process that the hooks address.
+        writers = [c for c in self.find_writers(spec.name) if c.running and ONE_OFF_LABEL not in c.labels]
         pre_hooks = _find_hook_commands(writers, tasks, spec.name, "pre_copy") if spec.pre_copy else []
         post_hooks = _find_hook_commands(writers, tasks, spec.name, "post_copy") if spec.post_copy else []
         try:

@@ -1,0 +1,132 @@
+"""Implements `shoal compose run`."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from typing import Any
+
+from cli.api.errors import CliError, SilentExit
+from cli.commands.compose.containers import should_allocate_tty, terminal_options
+from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
+from cli.compose.find import ComposeProject
+from cli.flags import grammar
+from cli.flags.grammar import as_usage_error, command, trailing_args
+from cli.flags.shared import name_argument
+from cli.session import CliSession
+from cli.show.status_area import StatusLines
+from cli.stack.current import load_current_project
+from cli.stack.images import EXIT_BUILD_FAILED, build_project_images, find_built_images
+from cli.stack.node import DeployTargetNode
+from cli.stack.one_off import run_attached_one_off, wait_for_one_off_task
+from cli.stack.plan import print_plan_notes
+from cli.stack.request import build_deployment, send_deployment
+from cli.stack.takeover import confirm_service_takeover
+from cli.terminal.attached import AttachOptions
+from common.compose.values import as_key_value_map, as_labels
+from common.notation.pairs import collect_environment
+
+BuiltImages = dict[str, tuple[str, str]]  # (image, digest) by service
+
+
+@command(
+    usage="SERVICE [COMMAND] [ARG...]",
+    interspersed=False,
+    examples=[
+        "shoal compose run web python manage.py createsuperuser",
+        "shoal compose run --no-deps --entrypoint sh web",
+    ],
+)
+@grammar.option("--build", is_flag=True, help="Build the images first, even if they exist")
+@grammar.option("-d", "--detach", is_flag=True, help="Run in the background and print the job's name")
+@grammar.option("--entrypoint", help="Override the entrypoint")
+@grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Set an environment variable")
+@grammar.option("--env-from-file", multiple=True, metavar="FILE", help="Read environment variables from a file")
+@grammar.option("-l", "--label", multiple=True, metavar="NAME=VALUE", help="Set a container label")
+@grammar.option("--no-deps", is_flag=True, help="Do not start or wait for the service's dependencies")
+@grammar.option("-p", "--publish", multiple=True, metavar="PORT", help="Publish a port")
+@grammar.option("--quiet-pull", is_flag=True, help="Accepted for compatibility: nodes pull silently")
+@grammar.option("--rm", is_flag=True, help="Accepted for compatibility: the container is always removed")
+@grammar.option("-P", "--service-ports", is_flag=True, help="Publish the service's ports")
+@terminal_options
+@grammar.option("--use-aliases", is_flag=True, help="Also respond to the service's names on its networks")
+@grammar.option("-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group")
+@grammar.option("-v", "--volume", multiple=True, metavar="SOURCE:TARGET", help="Mount a volume or a directory")
+@grammar.option("-w", "--workdir", help="Working directory in the container")
+@name_argument("SERVICE")
+@trailing_args()
+@grammar.pass_session
+def run(session: CliSession, /, name: str, **params: Any) -> None:
+    """The command gets the service's image, environment, secrets, networks and volumes, and runs on the node that has its data.
+
+    Exits with the command's exit code.
+    """
+    if params["publish"] and params["service_ports"]:
+        raise grammar.UsageError("--publish and --service-ports are mutually exclusive")
+    streams = AttachOptions(params["interactive"] and not params["detach"], should_allocate_tty(params))
+    project, node = load_current_project(session, [name]), DeployTargetNode(session.client)
+    one_off = _with_overrides(project, name, params, streams)
+    project = project._replace(only=[name]) if params["no_deps"] else project
+    built = _find_or_build_images(node, project, rebuild=params["build"])
+    if dependencies := [other for other in project.only if other != name]:
+        _deploy_dependencies(node, project._replace(only=dependencies), built)
+    options = {"detach": params["detach"], "use-aliases": params["use_aliases"]}
+    plan = send_deployment(node, one_off, build_deployment(node, one_off, built), one_off=options)
+    job = next(step["Name"] for step in plan["Steps"] if step["Kind"] == "service")
+    if not params["detach"]:
+        raise SilentExit(run_attached_one_off(session.client, job, streams))
+    wait_for_one_off_task(session.client, job, "running", "complete")
+    print(job)
+
+
+def _with_overrides(
+    project: ComposeProject, name: str, params: dict[str, Any], streams: AttachOptions
+) -> ComposeProject:
+    """Return the project with only service `name` selected, and the command line applied to it."""
+    service, where = dict(project.compose["services"][name]), f"services.{name}"
+    with as_usage_error():
+        variables = collect_environment(params["env_from_file"], params["env"])
+        if params["entrypoint"] is not None:
+            service["entrypoint"] = shlex.split(params["entrypoint"])
+            service.pop("command", None)
+    with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
+        for key, parse, values in (
+            ("environment", as_key_value_map, variables),
+            ("labels", as_labels, params["label"]),
+        ):
+            if values:
+                service[key] = {**parse(service.get(key), f"{where}.{key}"), **parse([*values], f"{where}.{key}")}
+    overrides = {"command": [*params["words"]], "user": params["user"], "working_dir": params["workdir"]}
+    service |= {key: value for key, value in overrides.items() if value}
+    service |= {"tty": streams.tty, "stdin_open": streams.stdin}
+    if params["volume"]:
+        service["volumes"] = [*(service.get("volumes") or ()), *map(_with_absolute_source, params["volume"])]
+    if not params["service_ports"]:
+        service["ports"] = [*params["publish"]]
+    if params["no_deps"]:
+        service = {key: value for key, value in service.items() if key not in ("depends_on", "links")}
+    compose = project.compose.with_services({**project.compose["services"], name: service})
+    return project._replace(compose=compose, only=[name])
+
+
+def _with_absolute_source(mount: str) -> str:
+    """Resolve a relative source against the working directory. In the file, it would be relative to the project."""
+    source, colon, rest = mount.partition(":")
+    return os.path.abspath(source) + colon + rest if source.startswith(".") else mount
+
+
+def _find_or_build_images(node: DeployTargetNode, project: ComposeProject, *, rebuild: bool) -> BuiltImages:
+    if not rebuild:
+        try:
+            return find_built_images(node, project)
+        except CliError as error:
+            if error.exit_code != EXIT_BUILD_FAILED:
+                raise
+    return build_project_images(node, project, StatusLines(project.only))
+
+
+def _deploy_dependencies(node: DeployTargetNode, project: ComposeProject, built: BuiltImages) -> None:
+    """Deploy the selected services without waiting. The managers hold the command back until they are ready."""
+    if project.keep_orphans:
+        confirm_service_takeover(node.client, project.name, project.directory, project.only, "replaces")
+    print_plan_notes(send_deployment(node, project, build_deployment(node, project, built)))

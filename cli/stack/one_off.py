@@ -1,0 +1,69 @@
+"""Attaches to the temporary job that runs a one-off command, and removes it afterward."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from typing import Any
+
+from cli.api.client import DaemonClient
+from cli.api.errors import EXIT_DAEMON, ApiError, CliError
+from cli.api.urls import object_path
+from cli.flags.grammar import echo
+from cli.names.containers import task_container_id
+from cli.run.session import ContainerAttachment, start_failure_exit_code
+from cli.service.health import fetch_service_health
+from cli.service.progress import LIVE_STATES
+from cli.terminal.attached import AttachOptions
+
+MIN_POLL_INTERVAL, MAX_POLL_INTERVAL = 0.01, 0.5  # seconds
+QUIET_PERIOD = 2.0  # seconds before the reason for a delay is reported
+
+
+def run_attached_one_off(client: DaemonClient, job: str, streams: AttachOptions) -> int:
+    """Return the command's exit code. Raises CliError if it cannot start."""
+    try:
+        task = wait_for_one_off_task(client, job, "starting")
+        code = ContainerAttachment(client, task_container_id(task), streams).attach_and_claim()
+        if code is None:
+            wait_for_one_off_task(client, job, "complete")  # raises the task's error
+        return EXIT_DAEMON if code is None else code
+    except ApiError as error:
+        if error.status == 404 and not client.get("/services", filters={"name": [job]}):
+            raise CliError(f"the command was stopped because its job {job} was removed", EXIT_DAEMON) from None
+        raise
+    finally:
+        with suppress(CliError):  # the managers remove it instead
+            client.delete(object_path("services", job))
+
+
+def wait_for_one_off_task(client: DaemonClient, job: str, *states: str) -> dict[str, Any]:
+    """Return the job's task once it is in one of `states`, and report what delays it. Raises CliError if it ends otherwise."""
+    started_at, reported = time.monotonic(), ""
+    while True:
+        for task in client.get("/tasks", filters={"service": [job]}):
+            status = task["Status"]
+            if status["State"] in states or (status["State"] == "failed" and "running" in states and _has_run(status)):
+                return dict(task)
+            if status["State"] not in LIVE_STATES:
+                reason = status.get("Err") or f"its task is in state {status['State']}"
+                raise CliError(f"cannot start the command: {reason}", start_failure_exit_code(reason.lower()))
+        elapsed = time.monotonic() - started_at
+        if elapsed > QUIET_PERIOD:
+            reported = _report_delay(client, job, reported)
+        time.sleep(min(max(elapsed / 20, MIN_POLL_INTERVAL), MAX_POLL_INTERVAL))
+
+
+def _has_run(status: dict[str, Any]) -> bool:
+    return "non-zero exit" in status.get("Err", "")
+
+
+def _report_delay(client: DaemonClient, job: str, reported: str) -> str:
+    """Print why the job has not started unless that is `reported`, and return the reason. Raises CliError if it never will."""
+    for _, health in fetch_service_health(client, name=[job]):
+        if health.state == "failed":
+            raise CliError(f"cannot start the command: {health.reason}", start_failure_exit_code(health.reason.lower()))
+        if health.reason and health.reason != reported:
+            echo(f"{job}: {health.reason}", err=True)
+        return health.reason
+    raise CliError(f"cannot start the command: its job {job} was removed", EXIT_DAEMON)

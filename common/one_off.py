@@ -1,0 +1,8 @@
+"""Defines the label that marks a one-off command, which `shoal compose run` runs as a temporary job.
+
+The job and its container both carry the label. An ATTACHED container starts only after a client has claimed it, so that no output
+is lost, and stops when that client disconnects. A DETACHED one runs like any job.
+"""
+
+ONE_OFF_LABEL = "shoal.one-off"
+ATTACHED, DETACHED = "attached", "detached"
