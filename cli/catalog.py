@@ -371,6 +371,9 @@ ROOT = {
     "rmi": IMAGE["rm"],
     "events": SYSTEM["events"],
     "inspect": CommandEntry(f"{_S}.inspect:inspect", "Show details of any object"),
+    "port-forward": CommandEntry(
+        "cli.commands.port_forward:port_forward", "Forward local ports to a service or container"
+    ),
     "who-uses": CommandEntry(f"{_S}.uses:who_uses", "Show what uses a secret, config, network, volume, image or port"),
     "completion": CommandEntry("cli.commands.completion:completion", "Generate a shell completion script"),
 }

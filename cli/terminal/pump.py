@@ -23,19 +23,24 @@ _READ_EVENTS = select.POLLIN | select.POLLHUP | select.POLLERR
 
 
 class AttachStreamPump:
-    """Relays one attached session. `stdin` is a file descriptor, or None for no input. `on_input` receives the data read."""
+    """Relays one attached session. `stdin` is a file descriptor, or None for no input. `on_input` receives the data read.
+
+    Output that is not multiplexed goes to the descriptor `stdout`.
+    """
 
     def __init__(
         self,
         connection: DaemonConnection,
         *,
         stdin: int | None = None,
+        stdout: int = 1,
         multiplexed: bool = False,
         on_input: Callable[[bytes], None] | None = None,
     ) -> None:
         self._connection = connection
         self._sock = connection.sock
         self._stdin = stdin
+        self._stdout = stdout
         self._decoder = StdioFrameDecoder() if multiplexed else None
         self._on_input = on_input
         self._outgoing = b""
@@ -122,7 +127,7 @@ class AttachStreamPump:
 
     def _write_output(self, data: bytes) -> None:
         if self._decoder is None:
-            write_all(1, data)
+            write_all(self._stdout, data)
             return
         for stream, payload in self._decoder.feed(data):
             write_frame_to_stdio(stream, payload)

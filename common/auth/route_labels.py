@@ -52,6 +52,7 @@ _LABELS_BY_SEGMENT = {  # for final segments that are not a suitable verb
     "follow": "configure stacks to follow repositories",
     "get": "export images",
     "manifests": "remove images from the registry",
+    "port-forward": "forward ports to containers",
     "rollback": "roll back stacks",
     "search": "search for images",
     "top": "list container processes",

@@ -55,6 +55,7 @@ GET    /containers/{id}/json                         deploy view         tunnel
 POST   /containers/{id}/kill                         deploy              tunnel
 GET    /containers/{id}/logs                         deploy view         tunnel
 POST   /containers/{id}/pause                        deploy              tunnel
+POST   /containers/{id}/port-forward                 deploy              tunnel enters duplex
 POST   /containers/{id}/rename
 POST   /containers/{id}/resize                       deploy              tunnel
 POST   /containers/{id}/restart                      deploy              tunnel

@@ -173,3 +173,27 @@ def test_one_off_command_survives_a_deploy_but_not_its_client(shop: Project) -> 
             client.kill()
     until(lambda: len(shop.host.call_api("/containers/json")) == 2, "the command is stopped")
     until(lambda: service_names(shop) == {"shop_web", "shop_db"}, "its job is removed")
+
+
+def test_port_forward_reaches_a_private_port_across_task_replacements(shop: Project) -> None:
+    def exchange(port: int, text: str) -> str:
+        command = shop.host.inside("busybox", "nc", "127.0.0.1", str(port))
+        return subprocess.run(command, input=text, capture_output=True, text=True, timeout=60, check=False).stdout
+
+    with shop.spawn("port-forward", "db", "15432:5432", "15433:1") as client:
+        try:
+            assert client.stdout.readline() == "Forwarding 127.0.0.1:15432 to db:5432\n"
+            assert exchange(15433, "") == ""
+            assert "cannot connect to port 1 in container shop_db.1" in client.stderr.readline()
+            assert exchange(15432, "select\n" * 100_000) == "select\n" * 100_000
+            assert "cannot listen on 127.0.0.1 port 15432" in shop.run("port-forward", "db", "15432:5432")[2]
+            shop.output("up", "-d", "--force-recreate", "db")
+            until(lambda: exchange(15432, "again") == "again", "connections reach the new task")
+        finally:
+            client.kill()
+
+
+def test_port_forward_requires_the_permission_to_exec(shop: Project) -> None:
+    for user, message in (("bob", "No such container"), ("vera", "not allowed to forward ports")):
+        code, out, errors = shop.run("port-forward", "shop_db", "5432", user=user)
+        assert (code, out, message in errors) == (1, "", True), errors

@@ -142,7 +142,7 @@ class RemoteContainerProxy:
                 client = take_over_connection(request)
                 if endpoint == _EXEC_ENDPOINT:
                     self._cache_exec_location(response, location)
-                downstream = _HijackedClient(client, duplex=has_route_flag(endpoint, DUPLEX))
+                downstream = HijackedClientStream(client, duplex=has_route_flag(endpoint, DUPLEX))
                 if response:
                     await downstream.send(response)
                 if not is_complete:
@@ -181,7 +181,7 @@ async def _read_response_start(stream: TunnelStream, endpoint: str, host: str) -
     return response, True
 
 
-class _HijackedClient:
+class HijackedClientStream:
     """Adapts the client's hijacked connection to ClientTunnelStream."""
 
     def __init__(self, client: HijackedConnection, *, duplex: bool) -> None:

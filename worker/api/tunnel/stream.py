@@ -37,7 +37,7 @@ class ClientTunnelStream(TunnelStream, Protocol):
 
 
 class LocalTunnelStream:
-    """Wraps a connection to this node's own Engine API."""
+    """Wraps a connection to a server on this node, such as its own Engine API."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
