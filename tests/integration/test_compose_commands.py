@@ -20,6 +20,7 @@ services:
     <<: *defaults
     command: sh -c 'echo web here; exec sleep 100000'
     environment: {WORD: hello}
+    ports: ['8080:80']
     volumes: [data:/data]
     secrets: [key]
     depends_on: [db]
@@ -29,6 +30,10 @@ services:
   check:
     <<: *defaults
     command: sh -c 'echo checked; exit 3'
+    profiles: [tools]
+  report:
+    <<: *defaults
+    depends_on: {check: {condition: service_completed_successfully}}
     profiles: [tools]
 volumes: {data: {}}
 secrets: {key: {file: ./key}}
@@ -118,7 +123,11 @@ def test_logs_and_ps_default_to_the_project(shop: Project) -> None:
             assert {process.stdout.readline(), process.stdout.readline()} == {"web here\n", "db here\n"}
         finally:
             process.kill()
-    assert shop.output("compose", "ps", "--format", "{{.Service}} {{.State}}") == "db running\nweb running\n"
+    assert shop.output("compose", "ps", "--format", "{{.Service}} {{.Ports}}").split() == [
+        "db",
+        "web",
+        "0.0.0.0:8080->80/tcp",
+    ]
 
 
 def test_stop_start_and_force_recreate(shop: Project) -> None:
@@ -160,7 +169,13 @@ def test_one_off_command_reports_why_it_cannot_start(shop: Project) -> None:
         code, _, errors = shop.run("compose", "run", "check", user=user)
         assert (code, message in errors) == (1, True), errors
     code, _, errors = shop.run("compose", "run", "-v", f"{shop.directory}:/host", "check")
-    assert (code, "admin" in errors) == (1, True), errors
+    assert (code, "is not allowed to mount" in errors) == (1, True), errors
+
+
+def test_one_off_command_fails_with_its_dependency(shop: Project) -> None:
+    code, _, errors = shop.run("compose", "run", "report", "true")
+    shop.output("service", "rm", "shop_check")
+    assert (code, "waiting for check to complete: task: non-zero exit (3)" in errors) == (125, True), errors
 
 
 def test_one_off_command_survives_a_deploy_but_not_its_client(shop: Project) -> None:

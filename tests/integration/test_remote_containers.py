@@ -1,6 +1,7 @@
 """Tests using the Docker CLI on a manager to operate on task containers that run on another node."""
 
 import json
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -298,3 +299,34 @@ def _can_exec(manager: Host) -> bool:
     with suppress(LabError):
         return manager.docker("exec", "web.1", "echo", "back") == "back\n"
     return False
+
+
+def test_one_off_command_runs_on_another_node(manager: Host, tmp_path: Path) -> None:
+    tool = {
+        "image": "busybox",
+        "hostname": "{{.Node.Hostname}}",
+        "deploy": {"placement": {"constraints": ["node.role==worker"]}},
+    }
+    (tmp_path / "compose.yaml").write_text(json.dumps({"name": "tools", "services": {"tool": tool}}))
+    compose = ("compose", "-f", str(tmp_path / "compose.yaml"))
+    assert manager.shoal(*compose, "run", "tool", "sh", "-c", "hostname; cat", stdin="in").split() == ["worker1", "in"]
+    manager.shoal(*compose, "down")
+
+
+def test_port_is_forwarded_to_another_node(manager: Host) -> None:
+    manager.shoal("exec", "-d", "web", "nc", "-ll", "-p", "7", "-e", "cat")
+    command = [sys.executable, "-m", "shoal", "-H", manager.url, "port-forward", "web", ":7"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as client:
+        try:
+            port = int(client.stdout.readline().split()[1].rpartition(":")[2])
+
+            def is_echoed() -> bool:
+                with suppress(OSError), socket.create_connection(("127.0.0.1", port), 30) as connection:
+                    connection.sendall(b"ping")
+                    connection.shutdown(socket.SHUT_WR)
+                    return connection.makefile("rb").read() == b"ping"
+                return False
+
+            until(is_echoed, "the task responds")
+        finally:
+            client.kill()

@@ -23,7 +23,7 @@ from cli.flags.shared import (
     quiet_option,
 )
 from cli.names.containers import running_tasks, task_container_id
-from cli.names.services import compose_service_name
+from cli.names.services import Service, compose_service_name
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.stack.current import current_project_name, find_project_services
@@ -69,12 +69,12 @@ def ps(
     status: tuple[str, ...],
     names: tuple[str, ...],
 ) -> None:
-    services = {service["ID"]: compose_service_name(service) for service in find_project_services(session, names)}
+    services = {service["ID"]: service for service in find_project_services(session, names)}
     filters = {**filters, "label": [*filters.get("label", ()), f"{STACK_LABEL}={current_project_name(session)}"]}
     if status:
         filters["status"] = [*filters.get("status", ()), *status]
     containers = [
-        {**container, "Service": services[id]}
+        _with_service_fields(container, services[id])
         for container in list_containers(session.client, True, filters=filters, all=everything or "status" in filters)
         if (id := container["Labels"].get(_SERVICE_ID_LABEL)) in services
     ]
@@ -87,6 +87,21 @@ def ps(
     visible = [*_PS_COLUMNS, *(["Node"] if len({container.get("Node") for container in containers}) > 1 else [])]
     columns = _container_columns(trunc, digests=bool(form))
     print_list(containers, columns, visible, form=form, quiet="ID" if quiet else "", trunc=trunc)
+
+
+def _with_service_fields(container: dict[str, Any], service: Service) -> dict[str, Any]:
+    """Add the service's name and its ingress ports, which a container does not list."""
+    ingress = [
+        {
+            "IP": "0.0.0.0",
+            "PublicPort": port["PublishedPort"],
+            "PrivatePort": port["TargetPort"],
+            "Type": port["Protocol"],
+        }
+        for port in (service.get("Endpoint") or {}).get("Ports") or ()
+        if port.get("PublishMode") == "ingress" and port.get("PublishedPort")
+    ]
+    return {**container, "Service": compose_service_name(service), "Ports": [*(container.get("Ports") or ()), *ingress]}
 
 
 def _container_columns(trunc: bool, *, digests: bool) -> Columns:

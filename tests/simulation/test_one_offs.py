@@ -1,0 +1,72 @@
+"""Tests on the simulated cluster how one-off commands are placed, isolated from their service and cleaned up."""
+
+import pytest
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.errors import InvalidArgument
+from common.model import Deployment, Service, Stack, TaskState
+from manager.loops.one_offs import ATTACHED_RETENTION, DETACHED_RETENTION, SCHEDULING_TIMEOUT
+from manager.stacks.one_off import OneOffOptions
+from manager.stacks.planner import plan_deploy, plan_one_off
+from manager.stacks.rerun import start_service
+from manager.stacks.translate import prepare_deployment
+from manager.state.vault import Vault
+from tests.simulation.cluster import Simulation
+
+VAULT = Vault(bytes(32))
+WEB = {"image": "busybox", "volumes": ["data:/data"], "deploy": {"labels": {COMPOSE_MODE_LABEL: "true"}}}
+PROJECT = {"services": {"web": WEB}, "volumes": {"data": {}}}
+
+
+def deploy(cluster: Simulation) -> None:
+    cluster.commit(*plan_deploy(cluster.view, prepare_deployment("shop", Deployment(project=PROJECT)), VAULT).changes)
+    cluster.advance(120)
+
+
+def run_one_off(cluster: Simulation, *, detach: bool = False, key: str = "web") -> Service:
+    prepared = prepare_deployment("shop", Deployment(project=PROJECT, only=[key]))
+    cluster.commit(*plan_one_off(cluster.view, prepared, VAULT, OneOffOptions("a", detach)).changes)
+    cluster.settle()
+    return cluster.view.find(Service, "name", "shop_web-run-a")[0]
+
+
+@pytest.fixture
+def cluster() -> Simulation:
+    simulation = Simulation()
+    for name in ("one", "two", "three"):
+        simulation.add_node(name)
+    deploy(simulation)
+    return simulation
+
+
+def test_one_off_runs_next_to_the_data_without_the_names_of_its_service(cluster: Simulation) -> None:
+    (web,), stacks = cluster.view.all(Service), [*cluster.view.all(Stack)]
+    job = run_one_off(cluster)
+    assert cluster.tasks(job.id)[0].node_id == cluster.running(web.id)[0].node_id
+    assert [network.aliases for network in job.spec.task_template.networks] == [[]]
+    assert (cluster.service(web.id), [*cluster.view.all(Stack)]) == (web, stacks)
+
+
+@pytest.mark.parametrize("detach", [False, True])
+def test_failed_one_off_never_reruns_and_is_removed(cluster: Simulation, detach: bool) -> None:
+    job = run_one_off(cluster, detach=detach)
+    cluster.report(cluster.tasks(job.id)[0], TaskState.FAILED)
+    cluster.settle()
+    assert not start_service(cluster.view, cluster.service(job.id), cluster.new_id)
+    cluster.advance((DETACHED_RETENTION if detach else ATTACHED_RETENTION).total_seconds() - 1)
+    assert len(cluster.tasks(job.id)) == 1
+    cluster.advance(2)
+    assert cluster.view.get(Service, job.id) is None
+
+
+def test_one_off_that_is_never_scheduled_is_removed(cluster: Simulation) -> None:
+    for name in ("one", "two", "three"):
+        cluster.set_node(name, availability="pause")
+    job = run_one_off(cluster)
+    cluster.advance(SCHEDULING_TIMEOUT.total_seconds() + 1)
+    assert cluster.view.get(Service, job.id) is None
+
+
+def test_unknown_service_is_rejected(cluster: Simulation) -> None:
+    with pytest.raises(InvalidArgument, match="exactly one service"):
+        run_one_off(cluster, key="db")
