@@ -10,7 +10,7 @@ from cli.endpoint import ConnectionOptions, resolve_daemon_endpoint
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from cli.compose.find import ComposeProjectOptions
+    from typing import Any
 
 
 class CliSession:
@@ -19,7 +19,7 @@ class CliSession:
     def __init__(self, connection_options: ConnectionOptions, debug: bool = False) -> None:
         self.connection_options = connection_options
         self.debug = debug
-        self.project_options: ComposeProjectOptions | None = None  # set by `shoal compose`
+        self.project_flags: dict[str, Any] = {}  # the options that followed `shoal compose`
         self._endpoint: Endpoint | None = None
         self._client: DaemonClient | None = None
 

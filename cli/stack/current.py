@@ -8,18 +8,18 @@ from cli.api.errors import CliError
 from cli.compose.find import (
     EXIT_NO_COMPOSE_FILE,
     ComposeProject,
-    ComposeProjectOptions,
     load_compose_project,
     project_name,
 )
 from cli.flags.grammar import UsageError
 from cli.names.services import Service, ServiceOrStackMatch, compose_service_name
 from cli.session import CliSession
+from cli.stack.options import project_options_from
 from common.compose.names import STACK_LABEL
 
 
 def current_project_name(session: CliSession) -> str:
-    return project_name(session.project_options or ComposeProjectOptions())
+    return project_name(project_options_from(session, {}))
 
 
 def require_current_project(session: CliSession, missing: str) -> str:
@@ -42,7 +42,7 @@ def match_current_project(session: CliSession, missing: str) -> ServiceOrStackMa
 
 def load_current_project(session: CliSession, names: Sequence[str] = ()) -> ComposeProject:
     """Load the project, with the services `names` and their dependencies selected."""
-    return load_compose_project((session.project_options or ComposeProjectOptions())._replace(services=names))
+    return load_compose_project(project_options_from(session, {"names": names}))
 
 
 def find_project_services(session: CliSession, names: Sequence[str] = ()) -> list[Service]:

@@ -55,12 +55,12 @@ service_options = option_group(
 
 def project_options_from(session: CliSession, options: Mapping[str, Any]) -> ComposeProjectOptions:
     """Combine a command's own options with those that followed `shoal compose`."""
-    outer = session.project_options or ComposeProjectOptions()
+    outer = session.project_flags
     return ComposeProjectOptions(
-        files=(*outer.files, *options.get("files", ())),
-        name=options.get("project") or outer.name,
-        env_files=(*outer.env_files, *options.get("env_files", ())),
-        profiles=(*outer.profiles, *options.get("profiles", ())),
+        files=(*outer.get("files", ()), *options.get("files", ())),
+        name=options.get("project") or outer.get("project", ""),
+        env_files=(*outer.get("env_files", ()), *options.get("env_files", ())),
+        profiles=(*outer.get("profiles", ()), *options.get("profiles", ())),
         services=options.get("names", ()),
         scales=options.get("scales", ()),
     )

@@ -94,7 +94,7 @@ class AttachStreamPump:
             sent = os.write(self._sock.fileno(), self._outgoing) if is_raw else self._sock.send(self._outgoing)
         except _would_block_errors():
             return
-        except (BrokenPipeError, ConnectionResetError, *_tls_closed_errors()):
+        except _send_closed_errors():
             # The container no longer accepts input, but its remaining output must still be shown.
             self._outgoing, self._stdin = b"", None
             return
@@ -149,3 +149,7 @@ def _tls_closed_errors() -> tuple[type[Exception], ...]:
     """Return the exceptions that TLS raises, instead of reporting EOF, once both sides have closed."""
     ssl = sys.modules.get("ssl")
     return (ssl.SSLZeroReturnError, ssl.SSLEOFError) if ssl else ()
+
+
+def _send_closed_errors() -> tuple[type[Exception], ...]:
+    return BrokenPipeError, ConnectionResetError, *_tls_closed_errors()

@@ -6,11 +6,11 @@ from typing import Any
 
 from cli.flags.grammar import command
 from cli.session import CliSession
-from cli.stack.options import project_options, project_options_from
+from cli.stack.options import project_options
 
 
 @command(interspersed=False)
 @project_options
 def options(session: CliSession, **given: Any) -> CliSession:
-    session.project_options = project_options_from(session, given)
+    session.project_flags = given
     return session

@@ -183,6 +183,8 @@ async def request_for(cluster: TwoStackCluster, path: str, object: Any) -> tuple
     """Return a valid body and query parameters for `path` that leave the object's spec unchanged."""
     if path == f"{STACKS}/{{name}}":
         return deployment(object.spec.name, USERS[object.spec.name][1]), {}
+    if path == f"{STACKS}/{{name}}/run":
+        return {**deployment(object.spec.name, USERS[object.spec.name][1]), "Only": ["it"]}, {"dry-run": "1"}
     kind = f"{type(object).__name__.lower()}s"
     if path.endswith(("/update", "/plan")) and f"/{kind}/" in path:
         inspected = await cluster.manager.get(f"/{kind}/{object.id}")
