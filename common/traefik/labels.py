@@ -151,11 +151,15 @@ class _Translator:
             priority = _read_priority(router)
         except ValueError:
             priority = sys.maxsize
+        try:
+            tls = _tls_mode(router)
+        except ValueError:
+            tls = TLS_OFF
         for match in possible_rule_matches(router.get_str("rule")):
             # If no route can express the path, the scope is the whole host.
             has_valid_path = is_valid_route(WebRoute(host="localhost", path=match.path))
             scope = match if has_valid_path else HostPathMatch(match.host)
-            yield SkippedRouterScope(scope, priority, _read_entry_points(router), is_protected)
+            yield SkippedRouterScope(scope, priority, _read_entry_points(router), is_protected, tls)
 
     def _only_redirects_to_https(self, router: TraefikLabelFields) -> bool:
         try:

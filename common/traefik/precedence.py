@@ -47,6 +47,7 @@ class SkippedRouterScope(NamedTuple):
     priority: int
     entry_points: frozenset[str]
     is_protected: bool
+    tls: str = TLS_OFF  # plain HTTP needs no certificate
 
     def protects(self, candidate: RouteCandidate) -> bool:
         """Return whether Traefik could reject some of the candidate's requests because of the skipped router."""
@@ -139,15 +140,15 @@ def _closed_candidates(
 ) -> Iterator[RouteCandidate]:
     """Yield a closed route for each skipped path. Otherwise, any service with a shorter path or a wildcard could get its requests."""
     by_host = {candidate.route.host: candidate.route for candidate in candidates}
-    priorities = {router.scope: router.priority for router in skipped if router.scope.path or router.is_protected}
-    for scope, priority in priorities.items():
+    routers = {router.scope: router for router in skipped if router.scope.path or router.is_protected}
+    for scope, router in routers.items():
         for host in (scope.host,) if scope.host else by_host:
-            sibling = by_host.get(host, WebRoute(tls=TLS_OFF))  # plain HTTP needs no certificate
+            sibling = by_host.get(host, WebRoute(tls=router.tls))
             closed = with_scope(
                 WebRoute(tls=sibling.tls, port=sibling.port, maintenance=True), scope._replace(host=host)
             )
-            if is_valid_route(closed):
-                yield RouteCandidate(closed, priority)
+            if valid := next(filter(is_valid_route, (closed, replace(closed, tls=TLS_OFF))), None):  # an IP has no TLS
+                yield RouteCandidate(valid, router.priority)
 
 
 def _access_rules(route: WebRoute) -> tuple[object, ...]:

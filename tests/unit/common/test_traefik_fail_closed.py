@@ -103,3 +103,9 @@ def test_protected_host_is_blocked_so_that_no_wildcard_route_serves_it() -> None
 def test_blocked_prefix_covers_longer_segments() -> None:
     longer = "routers.z.rule=Host(`a.example`) && Path(`/admins`)"
     assert read_routes(ADMIN, SSO, longer) == {"a.example/admin": "blocked", "a.example/admins": "blocked"}
+
+
+@pytest.mark.parametrize(("entry_point", "scheme"), [("websecure", "https"), ("web", "http"), ("lan", "http")])
+def test_blocked_route_keeps_the_routers_scheme(entry_point: str, scheme: str) -> None:
+    (route,) = parse_labels(f"{ADMIN}\n{SSO}\nrouters.admin.entrypoints={entry_point}").routes
+    assert route.url == f"{scheme}://a.example/admin"
