@@ -101,6 +101,14 @@ def traefik_routes(spec: ServiceSpec) -> TraefikRoutes:
     return routes
 
 
+def closed_traefik_paths(spec: ServiceSpec) -> set[str]:
+    """Return the hosts and paths that are closed because of unsupported Traefik labels."""
+    if not spec.traefik:
+        return set()
+    defined = {route.host_path for route in explicit_web_routes(msgspec.structs.replace(spec, traefik=False))}
+    return {route.host_path for route in explicit_web_routes(spec) if route.maintenance} - defined
+
+
 def own_traefik_labels(spec: ServiceSpec) -> dict[str, str]:
     """Return the Traefik labels of the service and its containers."""
     container = spec.task_template.container_spec

@@ -16,7 +16,13 @@ from common.model.feature_gates import ROUTE_OPTIONS
 from common.model.web import HTTP_PORT, HTTPS_PORT, TLS_OFF
 from common.web.idn import display_hostname
 from common.web.route_support import has_gated_access_control
-from common.web.service_routes import acme_hostnames, all_web_routes, is_localhost_name, terminates_tls
+from common.web.service_routes import (
+    acme_hostnames,
+    all_web_routes,
+    closed_traefik_paths,
+    is_localhost_name,
+    terminates_tls,
+)
 from manager.api import web_details
 from manager.api.base import Endpoints
 from manager.state.health import assess_health
@@ -126,7 +132,9 @@ def _route_errors(
 ) -> Iterator[str]:
     running = [task for task in view.find(Task, "service", service.id) if task.status.state is TaskState.RUNNING]
     asleep = wakes_on_request(service.spec) and not service.stopped and not desired_replicas(service.spec.mode)
-    if not (running or asleep or route.redirect):
+    if route.maintenance and route.host_path in closed_traefik_paths(service.spec):
+        yield "closed because its Traefik labels are not supported: fix them, or define the route in x-shoal.web"
+    elif not (running or asleep or route.redirect):
         reason = assess_health(view, service).reason
         yield f"no task is ready: {reason}" if reason else "no tasks are running"
     elif not (route.port or _exposed_port(view, service) or route.redirect or asleep):

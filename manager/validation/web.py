@@ -6,13 +6,17 @@ from collections import Counter
 from collections.abc import Collection, Iterable
 from urllib.parse import urlsplit
 
-from msgspec.structs import replace
-
 from common.errors import InvalidArgument
 from common.model import Node, Service, ServiceSpec, WebRoute
 from common.model.web import ProxyListenConfig
 from common.specs.route_checks import check_web_route
-from common.web.service_routes import explicit_web_routes, is_localhost_name, route_hostnames, routes_from_labels
+from common.web.service_routes import (
+    closed_traefik_paths,
+    explicit_web_routes,
+    is_localhost_name,
+    route_hostnames,
+    routes_from_labels,
+)
 from manager.state.lookup import redact_if_hidden
 from manager.store.base import StoreView
 
@@ -69,10 +73,8 @@ def _claimed_addresses(spec: ServiceSpec) -> dict[str, str]:
     """Map each claimed address to a sharing key. Services with equal keys can share an address, except for `_EXCLUSIVE`."""
     routes = explicit_web_routes(spec)
     redirects = {name: f"redirect to {route.host}" for route in routes for name in route.redirect_from}
-    translated = routes[len(explicit_web_routes(replace(spec, traefik=False))) :] if spec.traefik else ()
-    closed = [route.host_path for route in translated if route.maintenance]
     claims = {route.host_path: _WEIGHTED if route.weight else _EXCLUSIVE for route in routes}
-    return redirects | claims | dict.fromkeys(closed, _CLOSED)
+    return redirects | claims | dict.fromkeys(sorted(closed_traefik_paths(spec)), _CLOSED)
 
 
 def describe_unreachable_forward_auth(view: StoreView, route: WebRoute, own_routes: Iterable[WebRoute] = ()) -> str:

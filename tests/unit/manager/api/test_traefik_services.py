@@ -8,6 +8,7 @@ from common.auth.redaction import without_secrets
 from common.compose.names import STACK_LABEL
 from common.model import Service
 from common.web.service_routes import explicit_web_routes
+from manager.api.web import PATH
 from tests.unit.manager.api.test_admission import add_deploy_user, update
 from tests.unit.manager.api.test_references import deploy
 from tests.unit.manager.api.test_web import Api, create, make_service_spec, set_label_source, traefik_labels
@@ -79,3 +80,4 @@ async def test_closed_path_is_shared_only_with_other_closed_paths(manager: Api) 
     await create(manager, "write", Labels=path_router(" && Method(`POST`)"))
     _, text = await manager.expect_error("POST", "/services/create", make_service_spec("open", Labels=path_router()))
     assert "an unsupported Traefik router closes it" in text
+    assert "closed because its Traefik labels" in str(await manager.get(PATH))
