@@ -117,11 +117,14 @@ def describe_placement_conflict(view: StoreView, placement: VolumePlacement) -> 
     if newer := _find_newer_copies(view, placement):
         nodes = _list_nodes(reported.node for reported in newer)
         return _with_remedy(name, f"volume {name} has newer data than the cluster recorded, on {nodes}")
-    if primary is None or not placement.lineage or primary.description.volume_copies is None:
-        return ""
     local = copies_on_node(primary, name)
-    if select_primary_copy(placement, local) is not None:
+    if primary is None or primary.description.volume_copies is None or select_primary_copy(placement, local):
         return ""
+    if not placement.lineage:  # the volume is about to be created, unless a node reported data after it was placed
+        late = _list_nodes(node for node, copy in find_reported_copies(view, name) if copy.epoch >= placement.epoch)
+        return (
+            _with_remedy(name, f"volume {name} has data that the cluster has no record of, on {late}") if late else ""
+        )
     if not any(copy.epoch and copy.kind != DELETED for copy in local) and find_replica_states(view, placement):
         return ""  # the volume fails over
     if any(copy.kind == VOLUME for copy in local):

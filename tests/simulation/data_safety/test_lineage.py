@@ -112,6 +112,22 @@ def test_restored_state_does_not_repeat_a_canceled_removal(world: World) -> None
     assert database(world) == (primary, {1})
 
 
+def test_replica_that_is_reported_after_placement_makes_the_task_wait(world: World) -> None:
+    world.back_up_cluster()
+    primary, replica, other = start_database(world, copies=1)
+    world.crash(primary)
+    world.restore_cluster()
+    for node in (primary, other):
+        world.set_availability(node, "pause")
+    world.up(StackSettings())
+    world.wait(SETTLE_TIME)
+    assert database(world) is None
+    assert CHOOSE in world.waiting_reason()
+    assert world.choose(replica, empty=False)
+    world.wait(SETTLE_TIME)
+    assert database(world) == (replica, {1})
+
+
 def test_restored_backup_wins_over_the_replica_on_its_node(world: World) -> None:
     primary, replica, _ = start_database(world, copies=1)
     world.insert_row(2)

@@ -94,7 +94,11 @@ class VolumeRoles:
                 f"the managers have not confirmed that this node has the current data of volume {name}",
                 ("volume", name),
             )
-        if copy is None and not self._needs_revert(placement) and (placement.lineage or placement.states):
+        if (
+            copy is None
+            and not self._needs_revert(placement)
+            and (placement.lineage or placement.states or self._replicas.get(name))
+        ):
             remedy = ": waiting for failover to a replica" if placement.states else ""
             raise Unavailable(f"the data of volume {name} no longer exists on this node{remedy}", ("volume", name))
         if self.needs_promotion(placement) or (
