@@ -22,7 +22,7 @@ COLUMNS: Columns = {
     "Address": ("ADDRESS", lambda a: a.get("Shown") or a["URL"]),
     "Service": ("SERVICE", lambda a: a["Service"]),
     "Port": ("PORT", lambda a: str(a["Port"] or "")),
-    "Certificate": ("CERTIFICATE", lambda a: f"expires {a['Until'][:10]}" if a["Until"] else ""),
+    "Certificate": ("CERTIFICATE", lambda a: f"until {a['Until'][:10]}" if a["Until"] else ""),
     "Status": ("STATUS", lambda a: _format_route_status(a)),
 }
 

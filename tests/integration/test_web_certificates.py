@@ -32,7 +32,7 @@ def test_route_gets_certificate_automatically_and_can_renew_it(
             timeout=90,
         )
         listing = shoald.shoal("web", "ls").stdout
-        assert "expires 20" in listing
+        assert "until 20" in listing
         assert listing.rstrip().endswith("ok")
 
         (before,) = shoald.call_api("/shoal/v1/cluster/web")
