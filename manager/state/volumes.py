@@ -53,7 +53,7 @@ NO_ELIGIBLE_NODE = frozenset(("",))  # matches no node: the volume is unavailabl
 def pinned_volume_names(view: StoreView, service: Service, task: Task, spec: TaskSpec) -> list[str]:
     """Return the names of the task's volumes that pin it to a primary node."""
     mounts = spec.container_spec.mounts if spec.container_spec else ()
-    return _resolve_names(task, (mount for mount in mounts if _is_pinned(view, service, mount)))
+    return _resolve_names(task, (mount for mount in mounts if _is_pinned(view, service.spec, mount)))
 
 
 def shared_volume_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
@@ -61,8 +61,7 @@ def shared_volume_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     container, replicated = spec.task_template.container_spec, spec.mode.replicated
     count = spec.autoscale.max if spec.autoscale else (replicated.replicas or 0) if replicated else 0
     mounts = single_writer_mounts(spec.mode, container.mounts if container and count > 1 else ())
-    service = Service(id="", spec=spec)
-    for name in dict.fromkeys(m.source for m in mounts if "{{" not in m.source and _is_pinned(view, service, m)):
+    for name in dict.fromkeys(m.source for m in mounts if "{{" not in m.source and _is_pinned(view, spec, m)):
         yield (
             f"{'up to ' if spec.autoscale else ''}{count} tasks write to volume {name} concurrently on its node, which corrupts most "
             f"databases. To give each task its own volume, set the volume's name to {name}-{{{{.Task.Slot}}}}"
@@ -73,7 +72,7 @@ def single_writer_volume(view: StoreView, service: Service) -> str:
     """Return a pinned volume that the tasks write to, or "". If there is one, old and new tasks must not overlap."""
     container = service.spec.task_template.container_spec
     mounts = single_writer_mounts(service.spec.mode, container.mounts if container else ())
-    return next((mount.source for mount in mounts if _is_pinned(view, service, mount)), "")
+    return next((mount.source for mount in mounts if _is_pinned(view, service.spec, mount)), "")
 
 
 def local_volume_names(task: Task, spec: TaskSpec) -> list[str]:
@@ -121,13 +120,13 @@ def has_per_slot_volumes(spec: TaskSpec) -> bool:
     )
 
 
-def _is_pinned(view: StoreView, service: Service, mount: Mount) -> bool:
+def _is_pinned(view: StoreView, spec: ServiceSpec, mount: Mount) -> bool:
     """Return whether the mount pins tasks to a node. Plain Swarm services opt in through volume labels or the cluster setting."""
-    if not has_volume_affinity(service.spec.mode, mount):
+    if not has_volume_affinity(spec.mode, mount):
         return False
     labels = mount.volume_options and volume_placement_labels(mount.volume_options.labels)
     return (
-        COMPOSE_MODE_LABEL in service.spec.labels
+        COMPOSE_MODE_LABEL in spec.labels
         or bool(labels)
         or any(cluster.places_all_volumes for cluster in view.all(Cluster))
     )
@@ -138,7 +137,7 @@ def services_pinned_to_volume(view: StoreView, name: str) -> Iterator[tuple[Serv
     services = {service.id: service for key in (name, TEMPLATE_KEY) for service in view.find(Service, "volume", key)}
     for service in sorted(services.values(), key=lambda service: service.spec.name):
         for mount in _matching_mounts(service.spec.task_template, name):
-            if not service.pending_delete and _is_pinned(view, service, mount):
+            if not service.pending_delete and _is_pinned(view, service.spec, mount):
                 yield service, mount
 
 
@@ -167,7 +166,9 @@ def colocated_volumes(view: StoreView, placement: VolumePlacement) -> list[Volum
 def _slot_volume_names(view: StoreView, service: Service, slot: str) -> set[str]:
     """Return the names of the pinned volumes that the service mounts in `slot`, or in all slots if that is empty."""
     container = service.spec.task_template.container_spec
-    sources = [mount.source for mount in (container.mounts if container else ()) if _is_pinned(view, service, mount)]
+    sources = [
+        mount.source for mount in (container.mounts if container else ()) if _is_pinned(view, service.spec, mount)
+    ]
     is_all = not slot and any(map(SLOT_TEMPLATE.search, sources))
     slots = (
         {str(task.slot) for task in view.find(Task, "service", service.id) if should_task_run(task)}
@@ -392,6 +393,8 @@ def _has_task_using_volume(view: StoreView, node: Node, name: str) -> bool:
     for task in (task for task in tasks if should_task_run(task) or task.status.state is TaskState.RUNNING):
         service, spec = view.get(Service, task.service_id), task_spec(view, task)
         matching = _matching_mounts(spec, name) if spec else ()
-        if service and name in _resolve_names(task, (mount for mount in matching if _is_pinned(view, service, mount))):
+        if service and name in _resolve_names(
+            task, (mount for mount in matching if _is_pinned(view, service.spec, mount))
+        ):
             return True
     return False

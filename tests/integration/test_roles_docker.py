@@ -437,6 +437,7 @@ def test_every_route_enforces_the_role_table(site: NodeWithUsers) -> None:
 def test_role_table_lists_every_route() -> None:
     """A missing route would become admin-only by accident."""
     daemon = MagicMock()
+    daemon._cluster_recovery_routes.return_value = WorkerDaemon._cluster_recovery_routes(daemon)
     node = _route_keys([*WorkerDaemon.local_only_routes(daemon, MagicMock()), *WorkerDaemon.shared_routes(daemon)])
     manager = [
         *manager_routes(MagicMock()),

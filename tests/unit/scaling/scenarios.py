@@ -139,7 +139,7 @@ _PARSED_ONLY = {
         "CreateBackupTargetRequest",
     ),
     *("VolumeCreateRequest", "ContainerUpdateRequest", "ExecRequest", "_ExecStartRequest", "_RemovePathsRequest"),
-    *("ContainerConfig", "FetchGitProjectRequest", "BackupRequest"),
+    *("ContainerConfig", "FetchGitProjectRequest", "BackupRequest", "SetBackupScheduleRequest", "RecoverRequest"),
 }
 # Lists that another check limits further than the parser does.
 _LOWER_LIMITS = {
