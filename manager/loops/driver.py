@@ -15,7 +15,7 @@ from common.aio.timeouts import wait_wall_clock
 from common.errors import NoSpace, TooLarge, Unavailable, VersionConflict
 from manager.loops.base import ControlLoop
 from manager.loops.workqueue import ReconcileBatch, ReconcileQueue
-from manager.store.base import CommitEvent
+from manager.store.base import CommitEvent, StoreView
 from manager.store.leadership import run_while_leader
 from manager.store.retry import COMMIT_RETRY_DELAY
 from manager.store.store import StateStore
@@ -23,6 +23,22 @@ from manager.store.store import StateStore
 TIME_SLICE = 0.01  # seconds that batches without changes may run before other tasks get a turn
 
 log = structlog.get_logger()
+
+
+async def build_next_batch(queue: ReconcileQueue, view: StoreView) -> ReconcileBatch | None:
+    """Return the next batch that has changes, or None if no key is due or the store has changed in the meantime.
+
+    All keys are reconciled against the same view, because loops cache their results per view.
+    """
+    clock, revision = asyncio.get_running_loop().time, view.revision
+    yield_at = clock() + TIME_SLICE
+    while view.revision == revision and (batch := queue.reconcile_next(view)):
+        if batch.changes:
+            return batch
+        if clock() >= yield_at:
+            await asyncio.sleep(0)
+            yield_at = clock() + TIME_SLICE
+    return None
 
 
 class ControlLoopDriver:
@@ -63,17 +79,14 @@ class ControlLoopDriver:
             self._store_changed.set()
 
     async def _process_queue(self, queue: ReconcileQueue) -> None:
-        clock, yield_at = asyncio.get_running_loop().time, 0.0
         while True:
-            if clock() >= yield_at:
-                await asyncio.sleep(0)
-                yield_at = clock() + TIME_SLICE
             view = self._store.view()
-            if self._observed_revision < view.revision:
+            revision = view.revision
+            if self._observed_revision < revision:
                 await self._wait_for_change(None)
-            elif batch := queue.reconcile_next(view):
+            elif batch := await build_next_batch(queue, view):
                 await self._commit(queue, batch)
-            else:
+            elif view.revision == revision:
                 wake = queue.wake_at
                 await self._wait_for_change(None if wake is None else (wake - view.now).total_seconds())
 

@@ -1,6 +1,5 @@
 """Serves the manager API from an in-memory store for endpoint tests, without workers or background control loops."""
 
-import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from itertools import chain
@@ -19,6 +18,7 @@ from manager.controllers.members import StandaloneConsensusGroup
 from manager.controllers.registry_credentials.endpoints import RegistryCredentialsApi
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.loops.all import create_control_loops
+from manager.loops.driver import build_next_batch
 from manager.loops.workqueue import ReconcileQueue
 from manager.state.bootstrap import bootstrap_changes
 from manager.state.vault import Vault
@@ -67,11 +67,9 @@ class Api:
         queue = ReconcileQueue(create_control_loops())
         queue.start(self.store.view())
         events = self.store.watch()
-        while (batch := queue.reconcile_next(self.store.view())) is not None:
-            await asyncio.sleep(0)  # as with Raft, a batch is built and applied in separate callbacks
-            if batch.changes:
-                await self.store.commit(batch.changes)
-                queue.observe(await anext(events))
+        while batch := await build_next_batch(queue, self.store.view()):
+            await self.store.commit(batch.changes)
+            queue.observe(await anext(events))
 
 
 async def fake_registry_login(header: str) -> str:
