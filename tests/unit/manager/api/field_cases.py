@@ -72,7 +72,7 @@ CONTEXTS: dict[str, Json] = {
     "health_port": port(Policy="local"),
     "depends_on": {"DependsOn": [{"Service": "db"}]},
     "web": {"Web": [{"Host": HOST, "Path": "/app"}]},
-    "web.user_header": {"Web": [{"Users": ["ann:{SHA}hash"]}]},
+    "web.user_header": {"Web": [{"Accounts": "shop_key"}]},
     "canary": {"Canary": {"Tasks": 1}},
     "autoscale": {"Autoscale": {"Max": 5, "URL": "http://localhost/queue", "PerTask": 1}},
     "autoscale.min": {"Mode": {"Replicated": {"Replicas": 2}}},
