@@ -56,7 +56,10 @@ class Deployment(Spec, frozen=True, kw_only=True):
 
 
 class Revision(Spec, frozen=True, kw_only=True):
-    """Records one deploy. `contents` references stored secret and config data. `note` names the source of a non-file deploy."""
+    """Records one deploy. `contents` references stored secret and config data. `note` names the source of a non-file deploy.
+
+    `hostnames` lists the names that need ACME certificates. Earlier releases did not record them.
+    """
 
     number: int
     project: Project = {}
@@ -65,6 +68,7 @@ class Revision(Spec, frozen=True, kw_only=True):
     author: str = msgspec.field(name="By", default="")
     at: datetime = EPOCH
     note: str = ""
+    hostnames: list[str] = []
 
 
 class GitOpsSource(Spec, frozen=True, kw_only=True):

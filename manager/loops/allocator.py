@@ -29,7 +29,7 @@ from manager.state.specs import task_template_at_version, uses_ingress
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 PENDING_MESSAGE = "pending task scheduling"
-BATCH_SIZE = 2000  # tasks per commit
+BATCH_SIZE = 500  # tasks per commit
 
 
 class NetworkAllocationLoop:

@@ -15,6 +15,7 @@ from common.model import Config, Network, PinnedImage, Secret, Service, ServiceS
 from common.model.feature_gates import CONTAINER_EXTENSIONS, ONE_OFF
 from common.model.kinds import kind_noun
 from common.one_off import ONE_OFF_LABEL
+from common.web.service_routes import acme_hostnames, explicit_web_routes
 from manager.loops.reaper import service_removal_changes
 from manager.stacks import volume_warnings
 from manager.stacks.bind_mounts import keep_services_with_bind_mounts
@@ -75,12 +76,15 @@ def plan_deploy(
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
     note = note or (STACK_DEPLOY_NOTE if deployment.keep_networks else "")
     is_partial = deployment.only or deployment.inactive
+    specs = (replace(spec, traefik=True) for spec in prepared.services.values())
+    hostnames = acme_hostnames(route for spec in specs for route in explicit_web_routes(spec))
     revised = append_stack_revision(
         view,
         stack,
         merge_with_current_revision(view, stack, deployment, vault) if is_partial else deployment,
         vault,
         note,
+        [*hostnames, *stack.current_revision.hostnames] if is_partial else hostnames,
     )
     revised = record_project_directory(revised, deployment)
     notes = [*deployment.notes, *translated.notes, *volume_warnings.placement_warnings(view, prepared.services)]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 import msgspec
 from msgspec.structs import replace
@@ -23,7 +23,9 @@ def find_stack(view: StoreView, name: str) -> Stack | None:
     return stack
 
 
-def append_stack_revision(view: StoreView, stack: Stack, deployment: Deployment, vault: Vault, note: str) -> Stack:
+def append_stack_revision(
+    view: StoreView, stack: Stack, deployment: Deployment, vault: Vault, note: str, hostnames: Iterable[str]
+) -> Stack:
     """Return `stack` with the deployment appended as a new revision, or `stack` itself if the current revision is identical."""
     current = stack.current_revision
     keys = {path: content_hmac(vault.active_cluster_key, stack, data) for path, data in deployment.contents.items()}
@@ -36,6 +38,7 @@ def append_stack_revision(view: StoreView, stack: Stack, deployment: Deployment,
         author=deployment.author,
         at=view.now,
         note=note,
+        hostnames=sorted({*hostnames}),
     )
     if current.number and _without_metadata(current) == _without_metadata(revision):
         return stack

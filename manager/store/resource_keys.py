@@ -7,21 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from functools import lru_cache
 from typing import Any, Literal
 
-import msgspec
-
 from common.compose.errors import ComposeError
-from common.compose.extensions import EXTENSION_KEY
-from common.compose.keys import require_compose_map
 from common.compose.names import StackContext, is_external_resource
-from common.compose.spelling import with_current_key_names
-from common.compose.values import as_labels
-from common.compose.web import translate_web_routes
 from common.errors import InvalidArgument
 from common.model import Revision, ServiceSpec, TaskSpec
 from common.text.image_reference import parse_reference
-from common.web.service_routes import acme_hostnames, explicit_web_routes, is_traefik_label, route_secret_and_config_ids
+from common.web.service_routes import acme_hostnames, explicit_web_routes, route_secret_and_config_ids
 
 ResourceKind = Literal["volume", "image", "secret", "config", "network", "certificate"]
 TEMPLATED_VOLUME_KEY = "volume:{{"  # stands for every volume name that contains a template
@@ -49,7 +43,7 @@ def spec_resource_keys(spec: ServiceSpec) -> Iterator[str]:
     yield from (resource_key("network", network.target) for network in spec.networks)
     for id in route_secret_and_config_ids(spec):  # IDs are unique across kinds
         yield from (resource_key("secret", id), resource_key("config", id))
-    yield from _certificate_keys(spec)
+    yield from (resource_key("certificate", name) for name in acme_hostnames(explicit_web_routes(spec)))
 
 
 def template_resource_keys(template: TaskSpec) -> Iterator[str]:
@@ -71,8 +65,7 @@ def revision_resource_keys(stack: str, revision: Revision) -> Iterator[str]:
     yield from (resource_key("image", f"@{image.digest}") for image in revision.images.values() if image.digest)
     for service in revision.project.get("services", {}).values():
         yield from _image_keys(str(service.get("image") or ""))
-        with suppress(ComposeError, msgspec.ValidationError):
-            yield from _certificate_keys(_routing_spec(stack, revision, service))
+    yield from (resource_key("certificate", name) for name in revision.hostnames)
     for section, kind in _SECTION_KINDS.items():
         for name in _declared_names(stack, revision, section, external_only=kind != "volume"):
             yield _volume_key(name) if kind == "volume" else resource_key(kind, name.lower())
@@ -92,29 +85,13 @@ def _declared_names(stack: str, revision: Revision, section: str, *, external_on
                 yield names.resolve_name(section, key, "")
 
 
-def _routing_spec(stack: str, revision: Revision, service: Mapping[str, Any]) -> ServiceSpec:
-    """Translate only the parts of a compose service that define routes."""
-    service = with_current_key_names({"services": {"": service}})["services"][""]
-    names = StackContext(stack, {section: revision.project.get(section, {}) for section in ("secrets", "configs")})
-    routes = translate_web_routes(require_compose_map(service.get(EXTENSION_KEY), "").get("web"), names, "")
-    labels = {name: text for name, text in as_labels(service.get("labels"), "").items() if is_traefik_label(name)}
-    labels |= as_labels(require_compose_map(service.get("deploy"), "").get("labels"), "")
-    spec = msgspec.convert({"Web": routes, "Labels": labels}, ServiceSpec)
-    return msgspec.structs.replace(spec, traefik=any(map(is_traefik_label, labels)))
-
-
-def _certificate_keys(spec: ServiceSpec) -> Iterator[str]:
-    return (resource_key("certificate", name) for name in acme_hostnames(explicit_web_routes(spec)))
-
-
 def _volume_key(source: str) -> str:
     return TEMPLATED_VOLUME_KEY if "{{" in source else resource_key("volume", source)
 
 
-def _image_keys(image: str) -> Iterator[str]:
-    """Yield the keys of the image's digest and tag, if present."""
+@lru_cache(maxsize=10_000)  # every deploy indexes the images of all revisions again
+def _image_keys(image: str) -> tuple[str, ...]:
+    """Return the keys of the image's digest and tag, if present."""
     name, _, digest = image.partition("@")
-    if digest:
-        yield resource_key("image", image)
-    if name and (not digest or ":" in name.rpartition("/")[2]):
-        yield resource_key("image", name)
+    has_tag = not digest or ":" in name.rpartition("/")[2]
+    return tuple(resource_key("image", text) for text in (digest and image, has_tag and name) if text)

@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import VersionConflict
-from common.model import Task, Version
+from common.model import Service, Task, Version
 from common.model.kinds import kind_noun
 from manager.store.base import CommitEvent, ObjectChange, StoredObject
 from manager.store.indices import object_name
@@ -87,7 +87,9 @@ def _name_conflict(object: StoredObject) -> VersionConflict:
 
 
 def _stamp(object: StoredObject, before: StoredObject | None, version: Version, at: datetime) -> StoredObject:
-    """Set the object's version and timestamps, and intern the strings that many tasks share."""
+    """Set the object's version and timestamps, and share equal values with other objects."""
+    if isinstance(object, Service) and isinstance(before, Service) and object.spec == before.spec:
+        object = replace(object, spec=before.spec)  # a dozen indices compare the specs, which is instant for one object
     if isinstance(object, Task):
         object = replace(object, service_id=intern(object.service_id), node_id=intern(object.node_id))
     return replace(object, version=version, created_at=at if before is None else before.created_at, updated_at=at)
