@@ -35,7 +35,6 @@ from common.web.service_routes import (
     defined_traefik_middlewares,
     explicit_web_routes,
     referenced_traefik_middlewares,
-    route_secret_and_config_ids,
 )
 from manager.store.resource_keys import revision_resource_keys, spec_resource_keys, template_resource_keys
 
@@ -233,18 +232,6 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
     },
     Service: {
         "network": _index_on("spec", "endpoint")(networks_of_service),
-        "secret": _index_on("spec")(
-            lambda service: (
-                *referenced_secret_ids(service.spec.task_template),
-                *route_secret_and_config_ids(service.spec),
-            )
-        ),
-        "config": _index_on("spec")(
-            lambda service: (
-                *referenced_config_ids(service.spec.task_template),
-                *route_secret_and_config_ids(service.spec),
-            )
-        ),
         "uses": _index_on("spec")(lambda service: dict.fromkeys(spec_resource_keys(service.spec))),
         "past_uses": _index_on("past_templates")(_past_template_keys),
         "rollback": _index_on("previous_spec")(_previous_spec_keys),

@@ -232,7 +232,7 @@ async def test_services_and_networks_are_found_by_their_indices(store: StateStor
     await store.commit([PutObject(Network(id="net", spec=NetworkSpec(name="front"), pending_delete=True))])
     view = store.view()
     assert [s.id for s in view.find(Service, "network", "net")] == ["s"]
-    assert [s.id for s in view.find(Service, "secret", "sec")] == ["s"]
+    assert [s.id for s in view.find(Service, "uses", "secret:sec")] == ["s"]
     assert view.find(Service, "pending_delete", "true") == []
     assert [n.id for n in view.find(Network, "pending_delete", "true")] == ["net"]
     with pytest.raises(KeyError):
