@@ -36,6 +36,7 @@ SPEC_WRITERS = {
     "stacks/planner.py": "changes a scratch view that is never committed",
     "validation/confinement.py": "builds a service to check, which is never committed",
     "api/serializers.py": "builds responses",
+    "store/transaction.py": "replaces a committed spec with an equal one",
 }
 
 
