@@ -47,7 +47,7 @@ def explicit_web_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
     if spec.traefik:
         defined = {route.host_path for route in routes}
         routes = (*routes, *(r for r in traefik_routes(spec).routes if r.host_path.rstrip("/") not in defined))
-    if port := _default_route_port(spec):
+    if EXPOSE_LABEL in spec.labels and (port := _default_route_port(spec)):
         routes = tuple(
             route if route.port or route.redirect else msgspec.structs.replace(route, port=port) for route in routes
         )
@@ -117,7 +117,7 @@ def own_traefik_labels(spec: ServiceSpec) -> dict[str, str]:
 
 
 def defined_traefik_middlewares(spec: ServiceSpec) -> dict[str, MiddlewareLabels]:
-    return defined_middlewares(own_traefik_labels(spec))
+    return defined_middlewares(labels) if (labels := own_traefik_labels(spec)) else {}
 
 
 def referenced_traefik_middlewares(spec: ServiceSpec) -> set[str]:
