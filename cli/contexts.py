@@ -81,6 +81,25 @@ def save_context(context: dict[str, Any]) -> None:
     _write_json(_context_path(context["Name"]), context)
 
 
+def context_addresses(context: dict[str, Any]) -> list[str]:
+    """Return the addresses of a context's daemons, starting with the one that responded last."""
+    docker = context["Endpoints"]["docker"]
+    return list(dict.fromkeys([docker["Host"], *docker.get("Hosts", ())]))
+
+
+def with_addresses(context: dict[str, Any], addresses: list[str]) -> dict[str, Any]:
+    """Return a copy of `context` that lists `addresses`, of which the first is tried first."""
+    docker = {**context["Endpoints"]["docker"], "Host": addresses[0], "Hosts": addresses}
+    if len(addresses) == 1:
+        del docker["Hosts"]
+    return {**context, "Endpoints": {"docker": docker}}
+
+
+def new_context(name: str, addresses: list[str], description: str = "") -> dict[str, Any]:
+    empty = {"Name": name, "Metadata": {"Description": description}, "Endpoints": {"docker": {}}}
+    return with_addresses(empty, addresses)
+
+
 def save_tls_files(name: str, files: dict[str, bytes]) -> dict[str, str]:
     """Write a context's TLS files, readable only by this user, and return their paths under the same keys."""
     target = _tls_dir(name)

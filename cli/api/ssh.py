@@ -1,0 +1,142 @@
+"""Runs commands on servers through the system's `ssh`, so that keys, agents, jump hosts and host key checks work as usual.
+
+Commands for one destination share a login, which outlives the last of them by a minute. Windows' ssh cannot share logins.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import shutil
+import stat
+import subprocess
+import sys
+import zlib
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from cli.api.errors import CliError
+
+SSH_FAILURE_EXIT_CODE = 255  # ssh itself failed; any other exit code is the remote command's
+_OPTIONS = ("ConnectTimeout=10", "ServerAliveInterval=5", "ServerAliveCountMax=4", "RemoteCommand=none")
+_MAX_CONTROL_DIR_LENGTH = (
+    36  # macOS limits a socket's path to 103 bytes, and the temporary name of ssh's socket takes 67
+)
+_DESTINATION = re.compile(
+    r"(?:(?P<user>\w[\w.@\\-]*)@)?(?:(?P<name>\w[\w.-]*)|\[(?P<ipv6>[0-9a-fA-F:.]+(?:%\w+)?)\])(?::(?P<port>[0-9]{1,5}))?"
+)
+# a pattern in ssh's error output, the cause and the next step
+_FAILURES = (
+    (
+        "IDENTIFICATION HAS CHANGED",
+        "its host key has changed. If the server was reinstalled, remove the old key with `ssh-keygen -R {known_host}`",
+    ),
+    ("Host key verification failed", "its host key is not trusted. Run `{login}` once to check and accept the key"),
+    (
+        r"Permission denied \(|Too many authentication failures",
+        "the server rejected the login. Check the user name, and load your key with `ssh-add` or install it with `ssh-copy-id`",
+    ),
+    ("Could not resolve hostname", "the hostname does not resolve. Check its spelling and your ssh configuration"),
+    ("Connection refused", "the connection was refused. Check the port, and that sshd is running"),
+    (
+        "timed out|No route to host|is unreachable|not responding",
+        "the host is unreachable. Check the address, that the server is running, and that its firewall allows SSH",
+    ),
+)
+
+
+class SshDestination(NamedTuple):
+    """Identifies a login. An empty `user` or a `port` of 0 leaves the choice to the user's ssh configuration."""
+
+    host: str
+    user: str = ""
+    port: int = 0
+
+    def __str__(self) -> str:
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return (f"{self.user}@" if self.user else "") + host + (f":{self.port}" if self.port else "")
+
+    @property
+    def url(self) -> str:
+        return f"ssh://{self}"
+
+
+def parse_ssh_destination(text: str) -> SshDestination:
+    """Parse "[ssh://][user@]host[:port]", with an IPv6 address in brackets. Raises CliError."""
+    address = text.removeprefix("ssh://").removesuffix("/")
+    if ":" in address.rpartition("@")[0]:
+        raise CliError("an SSH address cannot contain a password: use a key, or let ssh prompt for the password")
+    match = _DESTINATION.fullmatch(address)
+    if match is None or not 0 < int(match["port"] or 22) < 65536:
+        raise CliError(f"invalid SSH address {text!r}: expected [ssh://][USER@]HOST[:PORT]")
+    return SshDestination(match["name"] or match["ipv6"], match["user"] or "", int(match["port"] or 0))
+
+
+def build_ssh_command(destination: SshDestination, remote_command: Sequence[str], *, prompt: bool = True) -> list[str]:
+    """Return the command line that runs `remote_command`, whose arguments reach the server unchanged.
+
+    If `prompt` is false, ssh fails instead of asking for a password or about a host key. Raises CliError if ssh is not installed.
+    """
+    options = [*_OPTIONS, *_sharing_options(destination), *(() if prompt else ("BatchMode=yes",))]
+    flags = [f"-o{option}" for option in options]
+    return [_find_ssh(), "-T", *flags, *_login_flags(destination), "--", destination.host, shlex.join(remote_command)]
+
+
+def close_shared_login(destination: SshDestination) -> None:
+    """Make the next command log in again, which a change to the user's groups requires. Running commands continue."""
+    if flags := [f"-o{option}" for option in _sharing_options(destination)]:
+        command = [_find_ssh(), "-O", "stop", *flags, *_login_flags(destination), "--", destination.host]
+        subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+
+
+def describe_ssh_failure(destination: SshDestination, error_output: str) -> str:
+    """Return the cause and the next step for an ssh process that exited with SSH_FAILURE_EXIT_CODE."""
+    login = shlex.join(["ssh", *_login_flags(destination), destination.host])
+    known_host = destination.host if destination.port in (0, 22) else f"[{destination.host}]:{destination.port}"
+    for pattern, explanation in _FAILURES:
+        if re.search(pattern, error_output):
+            reason = explanation.format(login=login, known_host=shlex.quote(known_host))
+            break
+    else:
+        last_line = error_output.strip().rpartition("\n")[2].rstrip(".")
+        reason = f"{last_line or 'the connection was closed'}. Check that `{login}` works"
+    return f"cannot connect to {destination} with ssh: {reason}"
+
+
+def _find_ssh() -> str:
+    if path := shutil.which("ssh"):
+        return path
+    raise CliError("ssh is not installed or not on the PATH: install the OpenSSH client")
+
+
+def _login_flags(destination: SshDestination) -> list[str]:
+    user = ["-l", destination.user] if destination.user else []
+    return user + (["-p", str(destination.port)] if destination.port else [])
+
+
+def _sharing_options(destination: SshDestination) -> list[str]:
+    directory = _private_control_dir()
+    if not directory:
+        return []
+    # %C covers the resolved host, port and user. Two aliases can resolve to the same private address behind different jump hosts.
+    scope = zlib.crc32(os.fsencode(f"{destination} {os.environ.get('SHOAL_CONFIG', '')}"))
+    return ["ControlMaster=auto", f"ControlPath={directory}/{scope:08x}%C", "ControlPersist=60"]
+
+
+def _private_control_dir() -> str:
+    """Return a directory for ssh's control sockets that only this user can access, or "" if there is none."""
+    if sys.platform == "win32":
+        return ""
+    for parent in (os.environ.get("XDG_RUNTIME_DIR", ""), "/tmp"):
+        directory = f"{parent}/shoal-ssh-{os.getuid()}"
+        if not re.fullmatch(r"/[\w./-]+", parent, re.ASCII) or len(directory) > _MAX_CONTROL_DIR_LENGTH:
+            continue
+        with suppress(OSError):
+            with suppress(FileExistsError):
+                os.mkdir(directory, 0o700)
+            status = os.lstat(directory)
+            if stat.S_ISDIR(status.st_mode) and status.st_uid == os.getuid() and not status.st_mode & 0o077:
+                return directory
+    return ""
