@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Literal
 from examples.lab import cgroups, clock
 from examples.lab.cgroups import LabCgroup
 from examples.lab.layout import HostAddress, LabError
+from examples.lab.nat import NatKind, nat_setup_script
 from examples.lab.processes import Process, run, wait_for_condition
 from examples.lab.rack import spawn_detached
 
@@ -34,9 +35,11 @@ class Host:
         self.lab = lab
         self.address = address
         self.name, self.ip, self.ip6 = address.name, address.ip, address.ip6
+        self.private_ip = address.private_ip
         self.is_manager = address.is_manager
         self.folder = lab.folder.host(address.name)
         self.log = self.folder / "shoald.log"
+        self._nat_script = self.folder / "nat.sh"
         self.group = LabCgroup(lab.folder.group, address.name)
 
     def __repr__(self) -> str:
@@ -126,6 +129,18 @@ class Host:
         init.save(self.folder / "init.json")
         self.lab.rack.connect_host(self.address, init)
         self.lab.wires.reapply()
+        if self._nat_script.exists():
+            self.run("sh", stdin=self._nat_script.read_text())
+
+    def put_behind_nat(self, kind: NatKind) -> None:
+        """Move `ip` to a NAT router and give the host `private_ip`. This lasts until the lab is removed. Raises LabError."""
+        if self.lab.blueprint.vms:
+            raise LabError("NAT is not available for virtual machines: create the lab without --vms")
+        if self._nat_script.exists():
+            raise LabError(f"{self.name} is already behind NAT")
+        script = nat_setup_script(self.address, kind)
+        self.run("sh", stdin=script)
+        self._nat_script.write_text(script)
 
     def spawn(self) -> None:
         """Boot the host and start shoald as needed, without waiting for it."""

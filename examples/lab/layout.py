@@ -15,6 +15,7 @@ BRIDGE = "lab0"
 OUTSIDE = "10.77.0.1"  # the bridge's address, used by clients outside all hosts
 OUTSIDE6 = "fd77::1"
 OUTSIDE_MAC = "02:6c:61:62:00:01"  # otherwise the bridge uses a port's address, which changes with the hosts
+PRIVATE_GATEWAY = "192.168.77.1"  # the router of a host behind NAT
 _MAX_HOSTS_PER_ROLE = 80
 
 
@@ -62,6 +63,11 @@ class HostAddress(msgspec.Struct, frozen=True):
     @property
     def ip(self) -> str:
         return f"10.77.0.{self.last}"
+
+    @property
+    def private_ip(self) -> str:
+        """The host's own address while it is behind NAT."""
+        return f"192.168.77.{self.last}"
 
     @property
     def ip6(self) -> str:

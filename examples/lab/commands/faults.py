@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from typing import get_args
+
 import click
 
 from examples.lab.commands.base import HOSTS_HELP, root
 from examples.lab.hosts import Lab
 from examples.lab.layout import Folder
 from examples.lab.links import OTHERS, parse_delay, parse_rate
+from examples.lab.nat import NatKind
 
 _one_way = click.option("--one-way", is_flag=True, help="Affect only traffic from HOSTS to OTHERS")
 _hosts = click.argument("hosts")
@@ -68,6 +71,16 @@ def delay(folder: Folder, hosts: str, others: str, time: str, one_way: bool) -> 
 def heal(folder: Folder, hosts: str, others: str, one_way: bool) -> None:
     """Clear the network faults between HOSTS and OTHERS (default: all hosts)."""
     Lab.open(folder).heal(hosts, others, one_way=one_way)
+
+
+@root.command(examples="lab nat worker1 one-to-one\nlab nat workers home", epilog=HOSTS_HELP)
+@_hosts
+@click.argument("kind", type=click.Choice(get_args(NatKind)))
+@click.pass_obj
+def nat(folder: Folder, hosts: str, kind: NatKind) -> None:
+    """Put each of HOSTS behind its own NAT router, which forwards all ports (one-to-one) or none (home)."""
+    for host in Lab.open(folder).some(hosts):
+        host.put_behind_nat(kind)
 
 
 @root.command(examples="lab fill manager1\nlab fill --leave 4096 worker1", epilog=HOSTS_HELP)
