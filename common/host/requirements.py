@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import ctypes
+import fcntl
+import os
 import shutil
+import signal
+import sys
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
@@ -48,6 +52,8 @@ REQUIREMENTS = (
     HostRequirement("restic", "volume backups", "restic", "restic"),
     HostRequirement("rsync", "volume backups", "rsync", "rsync"),
 )
+# Python omits these if it was compiled against an old C library, as portable builds are.
+_PYTHON_FEATURES = ((os, "memfd_create"), (os, "pidfd_open"), (signal, "pidfd_send_signal"), (fcntl, "F_ADD_SEALS"))
 _PACKAGE_MANAGERS: dict[str, tuple[Sequence[str], Callable[[HostRequirement], str]]] = {
     "apt-get": (("apt-get", "install", "--yes", "--no-install-recommends"), lambda need: need.apt),
     "dnf": (("dnf", "install", "--assumeyes"), lambda need: need.dnf),
@@ -73,8 +79,18 @@ def package_install_command(requirements: Iterable[HostRequirement]) -> list[str
     return []
 
 
+def check_python_build() -> None:
+    """Raise InvalidArgument if this Python interpreter lacks system calls that the daemon needs."""
+    if missing := [f"{module.__name__}.{name}" for module, name in _PYTHON_FEATURES if not hasattr(module, name)]:
+        raise InvalidArgument(
+            f"{sys.executable} is a Python build without {', '.join(missing)}: "
+            "reinstall Shoal with your distribution's Python, for example with `pipx install --python /usr/bin/python3`"
+        )
+
+
 def check_host_requirements(settings: DaemonSettings) -> None:
-    """Raise InvalidArgument if an essential requirement or a configured executable is missing."""
+    """Raise InvalidArgument if Python is unsuitable, or if an essential requirement or a configured executable is missing."""
+    check_python_build()
     for name, executable in _overridden_executables(settings).items():
         if shutil.which(executable) is None:
             flag = "runtime" if name == "crun" else name

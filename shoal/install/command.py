@@ -35,6 +35,8 @@ def main(argv: Sequence[str]) -> int:
     except (ShoalError, OSError) as error:
         sys.stderr.write(f"shoald: {error}\n")
         return 1
+    if not args.remove:
+        _warn_about_skipped_packages()
     _print_line(
         _REMOVED_MESSAGE
         if args.remove
@@ -81,6 +83,14 @@ def _print_plan(plan: Sequence[steps.SetupStep], *, remove: bool) -> None:
         _print_line("Nothing to do.")
     if not remove and not steps.SYSTEMD_RUN_DIR.is_dir():
         _print_line(_no_systemd_message())
+
+
+def _warn_about_skipped_packages() -> None:
+    for requirement in requirements.missing_requirements():
+        _print_line(
+            f"Warning: {requirement.name} ({requirement.purpose}) is not available in this host's package repositories. "
+            "Enable one that has it, such as EPEL on RHEL, and run the setup again."
+        )
 
 
 def _no_systemd_message() -> str:

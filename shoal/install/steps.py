@@ -33,7 +33,8 @@ class SetupStep(NamedTuple):
 
 
 def plan_install() -> Iterator[SetupStep]:
-    """Yield the setup steps. Raises ShoalError if packages are missing and the host has no supported package manager."""
+    """Yield the setup steps. Raises ShoalError if Python is unsuitable, or if missing packages cannot be installed."""
+    requirements.check_python_build()
     if missing := requirements.missing_requirements():
         if not (command := requirements.package_install_command(missing)):
             names = ", ".join(item.name for item in missing)
@@ -42,6 +43,8 @@ def plan_install() -> Iterator[SetupStep]:
             )
         if command[0] == "apt-get":
             yield _package_manager_step("apt-get", "update")
+        else:
+            command.append("--setopt=strict=0")  # skips unavailable packages: RHEL has restic only in EPEL
         yield _package_manager_step(*command)
         if SYSTEMD_RUN_DIR.is_dir() and any(item.name == "haproxy" for item in missing):
             yield _command_step("systemctl", "disable", "--now", "haproxy.service")  # shoald runs its own HAProxy

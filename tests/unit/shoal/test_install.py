@@ -68,7 +68,7 @@ def test_setup_installs_the_service_and_remove_uninstalls_it(machine: FakeMachin
     )
     assert command.main(["--yes"]) == 0
     assert machine.calls == [
-        "dnf install --assumeyes conmon crun git-core",
+        "dnf install --assumeyes conmon crun git-core --setopt=strict=0",
         "groupadd --system shoal",
         "systemctl daemon-reload",
         "systemctl enable shoald.service",
@@ -195,6 +195,29 @@ def test_daemon_reports_all_missing_dependencies_together(
     )
     with pytest.raises(InvalidArgument, match="missing required dependencies conmon, libnone"):
         requirements.check_host_requirements(DaemonSettings(runtime="ps"))
+
+
+def test_setup_continues_without_a_package_that_dnf_lacks(
+    machine: FakeMachine, capsys: pytest.CaptureFixture[str]
+) -> None:
+    machine.add_commands("conmon", "crun", "git")
+    machine.add_commands("dnf", script='case "$*" in *strict=0*) ;; *) exit 1;; esac')
+    (machine.bin_dir / "restic").unlink()
+    assert command.main(["--yes"]) == 0
+    (warning,) = (line for line in capsys.readouterr().out.splitlines() if line.startswith("Warning: restic"))
+    assert "EPEL" in warning
+    assert machine.calls[-1] == "systemctl restart shoald.service"
+
+
+def test_portable_python_is_rejected_by_setup_and_daemon(
+    machine: FakeMachine, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.delattr("os.pidfd_open")
+    with pytest.raises(InvalidArgument, match=r"is a Python build without os\.pidfd_open: reinstall"):
+        requirements.check_host_requirements(DaemonSettings())
+    assert command.main(["--yes"]) == 1
+    assert "without os.pidfd_open" in capsys.readouterr().err
+    assert machine.calls == []
 
 
 def test_unit_file_escapes_paths_for_systemd() -> None:
