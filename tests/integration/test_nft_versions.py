@@ -164,6 +164,21 @@ def dump_kernel_rules() -> list[tuple[object, ...]]:
     return state
 
 
+def test_antispoofing_works_if_the_kernel_rejects_mac_rewriting(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(antispoofing, "_MAC_REWRITE_RULE", "jump missing")
+
+    def start_and_repair(_: str) -> None:
+        with closing(antispoofing.AntiSpoofing(TABLE_NAME)) as live:
+            live.rebuild([ENDPOINT])
+            table = live.desired_table()
+            assert table is not None
+            nft.apply_nft_script(table.script)
+
+    text = antispoofing.antispoofing_table_script(TABLE_NAME, rewrite_macs=False)
+    text += antispoofing.antispoofing_element_commands(TABLE_NAME, [ENDPOINT])
+    assert kernel_state_after(start_and_repair, "") == kernel_state_after(nft.apply_nft_script, text)
+
+
 def test_incremental_antispoofing_elements_match_nft_output() -> None:
     """Incremental updates are sent over netlink, without running nft."""
     custom = replace(ENDPOINT, host_interface="veth2", mac="06:00:00:00:00:07", ipv4="10.1.0.3/24", ipv6="")

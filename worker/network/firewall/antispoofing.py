@@ -21,9 +21,12 @@ from worker.network.kernel.nft import NftContext, NftError
 from worker.network.model.records import NetworkEndpoint
 
 log = structlog.get_logger()
+_MAC_REWRITE_RULE = (
+    'ether daddr set oifname . ether daddr map @chosen comment "other nodes know the container by its usual address"'
+)
 
 
-def antispoofing_table_script(name: str) -> str:
+def antispoofing_table_script(name: str, *, rewrite_macs: bool = True) -> str:
     """Return the script that creates the table with empty sets, replacing any existing table of that name."""
     return f"""table bridge {name}
 delete table bridge {name}
@@ -52,7 +55,7 @@ table bridge {name} {{
   }}
   chain postrouting {{
     type filter hook postrouting priority 300; policy accept;
-    ether daddr set oifname . ether daddr map @chosen comment "other nodes know the container by its usual address"
+    {_MAC_REWRITE_RULE if rewrite_macs else ""}
   }}
 }}
 """
@@ -128,6 +131,7 @@ class AntiSpoofing:
         self._socket = NetlinkSocket(NETLINK_NETFILTER)
         self._endpoints: dict[str, NetworkEndpoint] = {}  # by host interface name
         self._supported = True
+        self._can_rewrite_macs = True
 
     def rebuild(self, endpoints: Iterable[NetworkEndpoint]) -> None:
         """Atomically replace the table with one that covers exactly these endpoints."""
@@ -138,7 +142,16 @@ class AntiSpoofing:
             self._supported = False
             log.error("anti-spoofing disabled: not supported by this kernel", error=str(error))
             return
-        self._nft.apply(self._full_script())
+        try:
+            self._nft.apply(self._full_script())
+        except NftError as error:  # some kernels forbid rules that modify packets in a user namespace
+            self._can_rewrite_macs = False
+            self._nft.apply(self._full_script())
+            log.warning(
+                "the kernel does not allow rewriting MAC addresses: "
+                "containers with a custom MAC address are unreachable from other nodes",
+                error=str(error),
+            )
 
     def add(self, endpoints: Iterable[NetworkEndpoint]) -> None:
         new = {e.host_interface: e for e in endpoints if e.host_interface not in self._endpoints}
@@ -171,9 +184,8 @@ class AntiSpoofing:
         self._nft.apply(self._full_script())
 
     def _full_script(self) -> str:
-        return antispoofing_table_script(self._name) + antispoofing_element_commands(
-            self._name, self._endpoints.values()
-        )
+        table = antispoofing_table_script(self._name, rewrite_macs=self._can_rewrite_macs)
+        return table + antispoofing_element_commands(self._name, self._endpoints.values())
 
     def close(self) -> None:
         """Close the sockets. The table stays in place for the running containers."""
