@@ -28,17 +28,20 @@ _PROFILE_RULES = f"""profile {DEFAULT_PROFILE} flags=(attach_disconnected,mediat
   deny mount,
 
   signal (receive) peer={UNCONFINED},
+  # AppArmor 4 runs the OCI runtimes, which deliver stop signals, under their own profiles.
+  signal (receive) peer=runc,
+  signal (receive) peer=crun,
   signal (send, receive) peer={DEFAULT_PROFILE},
   ptrace (read, readby, trace, tracedby) peer={DEFAULT_PROFILE},
 
-  # Of /proc only processes' own folders and what belongs to the container's namespaces can be written.
+  # In /proc, only process directories and the settings of the container's namespaces are writable.
   deny /proc/* w,
   deny /proc/{{[^1-9],[^1-9][^0-9],[^1-9s][^0-9y][^0-9s],[^1-9][^0-9][^0-9][^0-9/]*}}/** w,
   deny /proc/sys/[^k]** w,
   deny /proc/sys/kernel/{{?,??,[^s][^h][^m]**}} w,
   deny /proc/{{kcore,kmem,mem,sysrq-trigger}} rwklx,
 
-  # Of /sys only the container's control group.
+  # In /sys, only the container's cgroup is writable.
   deny /sys/[^f]*/** wklx,
   deny /sys/f[^s]*/** wklx,
   deny /sys/fs/[^c]*/** wklx,

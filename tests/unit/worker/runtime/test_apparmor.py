@@ -44,6 +44,7 @@ async def test_the_default_profile_replaces_an_older_one_once(kernel: Path, monk
     text = kernel.with_name("parsed").read_text()
     assert text.startswith("abi <abi/3.0>,\nprofile docker-default ")
     assert text.count("deny network alg,") == 1
+    assert all(f"signal (receive) peer={runtime}," in text for runtime in ("runc", "crun"))
 
 
 def test_containers_are_confined_unless_they_are_privileged(kernel: Path) -> None:
