@@ -38,6 +38,7 @@ def validate_resource_limits(resources: Resources) -> tuple[Resources, list[str]
     _check_memory(resources)
     _check_cpu(resources)
     _check_blkio(resources)
+    resources = _discard_unsupported_memory_limits(resources, warnings)
     changes = _memory_changes(resources, warnings) | _block_io_changes(resources, warnings)
     _check_realtime(resources)
     if resources.ulimits:
@@ -150,6 +151,25 @@ def _check_block_devices(paths: Iterable[str]) -> None:
     for path in paths:
         if not Path(path).is_block_device():
             raise InvalidArgument(f"{path} is not a block device on this host", ("device", path))
+
+
+def _discard_unsupported_memory_limits(resources: Resources, warnings: list[str]) -> Resources:
+    """Discard all memory settings on a host without the memory controller, as Docker does. No runtime could apply them."""
+    has_settings = (
+        resources.memory
+        or resources.memory_swap
+        or resources.memory_reservation
+        or resources.oom_kill_disable
+        or resources.memory_swappiness not in (None, -1)
+    )
+    if not has_settings or _has_cgroup_file("memory", "memory.limit_in_bytes", "memory.max"):
+        return resources
+    warnings.append(
+        "Your kernel does not support memory limit capabilities or the cgroup is not mounted. Limitation discarded."
+    )
+    return msgspec.structs.replace(
+        resources, memory=0, memory_swap=0, memory_reservation=0, memory_swappiness=None, oom_kill_disable=None
+    )
 
 
 def _memory_changes(resources: Resources, warnings: list[str]) -> dict[str, object]:

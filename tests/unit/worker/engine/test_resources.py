@@ -98,10 +98,22 @@ def test_containers_do_not_inherit_the_daemon_nofile_limit() -> None:
 def test_swap_allowance_defaults_to_the_memory_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resources, "_has_cgroup_file", lambda *_: True)
     assert validate_resource_limits(parse_resources({"Memory": 64 * MB}))[0].memory_swap == 128 * MB
-    monkeypatch.setattr(resources, "_has_cgroup_file", lambda *_: False)
+    monkeypatch.setattr(resources, "_has_cgroup_file", lambda *files: "memory.swap.max" not in files)
     completed, warnings = validate_resource_limits(parse_resources({"Memory": 64 * MB, "MemorySwap": 64 * MB}))
     assert completed.memory_swap == -1
     assert "Memory limited without swap" in warnings[0]
+
+
+def test_memory_limits_are_discarded_without_the_memory_controller(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(resources, "cgroup_hierarchies", lambda: CgroupHierarchies({}, tmp_path))
+    (tmp_path / "cgroup.controllers").write_text("cpu io pids\n")
+    limits = {"Memory": 64 * MB, "MemorySwap": 128 * MB, "MemoryReservation": 32 * MB, "PidsLimit": 9}
+    completed, warnings = validate_resource_limits(parse_resources(limits))
+    assert oci_resources(completed) == {"pids": {"limit": 9}}
+    assert [warning.endswith("Limitation discarded.") for warning in warnings] == [True]
+    assert validate_resource_limits(parse_resources({"PidsLimit": 9}))[1] == []
 
 
 def test_resources_are_translated_to_oci_format() -> None:
