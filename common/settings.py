@@ -80,6 +80,7 @@ class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", fo
     web_https_port: int = 443
     wireguard_port: int = 51820  # UDP, for the cluster's encrypted networks
     labels: list[str] = []  # engine labels, key=value
+    node_generic_resources: list[str] = []  # KIND=COUNT or KIND=NAME
     storage: str = "overlay2"
     layer_format: str = "auto"  # of new image layers: files, erofs (images), auto
     store: str = "raft"  # backend of the cluster store: raft, memory or etcd://host:port,…

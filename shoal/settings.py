@@ -27,6 +27,7 @@ from common.identity.file import is_in_cluster
 from common.net.registry_address import registry_listen_addresses
 from common.net.store_address import check_store_address
 from common.settings import DaemonSettings, group_id, settings_from_values
+from common.specs.node_resources import parse_node_resources
 from common.text.suggest import closest_match
 from common.version import VERSION
 from common.web.origin_checks import is_loopback
@@ -86,6 +87,7 @@ SETTING_HELP = {
     "web_https_port": "Port on which the web proxy serves HTTPS",
     "wireguard_port": "UDP port for encrypted networks; must be reachable from other nodes",
     "labels": "Engine label, as KEY=VALUE (repeatable)",
+    "node_generic_resources": "Resource that services can reserve, as KIND=COUNT or KIND=NAME (repeatable)",
     "storage": "Storage driver: overlay2",
     "layer_format": "Storage format of new image layers: files, erofs (requires Linux 6.12), or auto to detect support",
     "store": "Cluster store: raft, etcd://HOST:PORT,HOST:PORT, or memory (for tests)",
@@ -266,6 +268,7 @@ def validate_settings(settings: DaemonSettings) -> DaemonSettings:
     _check_web_listeners(settings)
     for label in settings.labels:
         _parse_key_value("labels", label)
+    parse_node_resources(settings.node_generic_resources)
     _check_registry(settings)
     _check_oidc(settings)
     limits.parse_limits(settings.limits)

@@ -85,6 +85,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `raw_config_errors`: HAProxy's error for each route whose raw lines it rejects.
     - `route_errors`: why its proxy has disabled a route or cannot use the route's certificate or error page, by route.
     - `free_space`: the approximate bytes available for volume replicas; None if not reported.
+    - `devices`: the names of its CDI devices; None for an earlier release.
     - `from_backup`: the description was restored from a cluster backup, and the node has not connected since.
     """
 
@@ -117,6 +118,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     haproxy_version: tuple[int, ...] = ()
     free_space: int | None = field(name="Room", default=None)
     from_backup: bool = False
+    devices: list[str] | None = None
 
 
 class NodeStatus(Spec, frozen=True, kw_only=True):

@@ -116,3 +116,7 @@ class DiscreteGenericResource(Spec, frozen=True, kw_only=True):
 class GenericResource(Spec, frozen=True, kw_only=True):
     named: Plain[NamedGenericResource | None] = field(default=None, name="NamedResourceSpec")
     discrete: Plain[DiscreteGenericResource | None] = field(default=None, name="DiscreteResourceSpec")
+
+    @property
+    def kind(self) -> str:
+        return self.named.kind if self.named else self.discrete.kind if self.discrete else ""

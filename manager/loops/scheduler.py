@@ -16,9 +16,9 @@ from msgspec.structs import replace
 
 from common.model import EPOCH, Node, Service, Task, TaskSpec, TaskState, VolumePlacement
 from common.model.feature_gates import VOLUME_PLACEMENTS
-from common.model.service import Reservation
 from common.specs.bind_mounts import writable_host_paths
 from manager.loops.base import Requeue
+from manager.scheduling.scheduler.devices import device_requests, has_idle_gpus
 from manager.scheduling.scheduler.filters import (
     NodeFilterPipeline,
     VolumeLocalityFilter,
@@ -27,13 +27,8 @@ from manager.scheduling.scheduler.filters import (
 )
 from manager.scheduling.scheduler.pending import PendingTasks, RecentTaskFailures, awaits_scheduling
 from manager.scheduling.scheduler.placement import build_spread_tree, spread_labels
-from manager.scheduling.scheduler.usage import (
-    NodeLoad,
-    NodeLoadCache,
-    claim_generic_resources,
-    holds_resources,
-    task_reservation,
-)
+from manager.scheduling.scheduler.resources import claim_generic_resources
+from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, holds_resources, task_reservation
 from manager.state.slots import FAILURE_STATES
 from manager.state.specs import task_spec
 from manager.state.volumes import (
@@ -157,10 +152,8 @@ def _schedule_group(
         loads, ready = ([load for load in subset if load.node.id == first.node_id] for subset in (loads, ready))
     locality = _volume_locality_filter(view, first, spec, primaries)
     reservation = task_reservation(spec)
-    pipeline = NodeFilterPipeline(
-        (*node_filters_for_task(first, spec), *([locality] if locality.volume_nodes else ())),
-        filterfalse(is_schedulable, loads),
-    )
+    filters = (*node_filters_for_task(first, spec), *([locality] if locality.volume_nodes else ()))
+    pipeline = NodeFilterPipeline(filters, filterfalse(is_schedulable, loads))
     requeue = False
     faulty = failures.faulty_nodes(first.service_id, view.now)
     nodes = build_spread_tree(first.service_id, ready, spread_labels(spec), faulty)
@@ -168,9 +161,13 @@ def _schedule_group(
     unpinned = has_local_data and not first.node_id and not locality.volume_nodes
     for task in chain((first,), tasks):
         preferred = _node_with_data(view, task, spec, ready, faulty) if unpinned else None
+        if preferred is None and device_requests(spec):
+            idle = [load for load in ready if load.node.id not in faulty and has_idle_gpus(load, spec)]
+            idle_nodes = build_spread_tree(first.service_id, idle, spread_labels(spec), faulty)
+            preferred = idle_nodes.best_node(NodeFilterPipeline(filters, ()).fits)
         load = preferred or nodes.best_node(pipeline.fits)
         if load is not None:
-            assigned = _assign_task(view, task, load, reservation)
+            assigned = _assign_task(view, task, spec, load)
             load.add_task(assigned, reservation)
             if preferred is None:
                 nodes.record_placement()
@@ -236,12 +233,12 @@ def _differs_only_in_amounts(old: str, new: str) -> bool:
     return old != new and _FREE_AMOUNT_PATTERN.sub("", old) == _FREE_AMOUNT_PATTERN.sub("", new)
 
 
-def _assign_task(view: StoreView, task: Task, load: NodeLoad, reservation: Reservation) -> Task:
+def _assign_task(view: StoreView, task: Task, spec: TaskSpec, load: NodeLoad) -> Task:
     message = (
         "scheduler confirmed task can run on preassigned node" if task.node_id else "scheduler assigned task to node"
     )
     status = replace(task.status, timestamp=view.now, state=TaskState.ASSIGNED, message=message, err="")
-    generic = tuple(claim_generic_resources(load, reservation.generic_resources) or ())
+    generic = claim_generic_resources(load, spec)
     return replace(task, node_id=load.node.id, status=status, assigned_generic_resources=generic)
 
 

@@ -210,6 +210,7 @@ def _relevant_node_fields(node: object) -> object:
         node.spec,
         description.features,
         description.engine.labels,
+        description.devices,
         description.free_space,
         description.volume_copies,
     )

@@ -9,10 +9,10 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from common.model import Service, Task, TaskState, UpdateConfig
-from common.model.shared import GenericResource
 from manager.scheduling.scheduler.filters import NodeFilterPipeline, is_schedulable, node_filters_for_task
 from manager.scheduling.scheduler.placement import build_spread_tree, spread_labels
-from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, claim_generic_resources, task_reservation
+from manager.scheduling.scheduler.resources import claim_generic_resources
+from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, task_reservation
 from manager.stacks.overlay_view import UncommittedChangesView
 from manager.stacks.plan import DeployPlan, DeployPlanStep
 from manager.stacks.planner import PlannedDeploy
@@ -75,13 +75,9 @@ def _simulate_placement(
         load = nodes.best_node(pipeline.fits)
         if load is None:
             return pipeline.rejection_reason
-        load.add_task(replace(task, assigned_generic_resources=_claim_generic_resources(load, service)), reservation)
+        load.add_task(replace(task, assigned_generic_resources=claim_generic_resources(load, spec)), reservation)
         nodes.record_placement()
     return ""
-
-
-def _claim_generic_resources(load: NodeLoad, service: Service) -> tuple[GenericResource, ...]:
-    return tuple(claim_generic_resources(load, task_reservation(service.spec.task_template).generic_resources) or ())
 
 
 def _new_tasks(view: StoreView, service: Service, restarted: bool) -> Iterator[Task]:

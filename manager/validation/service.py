@@ -121,8 +121,7 @@ def _check_resources(limits: Limit, reservations: Reservation) -> None:
     if limits.pids < 0:
         raise InvalidArgument(f"invalid pids value {limits.pids}: must not be negative")
     for resource in reservations.generic_resources:
-        kind = resource.named.kind if resource.named else resource.discrete.kind if resource.discrete else ""
-        if not kind or (resource.discrete and resource.discrete.value < 1):
+        if not resource.kind or (resource.discrete and resource.discrete.value < 1):
             raise InvalidArgument("invalid generic resource: a kind and a count of at least 1 are required")
 
 

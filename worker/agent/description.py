@@ -10,8 +10,10 @@ from common.model.node import EngineDescription, NodeResources, Plugin
 from common.model.shared import Platform
 from common.net.local_addresses import connected_subnets
 from common.settings import DaemonSettings
+from common.specs.node_resources import parse_node_resources
 from common.version import NODE_VERSION
 from worker.host import host
+from worker.host.cdi import discover_cdi_devices
 
 _PLUGINS = {
     "Log": ("json-file", "local", "none"),
@@ -26,7 +28,12 @@ def describe_local_node(settings: DaemonSettings) -> NodeDescription:
     return NodeDescription(
         hostname=host.hostname(),
         platform=Platform(architecture=host.architecture(), os="linux"),
-        resources=NodeResources(nano_cpus=(os.cpu_count() or 1) * 1_000_000_000, memory_bytes=host.memory_bytes()),
+        resources=NodeResources(
+            nano_cpus=(os.cpu_count() or 1) * 1_000_000_000,
+            memory_bytes=host.memory_bytes(),
+            generic_resources=parse_node_resources(settings.node_generic_resources),
+        ),
+        devices=[*discover_cdi_devices(settings.cdi_spec_dirs).devices],
         subnets=connected_subnets(),
         engine=EngineDescription(engine_version=NODE_VERSION, labels=labels, plugins=plugins),
         features=SUPPORTED_FEATURES,

@@ -8,6 +8,7 @@ from __future__ import annotations
 import base64
 import binascii
 from collections.abc import Sequence
+from itertools import filterfalse
 
 import msgspec
 
@@ -17,6 +18,7 @@ from common.limits import INT64
 from common.model import SECOND, ContainerSpec, NetworkAttachment, PortConfig, Task, TaskSpec
 from common.model.container import (
     ContainerConfig,
+    DeviceRequest,
     EndpointIPAMConfig,
     EndpointSettings,
     HostConfig,
@@ -28,12 +30,13 @@ from common.model.feature_gates import CONTAINER_EXTENSIONS
 from common.model.service import Privileges, ResourceRequirements, SELinuxContext
 from common.model.shared import GenericResource, Mount, VolumeOptions
 from common.one_off import ATTACHED, ONE_OFF_LABEL
+from common.specs.devices import is_cdi_name, requested_gpu_count
 from common.specs.volume_labels import PLACEMENT_LABELS
 from worker.agent import hooks, naming
 from worker.agent.templates import TaskTemplateContext, service_name, task_name
 from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL
 
-_SPECIAL_FIELDS = ("security_opt", "links", "annotations")
+_SPECIAL_FIELDS = ("security_opt", "links", "annotations", "device_requests")
 # Shoal's extensions to Docker's service spec that map directly to HostConfig fields.
 _PASSTHROUGH_FIELDS = [
     name for name in CONTAINER_EXTENSIONS if name in HostConfig.__struct_fields__ and name not in _SPECIAL_FIELDS
@@ -105,6 +108,15 @@ def generic_resource_env(assigned: Sequence[GenericResource]) -> list[str]:
     return [f"DOCKER_RESOURCE_{kind.upper()}={','.join(values)}" for kind, values in by_kind.items()]
 
 
+def device_requests(task: Task) -> list[DeviceRequest]:
+    """Return the task's device requests, with the CDI devices that the scheduler assigned in place of requests for a GPU count."""
+    requests: list[DeviceRequest] = [*container_spec(task).device_requests]
+    names = (resource.named.value for resource in task.assigned_generic_resources if resource.named)
+    if assigned := [*filter(is_cdi_name, names)]:
+        return [*filterfalse(requested_gpu_count, requests), DeviceRequest(driver="cdi", device_ids=assigned)]
+    return requests
+
+
 def host_config(task: Task, context: TaskTemplateContext) -> HostConfig:
     """Return the task's HostConfig. Raises Unsupported or InvalidArgument for settings that this node cannot apply."""
     spec = container_spec(task)
@@ -124,6 +136,7 @@ def host_config(task: Task, context: TaskTemplateContext) -> HostConfig:
         oom_score_adj=spec.oom_score_adj,
         extra_hosts=extra_hosts(spec.hosts) or None,
         security_opt=[*security_options(spec.privileges), *spec.security_opt] or None,
+        device_requests=device_requests(task),
         **{name: getattr(spec, name) for name in _PASSTHROUGH_FIELDS},
         annotations=spec.annotations | naming.container_name_annotation(spec) | hooks.hook_annotations(spec),
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import lru_cache
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -99,13 +100,19 @@ def discover_cdi_devices(directories: Iterable[str]) -> CdiDevices:
 
 
 def _read_spec(path: Path, warnings: list[str]) -> CdiSpecFile | None:
-    unknown: list[str] = []
     try:
-        data = msgspec.json.encode(msgspec.yaml.decode(path.read_bytes()))
-        file = parse_json(data, CdiSpecFile, unknown)
+        file, unknown = _parse_spec(path.read_bytes())
     except (OSError, TypeError, msgspec.MsgspecError, InvalidArgument) as error:
         warnings.append(f"failed to load {path}: {str(error).removeprefix('invalid request: ')}")
         return None
     if unknown:
         warnings.append(f"ignoring unsupported fields in {path}: {', '.join(unknown)}")
     return file
+
+
+@lru_cache(maxsize=64)  # every node description lists the devices, and parsing YAML is slow
+def _parse_spec(content: bytes) -> tuple[CdiSpecFile, tuple[str, ...]]:
+    """Return the spec and the paths of its unknown fields."""
+    unknown: list[str] = []
+    file = parse_json(msgspec.json.encode(msgspec.yaml.decode(content)), CdiSpecFile, unknown)
+    return file, tuple(unknown)

@@ -9,10 +9,13 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from common.errors import Unavailable
 from common.masking import mask_credentials
 from common.net.registry_address import parse_registry_mirrors, registry_listen_addresses
 from common.settings import DaemonSettings
+from common.specs.node_resources import parse_node_resources
 from common.text.image_reference import DEFAULT_DOMAIN
 from worker.host.cdi import discover_cdi_devices
 from worker.runtime import apparmor, selinux
@@ -102,7 +105,7 @@ def host_info(settings: DaemonSettings, node_id: str) -> dict[str, Any]:
         "RegistryConfig": _registry_config(settings),
         "NCPU": os.cpu_count() or 1,
         "MemTotal": memory_bytes(),
-        "GenericResources": None,
+        "GenericResources": msgspec.to_builtins(parse_node_resources(settings.node_generic_resources)) or None,
         "DockerRootDir": str(settings.root),
         "HttpProxy": "",
         "HttpsProxy": "",

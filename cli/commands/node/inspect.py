@@ -56,6 +56,11 @@ def _pretty_lines(node: dict[str, Any]) -> list[str]:
         f" CPUs:\t\t\t{resources.get('NanoCPUs', 0) / 1e9:g}",
         f" Memory:\t\t{format_binary_size(resources.get('MemoryBytes', 0))}",
     ]
+    generic = [spec for resource in resources.get("GenericResources") or () for spec in resource.values()]
+    if generic:
+        lines.append(" Generic:\t\t" + ", ".join(f"{spec['Kind']}={spec['Value']}" for spec in generic))
+    if description.get("Devices"):
+        lines.append(f" Devices:\t\t{', '.join(description['Devices'])}")
     manager = node.get("ManagerStatus")
     if manager:
         leader = "Yes" if manager.get("Leader") else "No"

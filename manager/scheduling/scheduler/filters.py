@@ -17,6 +17,7 @@ from common.model.feature_gates import required_features
 from common.model.service import NodePin, Placement
 from common.model.shared import Platform
 from manager.scheduling.scheduler.constraints import fits_platform, normalize_architecture, parse_constraint
+from manager.scheduling.scheduler.devices import DeviceFilter, device_requests
 from manager.scheduling.scheduler.resources import ResourceFilter
 from manager.scheduling.scheduler.usage import (
     NO_RESERVATION,
@@ -214,17 +215,20 @@ class MaxReplicasFilter:
         return f"max replicas per node limit reached: {_format_node_count(count)} {'has' if count == 1 else 'have'} {tasks}"
 
 
-def placement_filters(placement: Placement) -> Iterator[NodeFilter]:
+def placement_filters(spec: TaskSpec) -> Iterator[NodeFilter]:
     """Yield the filters that define a service's eligible nodes.
 
     Global services run only on eligible nodes, and tasks are evicted from a node that becomes ineligible.
     """
+    placement = spec.placement or _UNCONSTRAINED
     if placement.constraints:
         yield ConstraintFilter(placement.constraints)
     if placement.platforms:
         yield PlatformFilter(placement.platforms)
     if placement.pinned:
         yield PinnedNodeFilter(placement.pinned)
+    if requests := device_requests(spec):
+        yield DeviceFilter(requests)
 
 
 def external_volumes(spec: TaskSpec) -> list[str]:
@@ -235,7 +239,7 @@ def external_volumes(spec: TaskSpec) -> list[str]:
 
 def node_satisfies_placement(node: Node, spec: TaskSpec) -> bool:
     """Return whether the node satisfies the spec's placement rules, regardless of its load."""
-    return all(filter.accepts_node(NodeLoad(node)) for filter in placement_filters(spec.placement or _UNCONSTRAINED))
+    return all(filter.accepts_node(NodeLoad(node)) for filter in placement_filters(spec))
 
 
 def node_filters_for_task(task: Task, spec: TaskSpec) -> Iterator[NodeFilter]:
@@ -243,8 +247,7 @@ def node_filters_for_task(task: Task, spec: TaskSpec) -> Iterator[NodeFilter]:
 
     Placement filters come first, because free resources are only worth reporting for nodes that are otherwise eligible.
     """
-    placement = spec.placement or _UNCONSTRAINED
-    yield from placement_filters(placement)
+    yield from placement_filters(spec)
     if features := required_features(spec, task.endpoint_ports):
         yield NodeFeatureFilter(features)
     if (reservation := task_reservation(spec)) != NO_RESERVATION:
@@ -255,8 +258,8 @@ def node_filters_for_task(task: Task, spec: TaskSpec) -> Iterator[NodeFilter]:
         yield NetworkCapacityFilter(networks)
     if external := external_volumes(spec):
         yield ExternalVolumeFilter(external)
-    if placement.max_replicas:
-        yield MaxReplicasFilter(task.service_id, placement.max_replicas)
+    if spec.placement and spec.placement.max_replicas:
+        yield MaxReplicasFilter(task.service_id, spec.placement.max_replicas)
 
 
 class NodeFilterPipeline:

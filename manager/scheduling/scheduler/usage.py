@@ -13,7 +13,6 @@ import msgspec
 
 from common.model import Node, PortConfig, Task, TaskSpec, TaskState
 from common.model.service import Reservation
-from common.model.shared import GenericResource
 from manager.state.specs import task_spec
 from manager.store.base import StoreView
 
@@ -31,7 +30,7 @@ class NodeLoad(msgspec.Struct):
     networks: Counter[str] = msgspec.field(default_factory=Counter)  # tasks per network
     ports: set[tuple[str, int]] = msgspec.field(default_factory=set)
     discrete: Counter[str] = msgspec.field(default_factory=Counter)
-    named: set[tuple[str, str]] = msgspec.field(default_factory=set)
+    named: Counter[tuple[str, str]] = msgspec.field(default_factory=Counter)  # tasks per (kind, value)
 
     def add_task(self, task: Task, reservation: Reservation) -> None:
         self.nano_cpus += reservation.nano_cpus
@@ -44,7 +43,7 @@ class NodeLoad(msgspec.Struct):
             self.ports.update(port_keys(task.endpoint_ports))
         for resource in task.assigned_generic_resources:
             if resource.named:
-                self.named.add((resource.named.kind, resource.named.value))
+                self.named[resource.named.kind, resource.named.value] += 1
             elif resource.discrete:
                 self.discrete[resource.discrete.kind] += resource.discrete.value
 
@@ -120,46 +119,3 @@ def task_reservation(spec: TaskSpec | None) -> Reservation:
 
 def port_keys(ports: Iterable[PortConfig]) -> list[tuple[str, int]]:
     return [(port.protocol, port.published_port) for port in ports if port.published_port]
-
-
-def claim_generic_resources(load: NodeLoad, requested: list[GenericResource]) -> list[GenericResource] | None:
-    """Select generic resources on the node that satisfy `requested`, or return None if there are too few."""
-    claimed: list[GenericResource] = []
-    for resource in requested:
-        kind, count = generic_resource_kind(resource), resource.discrete.value if resource.discrete else 1
-        offers = [
-            offer for offer in load.node.description.resources.generic_resources if generic_resource_kind(offer) == kind
-        ]
-        chosen = _claim_named(load, offers, count) or _claim_discrete(load, offers, kind, count)
-        if chosen is None:
-            return None
-        claimed.extend(chosen)
-    return claimed
-
-
-def count_free_generic_resources(load: NodeLoad, kind: str) -> int:
-    offers = [
-        offer for offer in load.node.description.resources.generic_resources if generic_resource_kind(offer) == kind
-    ]
-    named = sum((kind, offer.named.value) not in load.named for offer in offers if offer.named)
-    return named + sum(offer.discrete.value for offer in offers if offer.discrete) - load.discrete[kind]
-
-
-def generic_resource_kind(resource: GenericResource) -> str:
-    return resource.named.kind if resource.named else resource.discrete.kind if resource.discrete else ""
-
-
-def _claim_named(load: NodeLoad, offers: list[GenericResource], count: int) -> list[GenericResource] | None:
-    free = [offer for offer in offers if offer.named and (offer.named.kind, offer.named.value) not in load.named]
-    return free[:count] if len(free) >= count else None
-
-
-def _claim_discrete(
-    load: NodeLoad, offers: list[GenericResource], kind: str, count: int
-) -> list[GenericResource] | None:
-    total = sum(offer.discrete.value for offer in offers if offer.discrete)
-    if total - load.discrete[kind] < count:
-        return None
-    sample = next(offer for offer in offers if offer.discrete)
-    assert sample.discrete is not None
-    return [msgspec.structs.replace(sample, discrete=msgspec.structs.replace(sample.discrete, value=count))]

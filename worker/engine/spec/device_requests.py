@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -14,11 +14,11 @@ import structlog
 
 from common.errors import InvalidArgument, Unsupported
 from common.model.container import DeviceRequest
+from common.specs.devices import GPU_KINDS, is_cdi_name, resolve_device_request
 from worker.engine.spec.devices import device_cgroup_rule, oci_device_node
 from worker.host.cdi import CdiContainerEdits, CdiDeviceNode, CdiMount, discover_cdi_devices
 
 log = structlog.get_logger()
-_GPU_KINDS = {"nvidia": "nvidia.com/gpu", "amd": "amd.com/gpu"}
 
 
 def check_device_requests(requests: Iterable[DeviceRequest]) -> None:
@@ -26,17 +26,12 @@ def check_device_requests(requests: Iterable[DeviceRequest]) -> None:
     for request in requests:
         if request.driver == "cdi":
             for name in request.device_ids or ():
-                if not _is_qualified(name):
+                if not is_cdi_name(name):
                     raise InvalidArgument(f"invalid CDI device {name!r}: expected vendor.com/class=name")
-        elif request.driver not in ("", *_GPU_KINDS) or not any("gpu" in group for group in request.capabilities or ()):
+        elif request.driver not in ("", *GPU_KINDS) or not any("gpu" in group for group in request.capabilities or ()):
             raise Unsupported(
-                f"{_no_driver_message(request)}: supported drivers are cdi and, for GPUs, {' and '.join(_GPU_KINDS)}"
+                f"{_no_driver_message(request)}: supported drivers are cdi and, for GPUs, {' and '.join(GPU_KINDS)}"
             )
-
-
-def _is_qualified(name: str) -> bool:
-    kind, equals, device = name.partition("=")
-    return bool(equals and device) and kind.count("/") == 1 and all(kind.split("/"))
 
 
 def _no_driver_message(request: DeviceRequest) -> str:
@@ -66,18 +61,13 @@ def inject_cdi_devices(spec: dict[str, Any], requests: Sequence[DeviceRequest], 
 
 def _requested_device_names(
     request: DeviceRequest, available: Mapping[str, object], spec_dirs: Sequence[str]
-) -> Iterator[str]:
-    if request.driver == "cdi":
-        yield from request.device_ids or ()
-        return
-    kinds = [_GPU_KINDS[request.driver]] if request.driver else list(_GPU_KINDS.values())
-    kind = next((kind for kind in kinds if any(name.startswith(f"{kind}=") for name in available)), None)
-    if kind is None:
+) -> list[str]:
+    names = resolve_device_request(request, available)
+    if names is None:
         raise InvalidArgument(
             f"{_no_driver_message(request)}: no CDI spec file in {', '.join(spec_dirs)} defines a GPU"
         )
-    ids = request.device_ids or (["all"] if request.count == -1 else map(str, range(request.count)))
-    yield from (name if _is_qualified(name) else f"{kind}={name}" for name in ids)
+    return names
 
 
 def _apply_edits(spec: dict[str, Any], edits: CdiContainerEdits) -> None:
