@@ -12,6 +12,7 @@ from cli.api.urls import object_path
 from cli.escape import escape_control_chars
 from cli.show import table
 from cli.show.listing import Columns, print_list
+from cli.show.ports import join_host_port
 from cli.show.units import ellipsize, format_timestamp_age, short_id
 from common.notation.times import timestamp_seconds
 
@@ -146,4 +147,7 @@ def _format_error(task: Task, trunc: bool) -> str:
 
 def _format_ports(task: Task) -> str:
     ports = (task["Status"].get("PortStatus") or {}).get("Ports") or []
-    return ",".join(f"*:{p.get('PublishedPort', 0)}->{p['TargetPort']}/{p['Protocol']}" for p in ports)
+    return ",".join(
+        f"{join_host_port(p.get('HostIP') or '*', str(p.get('PublishedPort', 0)))}->{p['TargetPort']}/{p['Protocol']}"
+        for p in ports
+    )

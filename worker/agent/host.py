@@ -13,6 +13,7 @@ import msgspec
 
 from common.errors import Conflict, NotFound
 from common.model import PortConfig, Task
+from common.model.container import PortBinding
 from common.net.tcp_sockets import TcpSocket, process_net_dir, read_tcp_sockets
 from common.protocol.wire import Assignments
 from common.settings import DaemonSettings
@@ -254,10 +255,16 @@ class EngineTaskHost:
                 target_port=int(name.partition("/")[0]),
                 published_port=number,
                 publish_mode="host",
+                host_ip=address,
             )
             for name, bindings in sandbox.ports.items()
-            for number in dict.fromkeys(int(binding.host_port) for binding in bindings or ())
+            for address, number in dict.fromkeys(map(_listen_address, bindings or ()))
         )
+
+
+def _listen_address(binding: PortBinding) -> tuple[str, int]:
+    """Return the host address, which is "" for all addresses, and the port."""
+    return "" if binding.host_ip in ("0.0.0.0", "::") else binding.host_ip, int(binding.host_port)
 
 
 def _sole_tcp_port(exposed: Iterable[str]) -> int:

@@ -52,7 +52,7 @@ def _port_bindings(client: DaemonClient, name: str) -> dict[str, list[dict[str, 
 def _service_bindings(service: dict[str, Any]) -> dict[str, list[dict[str, str]]]:
     bindings: dict[str, list[dict[str, str]]] = {}
     for port in (service.get("Endpoint") or {}).get("Ports") or []:
-        binding = {"HostIp": "0.0.0.0", "HostPort": str(port.get("PublishedPort", 0))}
+        binding = {"HostIp": port.get("HostIP") or "0.0.0.0", "HostPort": str(port.get("PublishedPort", 0))}
         bindings.setdefault(f"{port['TargetPort']}/{port['Protocol']}", []).append(binding)
     return bindings
 

@@ -66,7 +66,7 @@ def format_service_pretty(service: dict[str, Any]) -> Iterator[str]:
     for port in endpoint.get("Ports") or []:
         published = f"PublishedPort = {port.get('PublishedPort', 0)}"
         routing = "".join(
-            f" {name} = {port[name]}" for name in ("Policy", "HealthPort", "ProxyProtocol") if port.get(name)
+            f" {name} = {port[name]}" for name in ("HostIP", "Policy", "HealthPort", "ProxyProtocol") if port.get(name)
         )
         yield (
             f"Ports: {published} Protocol = {port['Protocol']} TargetPort = "
