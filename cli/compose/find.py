@@ -47,6 +47,7 @@ class ComposeProjectOptions(NamedTuple):
     profiles: Sequence[str] = ()
     services: Sequence[str] = ()
     scales: Sequence[tuple[str, int]] = ()
+    directory: str = ""
 
 
 class ComposeProject(NamedTuple):
@@ -76,7 +77,7 @@ def load_compose_project(options: ComposeProjectOptions, shell: Mapping[str, str
     if options.name:
         env["COMPOSE_PROJECT_NAME"] = options.name
     with reporting_compose_errors(EXIT_INVALID_COMPOSE):
-        compose = print_compose_warnings(load_compose(paths, env, compose_mode=True))
+        compose = print_compose_warnings(load_compose(paths, env, compose_mode=True, directory=options.directory))
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
         profiles = [
             ",".join(options.profiles) or env.get("COMPOSE_PROFILES", ""),
@@ -97,7 +98,7 @@ def project_name(options: ComposeProjectOptions, shell: Mapping[str, str] = os.e
         return _validate_project_name(options.name)
     paths = _find_compose_files(options, shell)
     return _validate_project_name(
-        read_project_name(paths, _load_environment(options, paths, shell, ignore_unset_variable))
+        read_project_name(paths, _load_environment(options, paths, shell, ignore_unset_variable), options.directory)
     )
 
 
@@ -107,7 +108,7 @@ def directory_scope(options: ComposeProjectOptions, name: str) -> dict[str, str]
     if options.name:
         return {}
     paths = _find_compose_files(options, os.environ)
-    directory = project_directory(paths)
+    directory = project_directory(paths, options.directory)
     if "-" in paths or not _is_named_after(name, directory):  # standard input was already consumed
         return {}
     return {
@@ -131,17 +132,20 @@ def default_project_services() -> set[str]:
 
 
 def _find_compose_files(options: ComposeProjectOptions, shell: Mapping[str, str]) -> list[str]:
+    if options.directory and not os.path.isdir(options.directory):
+        raise CliError(f"--project-directory: {options.directory} is not a directory")
     if options.files:
         return [*options.files]
-    env = {**_read_dotenv(os.getcwd(), shell), **shell}
+    directory = os.path.abspath(options.directory)
+    env = {**_read_dotenv(directory, shell), **shell}
     if env.get("COMPOSE_FILE"):
         return env["COMPOSE_FILE"].split(env.get("COMPOSE_PATH_SEPARATOR") or os.pathsep)
-    directory = os.getcwd()
     while not (base_file := _first_existing_file(directory, _BASE_FILE_NAMES)):
         parent = os.path.dirname(directory)
         if parent == directory:
             raise CliError(
-                f"no compose file found in this directory or its parents: create {_BASE_FILE_NAMES[0]}, or specify a file with -f",
+                f"no compose file found in {options.directory or 'this directory'} or its parents: "
+                f"create {_BASE_FILE_NAMES[0]}, or specify a file with -f",
                 EXIT_NO_COMPOSE_FILE,
             )
         directory = parent
@@ -160,7 +164,7 @@ def _load_environment(
     """Return the variables for interpolation. Shell variables override those from env files."""
     files = options.env_files or [path.strip() for path in shell.get("COMPOSE_ENV_FILES", "").split(",")]
     if not any(files):
-        return {**_read_dotenv(project_directory(paths), shell, unset), **shell}
+        return {**_read_dotenv(project_directory(paths, options.directory), shell, unset), **shell}
     env: dict[str, str] = {}
     for path in filter(None, files):
         env = read_dotenv(path, shell, env, unset)

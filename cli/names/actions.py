@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 
 from cli.api.client import DaemonClient
-from cli.api.errors import CliError
+from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.names.containers import running_tasks, task_container_id
 from cli.names.services import Service, service_stack_name
@@ -16,19 +16,64 @@ from common.compose.names import STACK_LABEL
 from common.one_off import ONE_OFF_LABEL
 
 POLL_INTERVAL = 0.3  # seconds
+MAX_CONCURRENT_STOPS = 32  # services, whose IDs must fit into one query
 CLUSTER_PATH = "/shoal/v1/cluster"
 
 
-def stop_services_in_order(client: DaemonClient, services: Iterable[Service], timeout: int | None) -> None:
-    """Stop services one at a time, dependents first. If `timeout` is given, kill tasks that still run after that many seconds."""
-    for service in reversed(sort_by_dependencies(services)):
-        tasks, started_at, killed = running_tasks(client, service), time.monotonic(), False
-        client.post(CLUSTER_PATH + object_path("services", service["ID"], "stop"))
-        while not fetch_service_health(client, id=[service["ID"]])[0][1].is_healthy:
-            if not killed and timeout is not None and 0 <= timeout < time.monotonic() - started_at:
-                kill_tasks(client, tasks, "KILL")
-                killed = True
-            time.sleep(POLL_INTERVAL)
+def stop_services_in_order(
+    client: DaemonClient,
+    services: Iterable[Service],
+    timeout: int | None,
+    report: Callable[[str, str], None] = lambda name, status: None,
+) -> None:
+    """Stop each service after those that depend on it, and report its name with "stopping" and "stopped".
+
+    If `timeout` is given, kill tasks that still run that many seconds after their service was told to stop.
+    """
+    pending = {service["ID"]: service for service in reversed(sort_by_dependencies(services))}
+    stopping: set[str] = set()
+    kills: dict[str, tuple[float, list[dict[str, object]]]] = {}  # deadline and tasks, by service ID
+    while pending:
+        for service in _without_dependents(pending.values()):
+            if (id := service["ID"]) not in stopping and len(stopping) < MAX_CONCURRENT_STOPS:
+                if timeout is not None and timeout >= 0:
+                    kills[id] = time.monotonic() + timeout, running_tasks(client, service)
+                _request_stop(client, id)
+                stopping.add(id)
+                report(service["Spec"]["Name"], "stopping")
+        states = fetch_service_health(client, id=sorted(stopping))
+        stopped = stopping - {service["ID"] for service, health in states if not health.is_healthy}
+        stopping -= stopped
+        for id in stopped:
+            report(pending.pop(id)["Spec"]["Name"], "stopped")
+        for id in stopping & kills.keys():
+            if time.monotonic() > kills[id][0]:
+                kill_tasks(client, kills.pop(id)[1], "KILL")
+        time.sleep(0 if stopped else POLL_INTERVAL)
+
+
+def _request_stop(client: DaemonClient, id: str) -> None:
+    try:
+        client.post(CLUSTER_PATH + object_path("services", id, "stop"))
+    except ApiError as error:
+        if error.status != 404:  # the job of a one-off command can disappear at any time
+            raise
+
+
+def _without_dependents(dependents_first: Iterable[Service]) -> list[Service]:
+    """Return the services that no earlier one depends on. That includes the first, so a cycle cannot block."""
+    needed, free = set[str](), []
+    for service in dependents_first:
+        if service["Spec"]["Name"] not in needed:
+            free.append(service)
+        needed.update(_dependency_names(service))
+    return free
+
+
+def _dependency_names(service: Service) -> list[str]:
+    stack = service_stack_name(service)
+    prefix = f"{stack}_" if stack else ""
+    return [prefix + dependency["Service"] for dependency in service["Spec"].get("DependsOn") or ()]
 
 
 def start_services_and_wait(client: DaemonClient, services: Iterable[Service]) -> None:
@@ -120,8 +165,8 @@ def sort_by_dependencies(services: Iterable[Service]) -> list[Service]:
             return
         visited.add(name)
         service = by_name[name]
-        for dependency in service["Spec"].get("DependsOn") or ():
-            visit(f"{service_stack_name(service)}_{dependency['Service']}")
+        for dependency in _dependency_names(service):
+            visit(dependency)
         ordered[name] = service
 
     for name in sorted(by_name):

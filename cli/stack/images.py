@@ -42,12 +42,12 @@ def build_project_images(
     results: dict[str, tuple[str, str]] = {}
     images = {name: str(service.get("image") or "") for name, service in project.compose["services"].items()}
     unbuilt = {
-        name: (_target_image_name(project, name, registry) if name in builds else images[name], "") for name in images
+        name: (target_image_name(project, name, registry) if name in builds else images[name], "") for name in images
     }
     send_deployment(node, project, build_deployment(node, project, unbuilt), dry_run=True)
     built: list[tuple[ServiceImageBuild, str]] = []
     for name, build in builds.items():
-        image, build = _target_image_name(project, name, registry), build.with_context_images(images)
+        image, build = target_image_name(project, name, registry), build.with_context_images(images)
         images[name] = id = next((id for other, id in built if other == build), "")
         if id:  # services may share one `build`
             _tag_image(client, id, image)
@@ -56,11 +56,7 @@ def build_project_images(
                 images[name] = id = _build_image(client, build, image, _OneLineBuildDisplay(lines, name))
             built.append((build, id))
         twin = next(
-            (
-                other
-                for other in results
-                if (_target_image_name(project, other, registry), images[other]) == (image, id)
-            ),
+            (other for other in results if (target_image_name(project, other, registry), images[other]) == (image, id)),
             "",
         )
         results[name] = results.get(twin) or (
@@ -79,7 +75,7 @@ def find_built_images(node: DeployTargetNode, project: ComposeProject) -> dict[s
     results = {}
     for name in dict.fromkeys([*(project.only or builds), *find_image_building_services(project).values()]):
         if name in builds:
-            image = _target_image_name(project, name, registry)
+            image = target_image_name(project, name, registry)
             if (result := _find_built_image(node.client, image, in_registry=bool(registry))) is None:
                 raise CliError(
                     f"service {name} has no image: {image} has not been built. Run again without --no-build",
@@ -125,14 +121,14 @@ def deployed_images(node: DeployTargetNode, project: ComposeProject) -> dict[str
     pins = last.get("Images") or {}
     return {
         name: (
-            services.get(name, {}).get("image") or _target_image_name(project, name, node.registry),
+            services.get(name, {}).get("image") or target_image_name(project, name, node.registry),
             pins.get(name, {}).get("Digest", ""),
         )
         for name in builds
     }
 
 
-def _target_image_name(project: ComposeProject, service: str, registry: str) -> str:
+def target_image_name(project: ComposeProject, service: str, registry: str) -> str:
     """Return the name of a service's image, with any registry from the compose file replaced by the cluster's."""
     ref = parse_reference(built_image_name(project, service)).with_default_tag()
     path = ref.path.removeprefix("library/") if ref.domain == DEFAULT_DOMAIN else ref.path

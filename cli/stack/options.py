@@ -39,6 +39,12 @@ project_options = option_group(
         metavar="FILE",
         help="File with variables for interpolation (default .env)",
     ),
+    grammar.option(
+        "--project-directory",
+        default="",
+        metavar="DIRECTORY",
+        help="Base for relative paths and .env (default: the directory of the first file)",
+    ),
     grammar.option("--profile", "profiles", multiple=True, metavar="NAME", help="Enable a profile"),
 )
 service_options = option_group(
@@ -63,4 +69,5 @@ def project_options_from(session: CliSession, options: Mapping[str, Any]) -> Com
         profiles=(*outer.get("profiles", ()), *options.get("profiles", ())),
         services=options.get("names", ()),
         scales=options.get("scales", ()),
+        directory=options.get("project_directory") or outer.get("project_directory", ""),
     )

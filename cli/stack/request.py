@@ -118,7 +118,7 @@ def send_deployment(
     *,
     dry_run: bool = False,
     exit_code: int = EXIT_INVALID_COMPOSE,
-    one_off: Mapping[str, bool] | None = None,
+    one_off: Mapping[str, bool | str] | None = None,
 ) -> DeploymentBody:
     """Send a deployment and return the plan. Raises CliError that lists every error with its line.
 

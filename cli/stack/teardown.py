@@ -1,4 +1,4 @@
-"""Removes a stack and waits for its containers to stop."""
+"""Removes a stack, stopping each service before its dependencies, and waits for its containers to stop."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from collections.abc import Mapping
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
+from cli.names.actions import stop_services_in_order
+from cli.names.services import Service, compose_service_name
 from cli.show.status_area import StatusLines
 from cli.stack.monitor import STACK_POLL_INTERVAL
 from cli.stack.plan import print_plan_notes
@@ -18,11 +20,22 @@ VOLUME_REMOVAL_TIMEOUT = 10.0  # seconds to wait for an unused volume to be remo
 
 
 def remove_stack(
-    client: DaemonClient, name: str, *, volumes: bool = False, scope: Mapping[str, str] | None = None
+    client: DaemonClient,
+    name: str,
+    *,
+    volumes: bool = False,
+    scope: Mapping[str, str] | None = None,
+    timeout: int | None = None,
 ) -> None:
-    """Remove a stack and show the progress. Raises ApiError if it does not exist. `scope` comes from `directory_scope`."""
+    """Remove a stack and show the progress. Raises ApiError if it does not exist.
+
+    `scope` comes from `directory_scope`. If `timeout` is given, tasks are killed that many seconds after their stop signal.
+    """
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
     names = {service["ID"]: service["Spec"]["Name"] for service in listed}  # by ID, since the names may be reused
+    # The removal itself stops all services concurrently, and has no timeout.
+    if early := [service for service in listed if timeout is not None or service["Spec"].get("DependsOn")]:
+        _stop_services(client, _select_in_scope(client, name, early, scope) if scope else early, timeout)
     plan = client.delete(stack_api_path(name), volumes=volumes or None, **(scope or {}))
     print_plan_notes(plan)
     steps = plan["Steps"]
@@ -46,6 +59,24 @@ def remove_stack(
             removed = _wait_for_volume_removal(client, step["Name"])
             status = ("removed", "green") if removed else ("will be removed when it is no longer in use", "yellow")
             lines.set_status(f"volume {step['Name']}", *status)
+    lines.finish()
+
+
+def _select_in_scope(
+    client: DaemonClient, stack: str, services: list[Service], scope: Mapping[str, str]
+) -> list[Service]:
+    """Omit the services that the removal keeps because they came from another directory and are not in the file."""
+    origins = client.get(stack_api_path(stack)).get("Directories") or {}
+    foreign = {key for key, directory in origins.items() if directory != scope["directory"]}
+    foreign -= {*scope["services"].split(",")}
+    return [service for service in services if compose_service_name(service) not in foreign]
+
+
+def _stop_services(client: DaemonClient, services: list[Service], timeout: int | None) -> None:
+    lines = StatusLines(f"service {service['Spec']['Name']}" for service in services)
+    stop_services_in_order(
+        client, services, timeout, lambda name, status: lines.set_status(f"service {name}", status, "yellow")
+    )
     lines.finish()
 
 

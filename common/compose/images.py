@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+# With these policies, tasks run the image that their node has under the tag, so the tag is not pinned.
+LOCAL_PULL_POLICIES = ("never", "missing")
+
 
 def pinned_image_from_distribution(distribution: Mapping[str, Any]) -> dict[str, Any]:
     """Build a PinnedImage from the response of GET /distribution/{name}/json.

@@ -108,12 +108,17 @@ class MergedComposeFiles:
 
 
 def load_compose(
-    paths: Sequence[str], env: Mapping[str, str] = os.environ, *, variables: bool = True, compose_mode: bool = False
+    paths: Sequence[str],
+    env: Mapping[str, str] = os.environ,
+    *,
+    variables: bool = True,
+    compose_mode: bool = False,
+    directory: str = "",
 ) -> MergedComposeFiles:
     """Read and merge the files; later ones take precedence. Raises InvalidArgument.
 
     With `compose_mode`, follow `docker compose` where it differs from `docker stack deploy`, and take the project name from
-    COMPOSE_PROJECT_NAME, a file or the directory.
+    COMPOSE_PROJECT_NAME, a file or the directory. `directory` overrides the project directory.
     """
     referenced: list[YamlDocument] = []  # included and extended files; lower priority for error locations
     unset: list[UnsetVariable] = []
@@ -145,7 +150,7 @@ def load_compose(
             loaded[path, id(env)] = env, [interpolate_document(file, env) for file in parse_file(path)]
         return loaded[path, id(env)][1]
 
-    directory = project_directory(paths)
+    directory = project_directory(paths, directory)
     merged: dict[str, Any] = {}
     files = _read_documents(paths)
     with _locate_errors(files):
@@ -170,11 +175,11 @@ def load_compose(
     )
 
 
-def read_project_name(paths: Sequence[str], env: Mapping[str, str]) -> str:
+def read_project_name(paths: Sequence[str], env: Mapping[str, str], directory: str = "") -> str:
     """Return the project name, even if the files are otherwise invalid. Raises InvalidArgument."""
     files = _read_documents(paths)
     with _locate_errors(files):
-        return _project_name(files, env, project_directory(paths))
+        return _project_name(files, env, project_directory(paths, directory))
 
 
 def read_service_names(paths: Sequence[str]) -> set[str]:
@@ -187,7 +192,9 @@ def _read_documents(paths: Sequence[str]) -> list[YamlDocument]:
     return [document for path in paths for document in parse_yaml_documents(_read(path), path)]
 
 
-def project_directory(paths: Sequence[str]) -> str:
+def project_directory(paths: Sequence[str], override: str = "") -> str:
+    if override:
+        return os.path.abspath(override)
     return os.getcwd() if paths[0] == "-" else os.path.dirname(os.path.abspath(paths[0]))
 
 

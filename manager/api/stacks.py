@@ -98,7 +98,7 @@ class StacksApi(Endpoints):
         confinement.check_stack_access(name, caller.current_caller())
         prepared = await asyncio.to_thread(prepare_deployment, name, await http.read_json(request, Deployment))
         detach, use_aliases = http.query_bool(request, "detach"), http.query_bool(request, "use-aliases")
-        options = OneOffOptions(random_object_id()[:8], detach, use_aliases)
+        options = OneOffOptions(random_object_id()[:8], detach, use_aliases, request.query.get("name", ""))
         return await self._plan_or_apply(
             request, lambda view: plan_one_off(view, prepared, self._context.vault, options)
         )

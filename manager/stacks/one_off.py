@@ -22,6 +22,7 @@ class OneOffOptions(NamedTuple):
     id: str
     detach: bool = False
     use_aliases: bool = False
+    container_name: str = ""
 
 
 def derive_one_off_spec(spec: ServiceSpec, options: OneOffOptions) -> ServiceSpec:
@@ -33,7 +34,7 @@ def derive_one_off_spec(spec: ServiceSpec, options: OneOffOptions) -> ServiceSpe
         container,
         labels=container.labels | marker,
         healthcheck=HealthConfig(test=["NONE"]),
-        container_name="",
+        container_name=options.container_name,
         post_start=[],
         pre_stop=[],
     )

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 from typing import Any
 
+from cli.api.client import DaemonClient
 from cli.api.errors import CliError, SilentExit
 from cli.commands.compose.containers import should_allocate_tty, terminal_options
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
@@ -43,6 +45,7 @@ BuiltImages = dict[str, tuple[str, str]]  # (image, digest) by service
 @grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Set an environment variable")
 @grammar.option("--env-from-file", multiple=True, metavar="FILE", help="Read environment variables from a file")
 @grammar.option("-l", "--label", multiple=True, metavar="NAME=VALUE", help="Set a container label")
+@grammar.option("--name", "container_name", default="", help="Name of the container")
 @grammar.option("--no-deps", is_flag=True, help="Do not start or wait for the service's dependencies")
 @grammar.option("-p", "--publish", multiple=True, metavar="PORT", help="Publish a port")
 @grammar.option("--quiet-pull", is_flag=True, help="Accepted for compatibility: nodes pull silently")
@@ -65,18 +68,27 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
         raise grammar.UsageError("--publish and --service-ports are mutually exclusive")
     streams = AttachOptions(params["interactive"] and not params["detach"], should_allocate_tty(params))
     project, node = load_current_project(session, [name]), DeployTargetNode(session.client)
+    if params["container_name"]:
+        _check_name_is_free(session.client, params["container_name"])
     one_off = _with_overrides(project, name, params, streams)
     project = project._replace(only=[name]) if params["no_deps"] else project
     built = _find_or_build_images(node, project, rebuild=params["build"])
     if dependencies := [other for other in project.only if other != name]:
         _deploy_dependencies(node, project._replace(only=dependencies), built)
-    options = {"detach": params["detach"], "use-aliases": params["use_aliases"]}
+    options = {"detach": params["detach"], "use-aliases": params["use_aliases"], "name": params["container_name"]}
     plan = send_deployment(node, one_off, build_deployment(node, one_off, built), one_off=options)
     job = next(step["Name"] for step in plan["Steps"] if step["Kind"] == "service")
     if not params["detach"]:
         raise SilentExit(run_attached_one_off(session.client, job, streams))
     wait_for_one_off_task(session.client, job, "running", "complete")
     print(job)
+
+
+def _check_name_is_free(client: DaemonClient, name: str) -> None:
+    """Raise CliError if a container has the name. A node would start the command anyway, under its task name."""
+    containers = client.get("/containers/json", all=True, filters={"name": [re.escape(name)]})
+    if any(f"/{name}" in container["Names"] for container in containers):
+        raise CliError(f'the container name "{name}" is already in use: remove that container or choose another name')
 
 
 def _with_overrides(

@@ -20,6 +20,7 @@ from cli.stack.node import DeployTargetNode
 from cli.stack.plan import Plan, print_plan_notes
 from cli.stack.request import encode_deployment
 from cli.stack.request import send_deployment as deploy_stack
+from common.compose.images import LOCAL_PULL_POLICIES
 from common.compose.names import IMAGE_LABEL, STACK_LABEL, check_stack_name
 from common.composefile.contents import read_secrets_and_configs
 from common.composefile.load import MergedComposeFiles, load_compose
@@ -95,8 +96,10 @@ def deploy(
     plan = deploy_stack(DeployTargetNode(client), ComposeProject(name, compose), body, exit_code=1)
     print_plan_notes(plan)
     for service in _report_steps(plan, _stack_services(client, name)):
-        if resolve_image != "never" and "@" not in (image := service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]):
-            warn_unpinned_image(image)
+        container = service["Spec"]["TaskTemplate"]["ContainerSpec"]
+        expects_digest = resolve_image != "never" and container.get("PullPolicy") not in LOCAL_PULL_POLICIES
+        if expects_digest and "@" not in container["Image"]:
+            warn_unpinned_image(container["Image"])
         wait_for_service(client, service["ID"], detach=detach, quiet=quiet)
 
 

@@ -12,11 +12,10 @@ from cli.compose.find import ComposeProject, directory_scope, load_compose_proje
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import stop_timeout_option
-from cli.names.actions import stop_services_in_order
-from cli.names.services import compose_service_name
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.stack.addresses import print_service_addresses
+from cli.stack.image_removal import list_project_images, remove_project_images
 from cli.stack.images import build_project_images, deployed_images, find_built_images
 from cli.stack.logs import StackLogs
 from cli.stack.monitor import SHORT_MONITOR_PERIOD, DeploymentMonitor
@@ -33,7 +32,6 @@ from cli.stack.up_flags import (
     select_without_dependencies,
     stop_after_exit,
 )
-from common.compose.names import STACK_LABEL
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -198,7 +196,8 @@ def up(
 
 def _removal_scope(project: ComposeProject) -> dict[str, str]:
     """Limit `up --rm` to the services that were deployed from this directory."""
-    return {"directory": project.directory} if project.keep_orphans else {}
+    services = ",".join(project.compose["services"])
+    return {"directory": project.directory, "services": services} if project.keep_orphans else {}
 
 
 def _create_watch_session(client: DaemonClient, project: ComposeProject, *, builds: bool) -> FileWatchSession:
@@ -243,10 +242,17 @@ def plan(session: CliSession, as_json: bool, **given: Any) -> None:
 @command(examples=["shoal down", "shoal down -v -p shop"])
 @project_options
 @grammar.option("-v", "--volumes", is_flag=True, help="Also remove the stack's volumes on all nodes")
+@grammar.option(
+    "--rmi",
+    type=grammar.ChoiceType(("local", "all")),
+    help="Also remove images from this node: those built without an image name (local), or all",
+)
 @stop_timeout_option
 @_remove_orphans_option
 @grammar.pass_session
-def down(session: CliSession, volumes: bool, timeout: int | None, remove_orphans: bool, **given: Any) -> None:
+def down(
+    session: CliSession, volumes: bool, rmi: str | None, timeout: int | None, remove_orphans: bool, **given: Any
+) -> None:
     """Removes the stack's services, and its networks, secrets and configs once nothing else uses them.
 
     Succeeds if the stack does not exist.
@@ -256,16 +262,14 @@ def down(session: CliSession, volumes: bool, timeout: int | None, remove_orphans
     scope = {} if remove_orphans else directory_scope(options, name)
     if scope:
         confirm_service_takeover(session.client, name, scope["directory"], scope["services"].split(","), "removes")
-    if timeout is not None:
-        services = session.client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
-        own = [s for s in services if not scope or compose_service_name(s) in scope["services"].split(",")]
-        stop_services_in_order(session.client, own, timeout)
+    images = list_project_images(session.client, options, only_unnamed=rmi == "local") if rmi else []
     try:
-        remove_stack(session.client, name, volumes=volumes, scope=scope)
+        remove_stack(session.client, name, volumes=volumes, scope=scope, timeout=timeout)
     except ApiError as error:
         if error.status != 404:
             raise
         grammar.echo(f"Nothing to remove: stack {name} does not exist", err=True)
+    remove_project_images(session.client, name, images)
 
 
 def _compute_plan(

@@ -1,0 +1,61 @@
+"""Implements `shoal down --rmi`, which removes a project's images from the node that the client is connected to."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable
+
+from cli.api.client import DaemonClient
+from cli.api.errors import ApiError, CliError
+from cli.api.urls import image_api_path
+from cli.compose.find import ComposeProjectOptions, load_compose_project
+from cli.flags import grammar
+from cli.names.services import compose_service_name
+from cli.stack.images import target_image_name
+from cli.stack.monitor import STACK_POLL_INTERVAL
+from cli.stack.node import DeployTargetNode
+from common.compose.names import STACK_LABEL
+from common.text.image_reference import parse_reference
+
+CONTAINER_REMOVAL_TIMEOUT = 10.0  # seconds for the node to delete the containers of removed tasks
+
+
+def list_project_images(client: DaemonClient, options: ComposeProjectOptions, *, only_unnamed: bool) -> list[str]:
+    """Return the images' tags from the file, and the references that the deployed services use. Raises CliError.
+
+    With `only_unnamed`, include only the services that have `build` but no `image`.
+    """
+    project, registry = load_compose_project(options), DeployTargetNode(client).registry
+    tags = {
+        name: target_image_name(project, name, registry) if service.get("build") else str(service["image"])
+        for name, service in project.compose["services"].items()
+        if (not only_unnamed if service.get("image") else service.get("build"))
+    }
+    deployed = [
+        parse_reference(service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"])
+        for service in client.get("/services", filters={"label": [f"{STACK_LABEL}={project.name}"]})
+        if compose_service_name(service) in tags
+    ]
+    pinned = [(image._replace(tag="") if image.digest else image).familiar_reference for image in deployed]
+    return [*dict.fromkeys([*tags.values(), *pinned])]
+
+
+def remove_project_images(client: DaemonClient, stack: str, images: Iterable[str]) -> None:
+    """Remove the images that the node has, except those that other containers use. Raises CliError."""
+    deadline = time.monotonic() + CONTAINER_REMOVAL_TIMEOUT
+    for image in images:
+        while _has_containers(client, stack) and time.monotonic() < deadline:
+            time.sleep(STACK_POLL_INTERVAL)
+        try:
+            client.delete(image_api_path(image))
+        except ApiError as error:
+            if error.status == 409:
+                grammar.echo(f"WARNING: keeping image {image}: {error.reason}", err=True)
+            elif error.status != 404:
+                raise CliError(f"removed stack {stack}, but cannot remove image {image}: {error.reason}") from None
+        else:
+            grammar.echo(f"image {image}  removed", err=True)
+
+
+def _has_containers(client: DaemonClient, stack: str) -> bool:
+    return bool(client.get("/containers/json", all=True, filters={"label": [f"{STACK_LABEL}={stack}"]}))
