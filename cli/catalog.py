@@ -130,6 +130,7 @@ VOLUME = {
 
 SYSTEM = {
     "df": CommandEntry(f"{_S}.df:df", "Show disk usage"),
+    "dial-stdio": CommandEntry(f"{_S}.dial_stdio:dial_stdio", "Connect standard input and output to the daemon"),
     "events": CommandEntry(f"{_S}.events:events", "Stream real-time events from the daemon"),
     "info": CommandEntry(f"{_S}.info:info", "Show system-wide information"),
     "prune": CommandEntry(f"{_S}.prune:prune", "Remove unused data"),

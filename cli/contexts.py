@@ -5,7 +5,9 @@
     <dir>/contexts/lab.json  {"Name": …, "Metadata": {"Description": …}, "Endpoints": {"docker": {"Host": …, "TLS": {…}}}}
 
 The directory is --config, SHOAL_CONFIG or ~/.shoal. The context "default" has no file: it uses the environment or the local
-socket.
+socket. A context with several managers lists them all in "Hosts", next to "Host".
+
+The Docker CLI's contexts can be used too, but not changed. One of Shoal's own with the same name takes precedence.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from cli.api.fastjson import decode_json
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Mapping
     from typing import Any
 
 DEFAULT_CONTEXT = "default"
@@ -61,6 +64,7 @@ def set_current_context(name: str) -> None:
 
 
 def list_contexts() -> list[str]:
+    """Return the names of Shoal's own contexts."""
     try:
         files = os.listdir(os.path.join(config_dir(), "contexts"))
     except FileNotFoundError:
@@ -70,10 +74,45 @@ def list_contexts() -> list[str]:
 
 def load_context(name: str) -> dict[str, Any]:
     """Load a context. Raises CliError if it does not exist."""
-    context = _read_json(_context_path(name)) if _is_valid_name(name) else None
+    context = (_read_json(_context_path(name)) or load_docker_contexts().get(name)) if _is_valid_name(name) else None
     if context is None:
         raise CliError(f'context "{name}" does not exist: run `shoal context ls` to list contexts')
     return context
+
+
+def load_own_context(name: str) -> dict[str, Any]:
+    """Load a context in order to change it. Raises CliError if it does not exist or belongs to the Docker CLI."""
+    context = load_context(name)
+    if name not in list_contexts():
+        raise CliError(f'context "{name}" belongs to the Docker CLI: change or remove it with `docker context`')
+    return context
+
+
+def load_docker_contexts() -> dict[str, dict[str, Any]]:
+    """Return the Docker CLI's contexts by name, in Shoal's format. Unreadable ones are skipped."""
+    store = os.path.join(docker_config_dir(), "contexts")
+    try:
+        ids = os.listdir(os.path.join(store, "meta"))
+    except OSError:
+        return {}
+    found = {}
+    for id in ids:
+        try:
+            meta = _read_json(os.path.join(store, "meta", id, "meta.json")) or {}
+            name, docker = str(meta["Name"]), meta["Endpoints"]["docker"]
+            context = new_context(name, [str(docker["Host"])], (meta.get("Metadata") or {}).get("Description") or "")
+        except (CliError, KeyError, TypeError, AttributeError):
+            continue
+        paths = {key: os.path.join(store, "tls", id, "docker", f"{key}.pem") for key in ("ca", "cert", "key")}
+        files = {key: path for key, path in paths.items() if os.path.exists(path)}
+        context["Endpoints"]["docker"] |= {"SkipTLSVerify": bool(docker.get("SkipTLSVerify")), "TLS": files}
+        found[name] = context
+    return found
+
+
+def docker_config_dir(environment: Mapping[str, str] = os.environ) -> str:
+    home = environment.get("HOME") or os.path.expanduser("~")
+    return environment.get("DOCKER_CONFIG") or os.path.join(home, ".docker")
 
 
 def save_context(context: dict[str, Any]) -> None:
@@ -115,7 +154,7 @@ def save_tls_files(name: str, files: dict[str, bytes]) -> dict[str, str]:
 
 
 def remove_context(name: str) -> None:
-    load_context(name)
+    load_own_context(name)
     os.unlink(_context_path(name))
     if os.path.isdir(_tls_dir(name)):
         import shutil
@@ -157,12 +196,13 @@ def _parse_json(data: bytes) -> Any:
 def _write_json(path: str, content: dict[str, Any]) -> None:
     import json
 
+    temporary = f"{path}.{os.getpid()}.new"
     try:
         os.makedirs(os.path.dirname(path), mode=0o700, exist_ok=True)
-        with open(path + ".new", "w", encoding="utf-8") as file:
+        with open(temporary, "w", encoding="utf-8") as file:
             json.dump(content, file, indent=2)
             file.flush()
             os.fsync(file.fileno())
-        os.replace(path + ".new", path)
+        os.replace(temporary, path)
     except OSError as error:
         raise CliError(f"cannot write {path}: {error.strerror or error}") from None

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypeVar
 
 from cli.api.errors import CliError
+from cli.contexts import docker_config_dir
 from cli.flags import grammar
 from common.fs.textfiles import read_text
 
@@ -23,8 +24,7 @@ class CredentialStore:
     """Reads and writes the credentials in Docker's config file. Each instance loads the file once."""
 
     def __init__(self, environment: Mapping[str, str] = os.environ) -> None:
-        directory = environment.get("DOCKER_CONFIG") or os.path.join(environment.get("HOME") or "/root", ".docker")
-        self._path = os.path.join(directory, "config.json")
+        self._path = os.path.join(docker_config_dir(environment), "config.json")
         self._config = self._read_config()
 
     def _read_config(self) -> dict[str, Any]:

@@ -59,18 +59,28 @@ def context_name(requested: str, host: str = "", env: Mapping[str, str] = os.env
 
 
 def parse_daemon_address(host: str, tls: TlsConfig | None = None) -> Endpoint:
-    """Parse "unix:///path", "tcp://host[:port]", or a bare "host:port" or "/path"."""
+    """Parse "unix:///path", "tcp://host[:port]", "ssh://[user@]host[:port][/path]", or a bare "host:port" or "/path"."""
     scheme, separator, rest = host.partition("://")
     if not separator:
         scheme, rest = ("unix", host) if host.startswith("/") else ("tcp", host)
     if scheme == "unix":
         return Endpoint(f"unix://{rest}", path=rest or "/run/shoal/shoal.sock")
+    if scheme == "ssh":
+        return _ssh_endpoint(rest)
     if scheme not in ("tcp", "http", "https"):
-        raise CliError(f"invalid address {host!r}: must start with unix:// or tcp://")
+        raise CliError(f"invalid address {host!r}: must start with unix://, tcp:// or ssh://")
     if scheme == "https" and tls is None:
         tls = TlsConfig()
     name, port = _split_host_port(rest.rstrip("/"), TLS_PORT if tls else PLAIN_PORT)
     return Endpoint(f"tcp://{rest.rstrip('/')}", host=name, port=port, tls=tls)
+
+
+def _ssh_endpoint(address: str) -> Endpoint:
+    from cli.api.ssh import parse_ssh_destination
+
+    login, _, path = address.partition("/")
+    destination, remote_path = parse_ssh_destination(login), f"/{path}" if path else ""
+    return Endpoint(destination.url + remote_path, ssh=destination, remote_path=remote_path)
 
 
 def _split_host_port(address: str, default: int) -> tuple[str, int]:
@@ -98,7 +108,21 @@ def _path_if_exists(path: str) -> str:
 
 
 def _context_endpoint(context: dict[str, Any]) -> Endpoint:
+    """Return the context's endpoint. Of several managers, select one that works, and try that one first from now on."""
     docker = context["Endpoints"]["docker"]
     files = docker.get("TLS") or {}
     tls = TlsConfig(files.get("ca", ""), files.get("cert", ""), files.get("key", ""), not docker.get("SkipTLSVerify"))
-    return parse_daemon_address(docker["Host"], tls if files or docker.get("SkipTLSVerify") else None)
+    uses_tls = files or docker.get("SkipTLSVerify")
+    addresses = contexts.context_addresses(context)
+    endpoints = [parse_daemon_address(address, tls if uses_tls else None) for address in addresses]
+    if len(endpoints) == 1:
+        return endpoints[0]
+    from contextlib import suppress
+
+    from cli.manager_selection import select_manager
+
+    selected = select_manager(endpoints)
+    if index := endpoints.index(selected):
+        with suppress(CliError):  # the configuration directory may be read-only
+            contexts.save_context(contexts.with_addresses(context, addresses[index:] + addresses[:index]))
+    return selected

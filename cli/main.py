@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 @option("--config", metavar="DIRECTORY", help="Location of client config files (default ~/.shoal)")
 @option("-c", "--context", default="", help="Context to use (see `shoal context ls`)")
 @option("-D", "--debug", is_flag=True, help="Show the traceback of an internal error")
-@option("-H", "--host", default="", help="Daemon to connect to: unix:///path or tcp://address:port")
+@option("-H", "--host", default="", help="Daemon to connect to: unix:///path, tcp://address:port or ssh://user@host")
 @option("--tls", is_flag=True, help="Use TLS; implied by --tlsverify")
 @option("--tlscacert", default="", metavar="FILE", help="Trust certificates signed by this CA only")
 @option("--tlscert", default="", metavar="FILE", help="Path to the TLS client certificate")

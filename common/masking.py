@@ -8,7 +8,9 @@ from pathlib import Path
 from typing import Any
 
 _USERINFO = re.compile(
-    r"""(?<=://)(?:
+    r"""(?<=://)
+    (?!(?<=ssh://)[\w.-]+@[^@\s]*(?:\s|$))  # an SSH login name is not a secret
+    (?:
     [^/\s]*
     | [^/\s:@[]+:(?!\d+\b)[^@\n]*  # a password with a slash or space is invalid but still secret; the lookahead excludes ports
     )@""",

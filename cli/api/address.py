@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from cli.api.ssh import SshDestination
+
 
 class _ValueObject:
     """Makes subclasses compare equal if all their attributes are equal."""
@@ -20,10 +24,23 @@ class TlsConfig(_ValueObject):
 
 
 class Endpoint(_ValueObject):
-    """Holds a daemon's address: the `path` of a UNIX socket, or `host` and `port`."""
+    """Holds a daemon's address: the `path` of a UNIX socket, `host` and `port`, or an `ssh` login.
 
-    def __init__(self, url: str, path: str = "", host: str = "", port: int = 0, tls: TlsConfig | None = None) -> None:
+    Over SSH, `remote_path` is the daemon's socket on the server, or "" for the default.
+    """
+
+    def __init__(
+        self,
+        url: str,
+        path: str = "",
+        host: str = "",
+        port: int = 0,
+        tls: TlsConfig | None = None,
+        ssh: SshDestination | None = None,
+        remote_path: str = "",
+    ) -> None:
         self.url, self.path, self.host, self.port, self.tls = url, path, host, port, tls
+        self.ssh, self.remote_path = ssh, remote_path
 
     @property
     def authority(self) -> str:

@@ -30,11 +30,13 @@ _MIN_CHUNK_SIZE = 1 << 16  # minimum bytes per chunk of a streamed body, except 
 class DaemonClient:
     """Sends requests to one daemon.
 
-    Every request raises ApiError if the daemon rejects it, and ConnectError if the daemon is unreachable.
+    Every request raises ApiError if the daemon rejects it, and ConnectError if the daemon is unreachable or stays silent for
+    `timeout` seconds.
     """
 
-    def __init__(self, endpoint: Endpoint, version: str = "") -> None:
+    def __init__(self, endpoint: Endpoint, version: str = "", timeout: float | None = None) -> None:
         self._endpoint = endpoint
+        self._timeout = timeout
         self._prefix = f"/v{version.lstrip('v')}" if version else ""
 
     @property
@@ -45,6 +47,10 @@ class DaemonClient:
     @property
     def host(self) -> str:
         """The daemon's hostname, as seen from this machine."""
+        if self._endpoint.ssh is not None:
+            from cli.api.ssh import resolve_ssh_hostname
+
+            return resolve_ssh_hostname(self._endpoint.ssh)
         return self._endpoint.host or "localhost"
 
     def get(self, path: str, **query: Any) -> Any:
@@ -67,7 +73,7 @@ class DaemonClient:
         headers: Mapping[str, str] | None = None,
     ) -> DaemonResponse:
         """Send a request and return the unread response, which the caller must close. An iterable body uses chunked encoding."""
-        connection = connect_to_daemon(self._endpoint)
+        connection = connect_to_daemon(self._endpoint, self._timeout)
         try:
             header_lines = "".join(f"{name}: {value}\r\n" for name, value in (headers or {}).items())
             connection.send(
@@ -87,7 +93,7 @@ class DaemonClient:
     def hijack(self, path: str, body: Any = None, **query: Any) -> DaemonConnection:
         """Send a POST request and return the connection after the daemon has upgraded it to a raw stream."""
         data = b"" if body is None else encode_json(body)
-        connection = connect_to_daemon(self._endpoint)
+        connection = connect_to_daemon(self._endpoint, self._timeout)
         try:
             head = self._encode_head(
                 "POST", path, query, data, "application/json", "Connection: Upgrade\r\nUpgrade: tcp\r\n"

@@ -1,9 +1,10 @@
-"""Opens buffered connections to the daemon over a UNIX socket, TCP or TLS."""
+"""Opens buffered connections to the daemon over a UNIX socket, TCP, TLS or SSH."""
 
 from __future__ import annotations
 
+import _socket
 import os
-from _socket import AF_UNIX, SOCK_STREAM
+import sys
 from _socket import socket as plain_socket
 
 from cli.api.errors import ConnectError
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from cli.api.address import Endpoint, TlsConfig
+    from cli.api.ssh_tunnel import SshTunnel
 
 CONNECT_TIMEOUT = 10.0  # seconds
 MAX_LINE_LENGTH = 64 * 1024
@@ -24,8 +26,9 @@ _SYSTEMD_RUN_DIR = "/run/systemd/system"  # exists if systemd is the init system
 class DaemonConnection:
     """Wraps a connected socket with a read buffer. Callers that hijack the connection may use `sock` directly."""
 
-    def __init__(self, sock: plain_socket, endpoint: Endpoint) -> None:
+    def __init__(self, sock: plain_socket, endpoint: Endpoint, tunnel: SshTunnel | None = None) -> None:
         self.sock = sock
+        self._tunnel = tunnel
         self._endpoint = endpoint
         self._buffer = b""
 
@@ -56,16 +59,24 @@ class DaemonConnection:
 
     def _receive(self, limit: int) -> bytes:
         try:
-            return self.sock.recv(limit)
+            data = self.sock.recv(limit)
         except OSError as error:
             raise self._connection_error(error) from None
+        if not data:
+            self.check_end_of_stream()
+        return data
+
+    def check_end_of_stream(self) -> None:
+        """Raise ConnectError if the stream ended because its SSH tunnel failed, and not because the daemon closed it."""
+        if self._tunnel is not None:
+            self._tunnel.raise_if_failed()
 
     def take_buffered(self) -> bytes:
         data, self._buffer = self._buffer, b""
         return data
 
     def close(self) -> None:
-        self.sock.close()
+        (self._tunnel or self.sock).close()
 
     def __enter__(self) -> DaemonConnection:
         return self
@@ -76,29 +87,55 @@ class DaemonConnection:
         self.close()
 
     def _connection_error(self, error: OSError) -> ConnectError:
+        if isinstance(error, TimeoutError):
+            return ConnectError(f"{self._endpoint.url} did not respond in time")
+        self.check_end_of_stream()
         return ConnectError(f"lost connection to {self._endpoint.url}: {error.strerror or error}")
 
 
-def connect_to_daemon(endpoint: Endpoint) -> DaemonConnection:
-    """Connect to the daemon. Raises ConnectError with a hint about the next step."""
+def connect_to_daemon(endpoint: Endpoint, timeout: float | None = None) -> DaemonConnection:
+    """Connect to the daemon. `timeout` limits each later read and write. Raises ConnectError with a hint about the next step."""
+    if endpoint.ssh is not None:
+        from cli.api.ssh_tunnel import SshTunnel
+
+        tunnel = SshTunnel(endpoint)
+        tunnel.sock.settimeout(timeout)
+        return DaemonConnection(tunnel.sock, endpoint, tunnel)
     try:
         sock = _connect_unix(endpoint.path) if endpoint.path else _connect_tcp(endpoint)
-    except PermissionError:
-        raise ConnectError(
-            f"permission denied while connecting to {endpoint.url}: run as root, or as a member of the socket's group"
-        ) from None
     except OSError as error:
-        start = "systemctl start shoald" if os.path.isdir(_SYSTEMD_RUN_DIR) else "shoald"
-        raise ConnectError(
-            f"Cannot connect to the Shoal daemon at {endpoint.url}: {error.strerror or error}. Is shoald running? "
-            f"Start it with `{start}`, or select another daemon with -H or SHOAL_HOST"
-        ) from None
+        raise ConnectError(_describe_connect_error(endpoint, error)) from None
+    sock.settimeout(timeout)
     return DaemonConnection(sock, endpoint)
+
+
+def _describe_connect_error(endpoint: Endpoint, error: OSError) -> str:
+    if endpoint.path and isinstance(error, PermissionError):
+        return (
+            f"permission denied while connecting to {endpoint.url}: run as root, or as a member of the socket's group"
+        )
+    if isinstance(error, _socket.gaierror):
+        hint = "Check the hostname"
+    elif not endpoint.path:
+        hint = (
+            f"Check that shoald runs there and listens on this port (`--hosts tcp://0.0.0.0:{endpoint.port}`), and that the "
+            "firewall allows the port. To connect through SSH instead, use -H ssh://USER@HOST"
+        )
+    elif sys.platform != "linux":
+        hint = (
+            "The daemon runs on Linux: select a server, a Lima VM or WSL with -H ssh://USER@HOST or `shoal context use`"
+        )
+    else:
+        start = "systemctl start shoald" if os.path.isdir(_SYSTEMD_RUN_DIR) else "shoald"
+        hint = f"Is shoald running? Start it with `{start}`, or select another daemon with -H or SHOAL_HOST"
+    return f"Cannot connect to the Shoal daemon at {endpoint.url}: {error.strerror or error}. {hint}"
 
 
 def _connect_unix(path: str) -> plain_socket:
     """Connect to a UNIX socket without importing `socket`, which is slow to load."""
-    sock = plain_socket(AF_UNIX, SOCK_STREAM)
+    if not hasattr(_socket, "AF_UNIX"):
+        raise OSError("this system has no UNIX sockets")
+    sock = plain_socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
     try:
         sock.connect(path)
     except OSError:
@@ -114,7 +151,6 @@ def _connect_tcp(endpoint: Endpoint) -> socket.socket:
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     if endpoint.tls is not None:
         sock = _wrap_tls(sock, endpoint.host, endpoint.tls)
-    sock.settimeout(None)
     return sock
 
 

@@ -91,6 +91,14 @@ def close_shared_login(destination: SshDestination) -> None:
         subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
 
 
+def resolve_ssh_hostname(destination: SshDestination) -> str:
+    """Return the name or address that ssh connects to. The destination's host may be an alias from the ssh configuration."""
+    command = [_find_ssh(), "-G", *_login_flags(destination), "--", destination.host]
+    settings = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False).stdout
+    match = re.search(r"^hostname (\S+)", settings.decode(errors="replace"), re.MULTILINE)
+    return match[1] if match else destination.host
+
+
 def describe_ssh_failure(destination: SshDestination, error_output: str) -> str:
     """Return the cause and the next step for an ssh process that exited with SSH_FAILURE_EXIT_CODE."""
     login = shlex.join(["ssh", *_login_flags(destination), destination.host])

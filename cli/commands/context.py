@@ -23,23 +23,29 @@ _MAX_IMPORT_SIZE = 4 << 20  # bytes
 _ENDPOINT_FIELDS = ("from", "host", "ca", "cert", "key", "skip-tls-verify")
 
 
-def parse_context_endpoint(text: str) -> dict[str, str]:
-    """Parse "host=tcp://h:2376,ca=…,cert=…,key=…" into a dict."""
-    return {key: value or "" for key, value in parse_csv_options(text, _ENDPOINT_FIELDS)}
+EndpointFields = list[tuple[str, str]]
+
+
+def parse_context_endpoint(text: str) -> EndpointFields:
+    """Parse "host=tcp://h:2376,ca=…,cert=…,key=…" into pairs. `host` can be repeated."""
+    return [(key, value or "") for key, value in parse_csv_options(text, _ENDPOINT_FIELDS)]
 
 
 _ENDPOINT_OPTION = grammar.option(
     "--docker",
     "endpoint",
     type=OptionValueType("host=…", parse_context_endpoint),
-    help="host=ADDRESS[,ca=FILE,cert=FILE,key=FILE,skip-tls-verify=true]",
+    help="host=ADDRESS[,host=ADDRESS...,ca=FILE,cert=FILE,key=FILE,skip-tls-verify=true]",
 )
 _DESCRIPTION_OPTION = grammar.option("--description", help="Description")
 
 
 @command(
     usage="CONTEXT",
-    examples=['shoal context create lab --docker "host=tcp://10.0.0.5:2376,ca=ca.pem,cert=cert.pem,key=key.pem"'],
+    examples=[
+        "shoal context create prod --docker host=ssh://root@node1,host=ssh://root@node2",
+        'shoal context create lab --docker "host=tcp://10.0.0.5:2376,ca=ca.pem,cert=cert.pem,key=key.pem"',
+    ],
 )
 @_DESCRIPTION_OPTION
 @_ENDPOINT_OPTION
@@ -47,13 +53,17 @@ _DESCRIPTION_OPTION = grammar.option("--description", help="Description")
 @name_argument("CONTEXT")
 @grammar.pass_session
 def create(
-    session: CliSession, description: str | None, endpoint: dict[str, str] | None, source: str | None, name: str
+    session: CliSession, description: str | None, endpoint: EndpointFields | None, source: str | None, name: str
 ) -> None:
     contexts.check_context_name(name)
     if name in contexts.list_contexts():
         raise CliError(f'context "{name}" already exists: use `shoal context update` to change it')
-    base = source or (endpoint or {}).get("from") or ""
-    context = contexts.load_context(base) if base else _new_context(session)
+    base = source or dict(endpoint or ()).get("from") or ""
+    context = (
+        contexts.load_context(base)
+        if base
+        else contexts.new_context(name, _addresses(endpoint) or [session.endpoint.url])
+    )
     contexts.save_context(_updated_context(context, name, description, endpoint))
     print(f'{name}\nSuccessfully created context "{name}"')
 
@@ -62,8 +72,8 @@ def create(
 @_DESCRIPTION_OPTION
 @_ENDPOINT_OPTION
 @name_argument("CONTEXT")
-def update(description: str | None, endpoint: dict[str, str] | None, name: str) -> None:
-    contexts.save_context(_updated_context(contexts.load_context(name), name, description, endpoint))
+def update(description: str | None, endpoint: EndpointFields | None, name: str) -> None:
+    contexts.save_context(_updated_context(contexts.load_own_context(name), name, description, endpoint))
     print(f'{name}\nSuccessfully updated context "{name}"')
 
 
@@ -90,19 +100,21 @@ def import_(name: str, source: str) -> None:
     print(f'{name}\nSuccessfully imported context "{name}"')
 
 
-def _new_context(session: CliSession) -> dict[str, Any]:
-    return {"Metadata": {"Description": ""}, "Endpoints": {"docker": {"Host": session.endpoint.url}}}
+def _addresses(endpoint: EndpointFields | None) -> list[str]:
+    """Return the values of the `host` fields. Raises CliError for an invalid address."""
+    addresses = [value for key, value in endpoint or () if key == "host" and value]
+    for address in addresses:
+        parse_daemon_address(address)
+    return addresses
 
 
 def _updated_context(
-    context: dict[str, Any], name: str, description: str | None, endpoint: dict[str, str] | None
+    context: dict[str, Any], name: str, description: str | None, endpoint: EndpointFields | None
 ) -> dict[str, Any]:
+    if addresses := _addresses(endpoint):
+        context = contexts.with_addresses(context, addresses)
     docker = dict(context["Endpoints"]["docker"])
-    fields = dict(endpoint or {})
-    fields.pop("from", None)
-    if fields.get("host"):
-        parse_daemon_address(fields["host"])
-        docker["Host"] = fields["host"]
+    fields = dict(endpoint or ())
     if "skip-tls-verify" in fields:
         docker["SkipTLSVerify"] = parse_bool_field("skip-tls-verify", fields["skip-tls-verify"] or None)
     files = {key: _resolve_existing_file(fields[key]) for key in ("ca", "cert", "key") if fields.get(key)}
@@ -125,9 +137,9 @@ def _resolve_existing_file(path: str) -> str:
 @grammar.pass_session
 def ls(session: CliSession, form: str, quiet: bool) -> None:
     current = _active_context_name(session)
+    by_name = contexts.load_docker_contexts() | {name: contexts.load_context(name) for name in contexts.list_contexts()}
     rows = [
-        _context_row(context, current)
-        for context in (_default_context(), *(contexts.load_context(name) for name in contexts.list_contexts()))
+        _context_row(context, current) for context in (_default_context(), *map(by_name.__getitem__, sorted(by_name)))
     ]
     print_list(rows, COLUMNS, ["Marked", "Description", "Endpoint"], form=form, quiet="Name" if quiet else "")
 
@@ -146,18 +158,13 @@ def _context_row(context: dict[str, Any], current: str) -> dict[str, Any]:
         "Name": context["Name"],
         "Current": context["Name"] == current,
         "Description": context["Metadata"]["Description"],
-        "Endpoint": context["Endpoints"]["docker"]["Host"],
+        "Endpoint": ",".join(contexts.context_addresses(context)),
     }
 
 
 def _default_context() -> dict[str, Any]:
     host = os.environ.get("SHOAL_HOST") or os.environ.get("DOCKER_HOST") or DEFAULT_HOST
-    description = "SHOAL_HOST, DOCKER_HOST or the local daemon"
-    return {
-        "Name": contexts.DEFAULT_CONTEXT,
-        "Metadata": {"Description": description},
-        "Endpoints": {"docker": {"Host": host}},
-    }
+    return contexts.new_context(contexts.DEFAULT_CONTEXT, [host], "SHOAL_HOST, DOCKER_HOST or the local daemon")
 
 
 def _active_context_name(session: CliSession) -> str:

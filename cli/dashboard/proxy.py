@@ -15,6 +15,7 @@ from cli.api.address import Endpoint
 from cli.api.client import USER_AGENT
 from cli.api.connection import CONNECT_TIMEOUT, tls_context
 from cli.api.errors import ConnectError
+from cli.dashboard.ssh_connector import SshConnector
 from common.api.relay import forwardable_headers, relay_response
 from common.errors import Unavailable, error_from_status
 from common.net.client_middleware import prevent_delete_retry
@@ -92,9 +93,13 @@ async def open_daemon_proxy(endpoint: Endpoint) -> AsyncIterator[DaemonProxy]:
         context = tls_context(endpoint.tls) if endpoint.tls else False
     except (ssl.SSLError, OSError) as error:
         raise ConnectError(f"TLS setup for {endpoint.host} failed: {error}. Check the context's certificates") from None
-    connector = (
-        aiohttp.UnixConnector(endpoint.path, limit=0) if endpoint.path else aiohttp.TCPConnector(ssl=context, limit=0)
-    )
+    connector: aiohttp.BaseConnector
+    if endpoint.ssh is not None:
+        connector = SshConnector(endpoint)
+    elif endpoint.path:
+        connector = aiohttp.UnixConnector(endpoint.path, limit=0)
+    else:
+        connector = aiohttp.TCPConnector(ssl=context, limit=0)
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT)
     async with aiohttp.ClientSession(
         connector=connector, timeout=timeout, auto_decompress=False, middlewares=[prevent_delete_retry]

@@ -53,6 +53,7 @@ class AttachStreamPump:
         try:
             while self._run_once():
                 pass
+            self._connection.check_end_of_stream()
         except (ConnectionError, TimeoutError) as error:
             raise ConnectError(f"lost connection to the daemon: {error.strerror or error}") from None
         finally:

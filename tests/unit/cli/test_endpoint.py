@@ -35,7 +35,7 @@ def test_host_addresses_are_parsed(host: str, expected: Endpoint) -> None:
     assert parse_daemon_address(host) == expected
 
 
-@pytest.mark.parametrize("host", ["ssh://h", "npipe://x", "tcp://h:port", "tcp://h:99999"])
+@pytest.mark.parametrize("host", ["npipe://x", "tcp://h:port", "tcp://h:99999"])
 def test_invalid_host_addresses_are_rejected(host: str) -> None:
     with pytest.raises(CliError, match="invalid address"):
         parse_daemon_address(host)

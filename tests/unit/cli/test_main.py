@@ -125,7 +125,7 @@ def test_tables_show_human_readable_values(
         ("inspect -f {{.Nope}} web", 1, 'no entry for key "Nope"'),
         ("inspect web none", 1, "no such object: none"),
         ("-c nowhere ps", 1, 'context "nowhere" does not exist'),
-        ("-H ssh://x ps", 1, "invalid address"),
+        ("-H ftp://x ps", 1, "invalid address"),
         ("stop", 1, "Missing argument"),
     ],
 )
