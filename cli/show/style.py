@@ -55,8 +55,8 @@ def state_color(text: str) -> str:
 
 _STATE_COLORS = (
     ("red", ("unhealthy", "dead", "failed", "rejected", "orphaned", "down", "unreachable")),
-    ("yellow", ("starting", "restarting", "paused", "pending", "preparing", "drain", "pause")),
-    ("green", ("healthy", "up ", "running", "ready", "active", "reachable", "leader")),
+    ("yellow", ("starting", "restarting", "paused", "deploying", "pending", "preparing", "drain", "pause")),
+    ("green", ("healthy", "up ", "running", "ready", "succeeded", "active", "reachable", "leader")),
     ("dim", ("exited", "created", "shutdown", "complete")),
 )
 

@@ -16,12 +16,20 @@ Contents = dict[str, dict[str, bytes]]  # "secrets" or "configs" → name → da
 SECTIONS = ("secrets", "configs")
 
 
-def read_secrets_and_configs(compose: MergedComposeFiles, only: Collection[str] = ()) -> Contents:
-    """Read all non-external secrets and configs. For a partial deploy, `only` names the services. Raises ComposeError."""
-    return {
-        section: _read_section(compose, section, skippable_secrets_or_configs(compose, section, only))
-        for section in SECTIONS
-    }
+def read_secrets_and_configs(
+    compose: MergedComposeFiles, only: Collection[str] = (), *, skip: Collection[str] = ()
+) -> Contents:
+    """Read all non-external secrets and configs. For a partial deploy, `only` names the services. Raises ComposeError.
+
+    `skip` lists entries to leave out, such as "secrets.key".
+    """
+    contents = {}
+    for section in SECTIONS:
+        skipped = {name for name in compose[section] if f"{section}.{name}" in skip}
+        contents[section] = _read_section(
+            compose, section, skipped | skippable_secrets_or_configs(compose, section, only)
+        )
+    return contents
 
 
 def _read_section(compose: MergedComposeFiles, section: str, skipped: Collection[str]) -> dict[str, bytes]:

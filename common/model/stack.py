@@ -12,6 +12,8 @@ from common.model.shared import Platform
 
 MAX_REVISIONS = 10  # per stack
 MAX_REVISIONS_SIZE = 4 << 20  # total per stack; the current revision may exceed it
+# The statuses of a revision. A superseded revision was replaced before it succeeded or failed.
+DEPLOYING, SUCCEEDED, FAILED, SUPERSEDED = "deploying", "succeeded", "failed", "superseded"
 Project = dict[str, dict[str, dict[str, Any]]]  # section ("services", "networks", …) → name → normalized definition
 
 
@@ -27,6 +29,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
 
     - `images`, `credentials`: pinned images and X-Registry-Auth headers, by service.
     - `contents`: data keyed by secrets.NAME or configs.NAME.
+    - `keep_contents`: the keys of the secrets and configs that keep their data from the current revision.
     - `author`: the deploying USER@HOST.
     - `only`: the services to deploy. Other services, and objects that these do not use, stay unchanged.
     - `keep_networks`: leave existing networks unchanged even if their settings differ.
@@ -42,6 +45,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     project: Project = {}
     images: dict[str, PinnedImage] = {}
     contents: dict[str, bytes] = {}
+    keep_contents: list[str] = []
     credentials: dict[str, str] = msgspec.field(name="Accounts", default_factory=dict)
     author: str = msgspec.field(name="By", default="")
     only: list[str] = []
@@ -59,6 +63,8 @@ class Revision(Spec, frozen=True, kw_only=True):
     """Records one deploy. `contents` references stored secret and config data. `note` names the source of a non-file deploy.
 
     `hostnames` lists the names that need ACME certificates. Earlier releases did not record them.
+
+    `status` and `error` hold the outcome (manager/state/revision_outcome.py). The status is "" for revisions of earlier releases.
     """
 
     number: int
@@ -68,6 +74,8 @@ class Revision(Spec, frozen=True, kw_only=True):
     author: str = msgspec.field(name="By", default="")
     at: datetime = EPOCH
     note: str = ""
+    status: str = ""
+    error: str = ""
     hostnames: list[str] = []
 
 

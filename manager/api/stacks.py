@@ -21,6 +21,7 @@ from manager.api.ports import local_port_owners
 from manager.dispatcher.liveness import current_heartbeat_timing
 from manager.stacks.capacity import add_capacity_errors_to_plan
 from manager.stacks.gitops import disable_gitops_sync, enable_gitops_sync, validate_gitops_settings
+from manager.stacks.history import build_stack_history
 from manager.stacks.one_off import OneOffOptions
 from manager.stacks.plan import DeployPlan, DeployRejected
 from manager.stacks.planner import PlannedDeploy, plan_deploy, plan_one_off
@@ -30,7 +31,13 @@ from manager.stacks.project_directories import (
     describe_removed_foreign_services,
     find_foreign_services,
 )
-from manager.stacks.revisions import deployment_from_revision, find_stack, get_stack_revision, untracked_services
+from manager.stacks.revisions import (
+    deployment_from_revision,
+    find_stack,
+    get_stack_revision,
+    untracked_services,
+    with_kept_contents,
+)
 from manager.stacks.services import VolumeMismatch
 from manager.stacks.teardown import describe_kept_volumes, plan_stack_removal
 from manager.stacks.translate import prepare_deployment
@@ -66,12 +73,16 @@ class StacksApi(Endpoints):
         )
 
     async def inspect(self, request: web.Request) -> web.Response:
-        """Return a stack with its retained revisions, excluding the contents of secrets and configs."""
+        """Return a stack with its retained revisions, excluding the contents of secrets and configs.
+
+        `projects=0` also excludes the revisions' projects.
+        """
         view, name = self._context.view, request.match_info["name"]
         stack, services = find_stack(view, name), len(view.find(Service, "stack", name))
         if stack is None and not services:
             raise NotFound(f"nothing found in stack: {name}", ("stack", name))
-        revisions = stack.revisions if stack else []
+        with_projects = http.query_bool(request, "projects", default=True)
+        revisions = await build_stack_history(view, stack, with_projects=with_projects) if stack else []
         return http.json_response(
             {
                 **_stack_json(stack, name, services),
@@ -90,7 +101,12 @@ class StacksApi(Endpoints):
         prepared = await asyncio.to_thread(
             prepare_deployment, name, replace(body, author=_revision_author(body.author))
         )
-        return await self._plan_or_apply(request, lambda view: plan_deploy(view, prepared, self._context.vault))
+
+        def build(view: StoreView) -> PlannedDeploy:
+            deployment = with_kept_contents(view, name, prepared.deployment, self._context.vault)
+            return plan_deploy(view, prepared._replace(deployment=deployment), self._context.vault)
+
+        return await self._plan_or_apply(request, build)
 
     async def run_one_off(self, request: web.Request) -> web.Response:
         """Create a temporary job from the service in `Only`. The plan's only service step names the job."""

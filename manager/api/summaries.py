@@ -193,6 +193,9 @@ def stack_name_of(service: Service) -> str:
 
 def _format_port(port: PortConfig) -> str:
     published = f"{port.published_port}:" if port.published_port else ""
+    if port.host_ip:
+        address = f"[{port.host_ip}]" if ":" in port.host_ip else port.host_ip
+        published = f"{address}:{published or ':'}"
     return f"{published}{port.target_port}/{port.protocol}"
 
 

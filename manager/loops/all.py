@@ -19,6 +19,7 @@ from manager.loops.orphans import OrphanedTaskLoop
 from manager.loops.reaper import TaskReaper
 from manager.loops.replicated import ReplicatedServiceLoop
 from manager.loops.restart import TaskRestartLoop
+from manager.loops.revision_outcomes import RevisionOutcomeLoop
 from manager.loops.roles import NodeRoleChangeLoop
 from manager.loops.root_rotation import RootCARotationLoop
 from manager.loops.scheduler import Scheduler
@@ -59,6 +60,7 @@ def create_control_loops(
         TaskReaper(),
         OneOffGarbageCollector(),
         StackGarbageCollector(),
+        RevisionOutcomeLoop(),
         RootCARotationLoop(),
         NodeRoleChangeLoop(),
         BlobReplicationLoop(),

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 import msgspec
 from msgspec.structs import replace
 
-from common.errors import Conflict, NotFound
+from common.errors import Conflict, InvalidArgument, NotFound
 from common.model import Deployment, PinnedImage, Revision, Service, Stack
-from common.model.stack import MAX_REVISIONS, MAX_REVISIONS_SIZE
+from common.model.stack import DEPLOYING, FAILED, MAX_REVISIONS, MAX_REVISIONS_SIZE
 from manager.state.revision_contents import content_hmac, stack_content_seal_id
+from manager.state.revision_outcome import RevisionOutcome, record_outcome_before_replacement, with_outcome
 from manager.state.vault import Vault
 from manager.store.base import StoreView
 
@@ -26,7 +27,10 @@ def find_stack(view: StoreView, name: str) -> Stack | None:
 def append_stack_revision(
     view: StoreView, stack: Stack, deployment: Deployment, vault: Vault, note: str, hostnames: Iterable[str]
 ) -> Stack:
-    """Return `stack` with the deployment appended as a new revision, or `stack` itself if the current revision is identical."""
+    """Return `stack` with the deployment appended as a new revision.
+
+    If the current revision is identical, return `stack` itself, unless that revision failed: the deploy then retries it.
+    """
     current = stack.current_revision
     keys = {path: content_hmac(vault.active_cluster_key, stack, data) for path, data in deployment.contents.items()}
     images = {name: _pinned_image(current, deployment, name) for name in deployment.project.get("services", {})}
@@ -38,10 +42,12 @@ def append_stack_revision(
         author=deployment.author,
         at=view.now,
         note=note,
+        status=DEPLOYING,
         hostnames=sorted({*hostnames}),
     )
     if current.number and _without_metadata(current) == _without_metadata(revision):
-        return stack
+        return with_outcome(stack, RevisionOutcome(DEPLOYING)) if current.status == FAILED else stack
+    stack = record_outcome_before_replacement(view, stack)
     new = {key: deployment.contents[path] for path, key in keys.items() if key not in stack.contents}
     contents = {
         **stack.contents,
@@ -70,13 +76,24 @@ def get_stack_revision(stack: Stack, number: int) -> Revision:
 
 
 def deployment_from_revision(stack: Stack, revision: Revision, vault: Vault, by: str) -> Deployment:
-    contents: Mapping[str, bytes] = {
-        path: vault.unseal(stack_content_seal_id(stack, key), stack.contents[key])
-        for path, key in revision.contents.items()
-    }
+    contents = {path: _unseal_content(stack, key, vault) for path, key in revision.contents.items()}
     return Deployment(
-        project=revision.project, images=revision.images, contents=dict(contents), author=by, keep_networks=True
+        project=revision.project, images=revision.images, contents=contents, author=by, keep_networks=True
     )
+
+
+def with_kept_contents(view: StoreView, name: str, deployment: Deployment, vault: Vault) -> Deployment:
+    """Add the deployed data of the secrets and configs in `keep_contents`. Raises InvalidArgument if one is not deployed."""
+    stack, contents = find_stack(view, name), {**deployment.contents}
+    for path in dict.fromkeys(deployment.keep_contents):
+        if stack is None or path not in stack.current_revision.contents:
+            raise InvalidArgument(f"{path} has no deployed content to keep: provide its content")
+        contents[path] = _unseal_content(stack, stack.current_revision.contents[path], vault)
+    return replace(deployment, contents=contents)
+
+
+def _unseal_content(stack: Stack, key: str, vault: Vault) -> bytes:
+    return vault.unseal(stack_content_seal_id(stack, key), stack.contents[key])
 
 
 def untracked_services(view: StoreView, stack: Stack) -> set[str]:

@@ -16,10 +16,14 @@ from worker.host import host
 
 
 class ComposeTextRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """Holds a compose file entered in the dashboard. `name` is the stack name."""
+    """Holds a compose file entered in the dashboard. `name` is the stack name.
+
+    `deployed` lists the stack's existing secrets and configs, such as "secrets.key". They keep their data unless the text provides it.
+    """
 
     name: str
     text: str
+    deployed: list[str] = []
 
 
 def routes(builder: LocalImageBuilder) -> list[web.RouteDef]:
@@ -45,5 +49,5 @@ async def _parse_project(builder: LocalImageBuilder, request: web.Request) -> we
 
     file = await http.read_json(request, ComposeTextRequest)
     async with http.interrupt_on_disconnect(request):
-        deployment = await load_compose_text(builder, file.name, file.text)
+        deployment = await load_compose_text(builder, file.name, file.text, file.deployed)
     return http.json_response({"deployment": replace(deployment, author=caller.current_caller().name)})

@@ -29,7 +29,11 @@ _COLUMNS: Columns = {
     "By": ("BY", lambda r: r.get("By", "")),
     "Services": ("SERVICES", lambda r: str(len(r["Project"]["services"]))),
     "Note": ("NOTE", lambda r: r.get("Note", "")),
+    "Status": ("STATUS", lambda r: r.get("Status") or "unknown"),
+    "Changes": ("CHANGES", lambda r: "; ".join(r.get("Changes") or ())),
+    "Message": ("MESSAGE", lambda r: r.get("Message", "")),
 }
+_DEFAULT_COLUMNS = ["Number", "At", "By", "Services", "Status", "Note", "Changes"]
 _DIFF_COLORS = {"+": "green", "-": "red", "@": "cyan"}
 
 
@@ -38,10 +42,17 @@ _DIFF_COLORS = {"+": "green", "-": "red", "@": "cyan"}
 @name_argument("STACK", required=False, default=None)
 @grammar.pass_session
 def history(session: CliSession, form: str, name: str | None) -> None:
-    """Shows the last 10 revisions, newest first. For a stack that follows a git repository, also shows why a commit failed to deploy."""
+    """Shows the last 10 revisions, newest first, with their status and what they changed.
+
+    For a stack that follows a git repository, also shows why a commit failed to deploy.
+    """
     stack = session.client.get(stack_api_path(require_current_project(session, "STACK") if name is None else name))
     revisions = stack["Revisions"] if "Follow" in stack else _require_revisions(stack)
-    print_list([*reversed(revisions)], _COLUMNS, [*_COLUMNS], form=form)
+    print_list([*reversed(revisions)], _COLUMNS, _DEFAULT_COLUMNS, form=form, trunc=False)
+    for revision in reversed(revisions):
+        if not form and (message := revision.get("Message")):
+            line = f"Revision {revision['Number']} ({revision['Status']}): {message}"
+            grammar.echo(escape_control_chars(line), err=True)
     if follow := stack.get("Follow"):
         grammar.echo(escape_control_chars(f"Following {follow['Path']} in {follow['URL']}"), err=True)
     if error := stack.get("Trouble"):

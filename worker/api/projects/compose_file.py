@@ -6,7 +6,8 @@ import asyncio
 import json
 import os
 import sys
-from asyncio.subprocess import DEVNULL, PIPE
+from asyncio.subprocess import PIPE
+from collections.abc import Sequence
 from pathlib import Path
 
 from common.api.parse import convert_json_object
@@ -23,14 +24,19 @@ _LOAD_TIMEOUT = 60  # seconds for reading the file
 _caller_locks = KeyedLocks()
 
 
-async def load_compose_text(builder: LocalImageBuilder, stack: str, text: str) -> Deployment:
-    """Load a compose file from its text, with no other files available. Raises InvalidArgument listing all errors."""
+async def load_compose_text(
+    builder: LocalImageBuilder, stack: str, text: str, deployed: Sequence[str] = ()
+) -> Deployment:
+    """Load a compose file from its text, with no other files available. Raises InvalidArgument listing all errors.
+
+    The secrets and configs in `deployed` keep their current data unless the text provides it.
+    """
     async with builder.workspace() as directory:
         (directory / COMPOSE_FILE_NAME).write_text(text, encoding="utf-8")
-        return await load_compose_file(directory, COMPOSE_FILE_NAME, stack)
+        return await load_compose_file(directory, COMPOSE_FILE_NAME, stack, deployed)
 
 
-async def load_compose_file(directory: Path, path: str, stack: str) -> Deployment:
+async def load_compose_file(directory: Path, path: str, stack: str, deployed: Sequence[str] = ()) -> Deployment:
     """Load the compose file at `path` under `directory`.
 
     The file cannot refer to anything outside `directory`. Raises InvalidArgument.
@@ -38,10 +44,10 @@ async def load_compose_file(directory: Path, path: str, stack: str) -> Deploymen
     To limit memory use, each caller runs only one parser process at a time.
     """
     async with _caller_locks[caller.current_caller().name or stack]:
-        return await _load_in_child(directory, path, stack)
+        return await _load_in_child(directory, path, stack, deployed)
 
 
-async def _load_in_child(directory: Path, path: str, stack: str) -> Deployment:
+async def _load_in_child(directory: Path, path: str, stack: str, deployed: Sequence[str]) -> Deployment:
     job = {
         "parent": os.getpid(),
         "folder": str(directory),
@@ -51,11 +57,11 @@ async def _load_in_child(directory: Path, path: str, stack: str) -> Deployment:
     }
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "worker.api.projects.reading", json.dumps(job),
-        stdin=DEVNULL, stdout=PIPE, env=child_process_environment(), cwd="/",
+        stdin=PIPE, stdout=PIPE, env=child_process_environment(), cwd="/",
     )  # fmt: skip
     try:
         async with asyncio.timeout(_LOAD_TIMEOUT):
-            output, _ = await process.communicate()
+            output, _ = await process.communicate(json.dumps(deployed).encode())
     except TimeoutError:
         raise InvalidArgument(f"timed out reading {path} after {_LOAD_TIMEOUT} seconds") from None
     finally:

@@ -1,7 +1,8 @@
 """Parses a compose file in a child process: `python -m worker.api.projects.reading '{"parent": pid, "folder": …}'`.
 
 The file is untrusted and can refer to other files by path or symlink, so the process is chrooted to the project directory and
-runs as an unprivileged user. It writes one result to stdout, in the format of worker/images/child.py.
+runs as an unprivileged user. It reads a JSON list of the deployed secrets and configs from stdin, and writes one
+result to stdout, in the format of worker/images/child.py.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ import os
 import resource
 import signal
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 import msgspec
@@ -24,9 +25,10 @@ import yaml
 
 import common.masking
 from common.compose.errors import ComposeError
+from common.compose.names import is_external_resource
 from common.compose.project import translate_project
 from common.composefile.bind_mounts import first_relative_bind_source
-from common.composefile.contents import read_secrets_and_configs
+from common.composefile.contents import SECTIONS, read_secrets_and_configs
 from common.composefile.dotenv import read_dotenv
 from common.composefile.load import MergedComposeFiles, load_compose
 from common.composefile.normalize import apply_profiles, legacy_normalized_services, normalize_project
@@ -49,7 +51,7 @@ _PRELOADED_MODULES = (
 _PRELOADED_ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be", "idna", "punycode")
 
 
-def read_compose_project(path: str, stack: str) -> Deployment:
+def read_compose_project(path: str, stack: str, deployed: Collection[str] = ()) -> Deployment:
     """Return the deployment that `shoal up` would send, without image digests. Raises InvalidArgument with each error's location."""
     env_path = os.path.join(os.path.dirname(path), ".env")
     env = read_dotenv(env_path, {}) if os.path.isfile(env_path) else {}
@@ -62,7 +64,8 @@ def read_compose_project(path: str, stack: str) -> Deployment:
                 "no service is enabled: all services have profiles, and COMPOSE_PROFILES in the project's .env file selects none of them",
             )
         _raise_errors([error for name in compose["services"] for error in _local_only_errors(name, compose)], compose)
-        sections, files = normalize_project(compose), read_secrets_and_configs(compose)
+        kept = _find_kept_contents(compose, {*deployed})
+        sections, files = normalize_project(compose), read_secrets_and_configs(compose, skip=kept)
     except ComposeError as error:
         _raise_errors([error], compose)
         raise
@@ -73,9 +76,25 @@ def read_compose_project(path: str, stack: str) -> Deployment:
     project = {section: dict(entries) for section, entries in sections.items()} | {"services": services}
     _raise_errors(translate_project(stack, project).errors, compose)
     contents = {f"{section}.{name}": data for section, group in files.items() for name, data in group.items()}
+    notes = [f"{key} keeps its deployed content: to replace it, set `content` or use `shoal up`" for key in kept]
     return Deployment(
-        project=project, contents=contents, legacy_services=before, inactive=inactive, notes=compose.warnings
+        project=project,
+        contents=contents,
+        keep_contents=kept,
+        legacy_services=before,
+        inactive=inactive,
+        notes=[*compose.warnings, *notes],
     )
+
+
+def _find_kept_contents(compose: MergedComposeFiles, deployed: Collection[str]) -> list[str]:
+    """Return the keys of the deployed secrets and configs whose data is not in the compose file itself."""
+    entries = {f"{section}.{name}": entry for section in SECTIONS for name, entry in compose[section].items()}
+    return [
+        key
+        for key, entry in entries.items()
+        if key in deployed and entry.get("content") is None and not is_external_resource(entry, key)
+    ]
 
 
 def _raise_errors(errors: Sequence[ComposeError], compose: MergedComposeFiles) -> None:
@@ -130,7 +149,9 @@ def main() -> int:
     _confine(job["folder"])
     die_with_parent(signal.SIGKILL)  # changing the user clears the death signal
     try:
-        result = b'{"ok":' + msgspec.json.encode(read_compose_project(job["path"].lstrip("/"), job["stack"])) + b"}"
+        deployed = json.loads(sys.stdin.buffer.read() or b"[]")
+        deployment = read_compose_project(job["path"].lstrip("/"), job["stack"], deployed)
+        result = b'{"ok":' + msgspec.json.encode(deployment) + b"}"
     except InvalidArgument as error:
         result = _encode_error(error.message)
     except MemoryError:

@@ -1,0 +1,41 @@
+"""Builds the revision history that `shoal stack history` and the dashboard show."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import msgspec
+
+from common.model import Revision, Stack
+from manager.stacks.revision_changes import describe_revision_changes
+from manager.state.revision_outcome import assess_revision
+from manager.store.base import StoreView
+
+
+async def build_stack_history(view: StoreView, stack: Stack, *, with_projects: bool) -> list[dict[str, Any]]:
+    """Return the revisions, oldest first, each with its `Status`, `Message` and `Changes`.
+
+    `Changes` is None if the preceding revision is no longer retained.
+    """
+    outcomes = [assess_revision(view, stack, revision) for revision in stack.revisions]
+    changes = await asyncio.to_thread(_describe_changes, stack.revisions)
+    omitted = ("Error",) if with_projects else ("Error", "Project")
+    return [
+        _fields_json(revision, omitted) | {"Status": outcome.status, "Message": outcome.message, "Changes": lines}
+        for revision, outcome, lines in zip(stack.revisions, outcomes, changes, strict=True)
+    ]
+
+
+def _describe_changes(revisions: list[Revision]) -> list[list[str] | None]:
+    by_number = {revision.number: revision for revision in (Revision(number=0), *revisions)}
+    return [
+        describe_revision_changes(previous, revision) if (previous := by_number.get(revision.number - 1)) else None
+        for revision in revisions
+    ]
+
+
+def _fields_json(revision: Revision, omitted: tuple[str, ...]) -> dict[str, Any]:
+    """Return the revision's JSON fields without copying its project, which can be large."""
+    fields = msgspec.to_builtins(msgspec.structs.replace(revision, project={})) | {"Project": revision.project}
+    return {name: value for name, value in fields.items() if name not in omitted}
