@@ -74,7 +74,8 @@ class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=T
 
     On the ingress network, `ports` are its published ports and `web` its routes. On other networks, `exposed` lists the known ports of
     its tasks. With `scales_from_zero`, a request to a route starts a task and waits for it. `awaits_replacement` means that no
-    task is ready because one is being replaced, so requests wait as well.
+    task is ready because one is being replaced, so requests wait as well. Containers of the same `stack` prefer this
+    service if others have the same alias.
     """
 
     service_id: str
@@ -88,6 +89,7 @@ class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=T
     scales_from_zero: bool = msgspec.field(name="wakes", default=False)
     awaits_replacement: bool = False
     backends: list[Backend] = []
+    stack: str = ""
 
     @property
     def id(self) -> str:

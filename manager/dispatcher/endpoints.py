@@ -55,6 +55,7 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
         scales_from_zero=bool(web) and wakes_on_request(service.spec) and not service.stopped,
         awaits_replacement=is_unavailable and is_replacing_task(view, service),
         backends=backends,
+        stack="" if network.spec.ingress else service.spec.labels.get(STACK_LABEL, ""),
     )
 
 

@@ -53,7 +53,7 @@ class NetworkSandboxSpec(msgspec.Struct, frozen=True, kw_only=True):
 
     If `assigned` is set, the control plane has already allocated the addresses on cluster networks; otherwise this node requests them.
     `privileged` disables anti-spoofing on local networks, since such a container controls the host anyway. `user_namespace` owns the
-    network namespace.
+    network namespace. The services of `stack` take precedence when a name is resolved.
     """
 
     container_id: str
@@ -71,6 +71,7 @@ class NetworkSandboxSpec(msgspec.Struct, frozen=True, kw_only=True):
     assigned: bool = False
     privileged: bool = False
     user_namespace: str = msgspec.field(name="users", default="")
+    stack: str = ""
 
 
 class NetworkSandbox(msgspec.Struct, frozen=True, kw_only=True):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from common.compose.names import STACK_LABEL
 from common.errors import Conflict, NotFound
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.index import ContainerIndex
@@ -33,6 +34,7 @@ def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], user_namesp
         assigned=TASK_LABEL in config.labels,
         privileged=host.privileged,
         user_namespace=user_namespace,
+        stack=config.labels.get(STACK_LABEL, ""),
     )
 
 

@@ -10,6 +10,8 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from common.errors import Conflict
 from common.model import Network
 from common.protocol.wire import Peer, ServiceEndpoint
@@ -75,11 +77,8 @@ class ClusterNetworkManager:
 
     async def _register_network(self, model: Network) -> None:
         existing = self.catalog.get(model.id)
-        if existing and (existing.model.ipam, existing.model.spec, existing.model.vni) == (
-            model.ipam,
-            model.spec,
-            model.vni,
-        ):
+        if existing and _has_same_settings(existing.model, model):
+            existing.model = model
             return
         if existing:
             await self.lifecycle.remove(existing)
@@ -190,3 +189,8 @@ def vips_by_network(endpoints: Iterable[ServiceEndpoint]) -> Mapping[str, Mappin
 def _ready_addresses(endpoint: ServiceEndpoint) -> Backends:
     """Return the addresses of the ready tasks, sorted so that an unchanged set compares equal."""
     return tuple(sorted(backend.address for backend in endpoint.backends if backend.ready and backend.address))
+
+
+def _has_same_settings(old: Network, new: Network) -> bool:
+    """Return whether the networks differ at most in their labels, which a deploy can change while tasks are attached."""
+    return (old.ipam, old.vni, replace(old.spec, labels=new.spec.labels)) == (new.ipam, new.vni, new.spec)

@@ -11,7 +11,7 @@ from typing import Any
 
 from common.protocol.wire import Backend, Peer, ServiceEndpoint
 from worker.network.model.records import NetworkEndpoint, parse_cidr_address
-from worker.network.resolver.names import RECORD_KINDS, dns_records_checksum
+from worker.network.resolver.names import RECORD_KINDS, dns_records_checksum, stack_record_key
 
 RecordChanges = dict[str, dict[str, dict[str, Any]]]  # network → kind → key → value, or None if deleted
 RecordLayer = dict[str, dict[str, dict[str, Any]]]
@@ -54,11 +54,11 @@ class DnsNameTable:
         layer: RecordLayer = {}
         for endpoint in endpoints:
             records = layer.setdefault(endpoint.network_id, {kind: {} for kind in RECORD_KINDS})
-            for name, addresses in _service_names(endpoint):
+            for name, addresses in _with_stack_keys(endpoint, _service_names(endpoint)):
                 merged = records["names"].setdefault(name.lower(), [])
                 merged += [address for address in addresses if address not in merged]
             records["owners"].update(_reverse_records(endpoint))
-            records["targets"].update(_srv_records(endpoint))
+            records["targets"].update(_with_stack_keys(endpoint, _srv_records(endpoint).items()))
             if endpoint.vip:
                 records["vips"][endpoint.vip] = endpoint.service_name
         self._mark_differences(self._services, layer)
@@ -128,6 +128,14 @@ class DnsNameTable:
         if kind == "owners" and (owner := self._owners.get(network, {}).get(key)) is not None:
             return owner
         return next((value for value in layered if value is not None), None)
+
+
+def _with_stack_keys(endpoint: ServiceEndpoint, records: Iterable[tuple[str, Any]]) -> Iterator[tuple[str, Any]]:
+    """Yield each record, and a copy for the service's stack unless the name is unique because it contains the service's full name."""
+    for name, value in records:
+        yield name, value
+        if endpoint.stack and endpoint.service_name not in name.split("."):
+            yield stack_record_key(endpoint.stack, name), value
 
 
 def _endpoint_addresses(endpoint: NetworkEndpoint) -> list[str]:

@@ -36,12 +36,13 @@ class SandboxDnsConfig(msgspec.Struct, frozen=True):
     """Configures DNS for one sandbox.
 
     `zones` are (network ID, name, subnets). `upstreams` are (address, whether to query from the host's namespace). `links` are
-    (network ID, alias, name) and define aliases that only this sandbox sees.
+    (network ID, alias, name) and define aliases that only this sandbox sees. The services of `stack` take precedence.
     """
 
     zones: Sequence[tuple[str, str, Sequence[tuple[str, int]]]]
     upstreams: Sequence[tuple[str, bool]]
     links: Sequence[tuple[str, str, str]] = ()
+    stack: str = ""
 
 
 class DnsResolverCallbacks(msgspec.Struct, frozen=True):
@@ -316,4 +317,5 @@ def _encode_config(config: SandboxDnsConfig) -> Message:
         "zones": [[*zone] for zone in config.zones],
         "upstreams": [[*server] for server in config.upstreams],
         "links": [[*link] for link in config.links],
+        "stack": config.stack,
     }

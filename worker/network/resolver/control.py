@@ -4,8 +4,8 @@
       names    network, kind, changed
       begin    the `names` messages up to `commit` replace all records
       commit
-      serve    id, zones, upstreams, links, and 3 descriptors: UDP, TCP, namespace
-      change   id, zones, upstreams, links
+      serve    id, zones, upstreams, links, stack, and 3 descriptors: UDP, TCP, namespace
+      change   id, zones, upstreams, links, stack
       stop     id
       ready    id, vips
       sync     number, sums: reply with `synced` once all earlier messages are processed
@@ -92,7 +92,7 @@ class DnsControlServer:
                 self._add_sandbox(message)
             case "change":
                 if (client := self._server.clients.get(message["id"])) is not None:
-                    client.configure(message["zones"], message["upstreams"], message["links"])
+                    _configure_client(client, message)
             case "stop":
                 self._server.remove_sandbox(message["id"])
             case "ready":
@@ -111,7 +111,7 @@ class DnsControlServer:
     def _add_sandbox(self, message: Message) -> None:
         udp, tcp, namespace = self._incoming.pop_fds(3)
         client = SandboxDnsClient(message["id"], socket.socket(fileno=udp), socket.socket(fileno=tcp), namespace)
-        client.configure(message["zones"], message["upstreams"], message["links"])
+        _configure_client(client, message)
         self._server.add_sandbox(client)
 
     def _request_vips(self, id: str, vips: list[str]) -> bool:
@@ -151,3 +151,8 @@ class DnsControlServer:
             if self._idle_seconds >= IDLE_EXIT_TIMEOUT:
                 self._loop.stop()
         self._loop.call_later(PRUNE_INTERVAL, self._prune_sandboxes)
+
+
+def _configure_client(client: SandboxDnsClient, message: Message) -> None:
+    client.configure(message["zones"], message["upstreams"], message["links"])
+    client.stack = message.get("stack", "")  # daemons of the previous release do not send it

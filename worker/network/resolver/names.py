@@ -1,7 +1,8 @@
 """Stores the DNS records that the daemon sends to the resolver. It performs no I/O.
 
 Each network has four maps: `names` (name → addresses), `owners` (address → name), `targets` (SRV name → [port, name] of each
-task) and `vips` (VIP → service).
+task) and `vips` (VIP → service). The `names` and `targets` that derive from a service's aliases are also stored under a key
+that includes its stack, because several stacks on one network may use the same alias.
 """
 
 from __future__ import annotations
@@ -64,8 +65,13 @@ class DnsRecordStore:
     def is_vip(self, address: str, zones: Sequence[NetworkDnsZone]) -> bool:
         return any(address in self._records(zone, "vips") for zone in zones)
 
-    def resolve(self, name: str, zones: Sequence[NetworkDnsZone]) -> list[str] | None:
-        """Return the addresses of a lowercase name in all zones, or None if unknown. "name.network" searches only that network."""
+    def resolve(self, name: str, zones: Sequence[NetworkDnsZone], stack: str = "") -> list[str] | None:
+        """Return the addresses of a lowercase name in all zones, or None if unknown. "name.network" searches only that network.
+
+        If a service of `stack` has the name, other owners are ignored, even while that service has no address.
+        """
+        if stack and (own := self.resolve(stack_record_key(stack, name), zones)) is not None:
+            return own
         result: list[str] | None = None
         for zone in zones:
             names = self._records(zone, "names")
@@ -75,11 +81,13 @@ class DnsRecordStore:
                     result = matches if result is None else [*result, *(a for a in matches if a not in result)]
         return result
 
-    def task_addresses(self, name: str, zones: Sequence[NetworkDnsZone]) -> list[str]:
-        return self.resolve("tasks." + name, zones) or []
+    def task_addresses(self, name: str, zones: Sequence[NetworkDnsZone], stack: str = "") -> list[str]:
+        return self.resolve("tasks." + name, zones, stack) or []
 
-    def srv_targets(self, name: str, zones: Sequence[NetworkDnsZone]) -> list[tuple[int, str]] | None:
+    def srv_targets(self, name: str, zones: Sequence[NetworkDnsZone], stack: str = "") -> list[tuple[int, str]] | None:
         """Return (port, task name) for each target of an SRV name such as "_http._tcp.web"."""
+        if stack and (own := self.srv_targets(stack_record_key(stack, name), zones)) is not None:
+            return own
         for zone in zones:
             for candidate in _lookup_candidates(name, zone):
                 if (targets := self._records(zone, "targets").get(candidate)) is not None:
@@ -110,6 +118,10 @@ class DnsRecordStore:
     def _records(self, zone: NetworkDnsZone, kind: str) -> dict[str, Any]:
         records = self._networks.get(zone.id)
         return records[kind] if records is not None else {}
+
+
+def stack_record_key(stack: str, name: str) -> str:
+    return f"{stack.lower()}/{name}"
 
 
 def dns_records_checksum(kinds: dict[str, dict[str, Any]]) -> int:

@@ -40,6 +40,7 @@ class SandboxDnsClient:
     def __init__(self, id: str, udp: socket.socket, tcp: socket.socket, namespace: int) -> None:
         self.id, self.udp, self.tcp, self.namespace = id, udp, tcp, namespace
         self.zones: list[NetworkDnsZone] = []
+        self.stack = ""
         self.links: dict[str, list[tuple[NetworkDnsZone, str]]] = {}
         self.upstreams = UpstreamDnsServers([], namespace)
         self.reachable_vips: set[str] = set()
@@ -129,7 +130,9 @@ class DnsServer:
     def _resolve(self, client: SandboxDnsClient, name: str) -> list[str] | None:
         """Resolve a name through the sandbox's link aliases first, then through its networks."""
         linked = [self._names.resolve(target, [zone]) or [] for zone, target in client.links.get(name, ())]
-        return [address for addresses in linked for address in addresses] or self._names.resolve(name, client.zones)
+        return [address for addresses in linked for address in addresses] or self._names.resolve(
+            name, client.zones, client.stack
+        )
 
     def _non_address_response(self, client: SandboxDnsClient, query: DnsQuery, *, udp: bool) -> bytes | None:
         """Respond to reverse lookups, SRV queries and reserved names. Return None if the query should be forwarded."""
@@ -140,7 +143,7 @@ class DnsServer:
             if self._names.is_in_subnets(address, client.zones):
                 return wire.build_dns_response(query, [], ttl=TTL, rcode=wire.NXDOMAIN, udp=udp)
             return None
-        if (targets := self._names.srv_targets(query.name, client.zones)) is not None:
+        if (targets := self._names.srv_targets(query.name, client.zones, client.stack)) is not None:
             return self._srv_response(client, query, targets, udp=udp)
         if self._names.is_reserved_name(query.name, client.zones):
             return wire.build_dns_response(query, [], ttl=TTL, rcode=wire.NXDOMAIN, udp=udp)
@@ -172,7 +175,7 @@ class DnsServer:
             timer.cancel()
             addresses = self._resolve(client, query.name) or []
             if self._unreachable_vips(client, addresses):
-                addresses = self._names.task_addresses(query.name, client.zones) or addresses
+                addresses = self._names.task_addresses(query.name, client.zones, client.stack) or addresses
             reply(_address_response(query, addresses, udp=udp))
 
         timer = self._loop.call_later(VIP_SETUP_TIMEOUT, finish)

@@ -192,6 +192,32 @@ def test_service_names() -> None:
     assert not synced.names.is_vip("10.0.0.2", [NET])
 
 
+def test_shared_alias_resolves_to_the_service_of_the_own_stack() -> None:
+    def database(stack: str, network: str, *addresses: str) -> ServiceEndpoint:
+        return ServiceEndpoint(
+            service_id=stack,
+            service_name=f"{stack}_db",
+            network_id=network,
+            aliases=["db"],
+            stack=stack,
+            exposed=[PortConfig(target_port=5432, protocol="tcp")],
+            backends=[Backend(task_id=a, node_id="n", slot=1, address=a, ready=True) for a in addresses],
+        )
+
+    synced, zones = SyncedNames(), [NET, OTHER]
+    synced.table.set_services(
+        [database("Shop", "n2", "10.0.1.5"), database("blog", "n1", "10.0.0.5"), database("new", "n1")]
+    )
+    for name in ("db", "tasks.db", "1.db"):
+        assert synced.names.resolve(name, zones, "Shop") == ["10.0.1.5"]
+        assert synced.names.resolve(name, zones, "wiki") == ["10.0.0.5", "10.0.1.5"]
+    assert synced.names.srv_targets("_5432._tcp.db", zones, "Shop") == [(5432, "1.Shop_db.other")]
+    assert synced.names.resolve("blog_db", zones, "Shop") == ["10.0.0.5"]
+    assert synced.names.resolve("db", zones, "new") == [], (
+        "a service without ready tasks must not fall back to another stack"
+    )
+
+
 def test_task_names_resolve_before_the_task_is_ready() -> None:
     """The slot name resolves to a starting task only if no other task in that slot is ready."""
     synced = SyncedNames()
