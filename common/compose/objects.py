@@ -73,6 +73,8 @@ def translate_network(name: str, entry: dict[str, Any], names: StackContext) -> 
             if value
         },
     }
+    if config.get("attachable") is not None:
+        request.setdefault("Attachable", False)  # overrides the default that the planner applies to projects
     if not as_bool(config.get("enable_ipv4", True), f"{where}.enable_ipv4"):
         request["EnableIPv4"] = False
     options = as_labels(config.get("driver_opts"), f"{where}.driver_opts")

@@ -19,16 +19,22 @@ from manager.validation.confinement import check_stack_prefix
 from manager.validation.network import check_network
 
 
-def plan_network(view: StoreView, key: str, request: dict[str, Any], id: str, keep: bool) -> ObjectDeployPlan:
+def plan_network(
+    view: StoreView, key: str, request: dict[str, Any], id: str, keep: bool, compose_mode: bool
+) -> ObjectDeployPlan:
     """Plan one network. `request` is the body of POST /networks/create, and `id` is used if the network is new.
 
     Raises ComposeError if the network belongs to another stack. An existing network with different settings is also an error, unless
     `keep` is set. Errors from `check_network` propagate.
+
+    In `compose_mode`, a new network is attachable by default, as with Docker Compose. An existing one keeps its setting.
     """
     spec = replace(convert_json_object(request, NetworkSpec), scope="swarm")
     step = DeployPlanStep(kind="network", name=spec.name, key=f"networks.{key}", action="keep")
     check_stack_prefix(view, Network, spec.name)
     existing = next(iter(view.find(Network, "name", spec.name)), None)
+    if compose_mode and "Attachable" not in request:
+        spec = replace(spec, attachable=existing is None or existing.spec.attachable)
     if existing is None:
         check_network(view, spec)
         return ObjectDeployPlan(replace(step, action="create"), (PutObject(Network(id=id, spec=spec)),))

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from common.compose.errors import ComposeError
-from common.compose.names import STACK_LABEL
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.ids import random_object_id
 from common.model import Config, Network, PinnedImage, Secret, Service, ServiceSpec, Stack, StackSpec
@@ -148,9 +148,17 @@ class _DeployPlanner:
         self._stack_name, self._deployment, self._vault, self._new_id = name, deployment, vault, ids
         self._start_stopped, self._rerun_exited = start_stopped, rerun_exited
         self._view, self._planned_view = view, UncommittedChangesView(view)
+        compose_mode = any(COMPOSE_MODE_LABEL in spec.labels for spec in services.values())
         for key, request in translated.networks.items():
             self._plan_object(
-                f"networks.{key}", plan_network, self._planned_view, key, request, ids(), deployment.keep_networks
+                f"networks.{key}",
+                plan_network,
+                self._planned_view,
+                key,
+                request,
+                ids(),
+                deployment.keep_networks,
+                compose_mode,
             )
         for section, requests in (("secrets", translated.secrets), ("configs", translated.configs)):
             for key, request in requests.items():

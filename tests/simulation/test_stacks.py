@@ -303,3 +303,18 @@ def test_two_services_swap_their_routes_in_one_deploy() -> None:
         }
         deploy_and_settle(cluster, Deployment(project={"services": services}))
     assert [route.host for route in find_service(cluster, "green").spec.web] == ["live.example.com"]
+
+
+@pytest.mark.parametrize(
+    ("deploy", "network", "expected"),
+    [(RUN_ONCE_DEPLOY, {}, True), (RUN_ONCE_DEPLOY, {"attachable": False}, False), ({}, {}, False)],
+)
+def test_new_project_network_is_attachable_by_default(deploy: Any, network: Any, expected: bool) -> None:
+    cluster = two_node_cluster()
+    services = {"web": {"image": "busybox", "deploy": deploy}}
+    deploy_and_settle(cluster, Deployment(project={"services": services, "networks": {"default": network}}))
+    redeployed = deploy_and_settle(
+        cluster, Deployment(project={"services": {"web": {"image": "busybox", "deploy": RUN_ONCE_DEPLOY}}})
+    )
+    assert [step.action for step in redeployed.plan.steps if step.kind == "network"] == ["keep"]
+    assert [n.spec.attachable for n in cluster.view.find(Network, "name", "shop_default")] == [expected]
