@@ -11,7 +11,9 @@ from cli.service.progress import current_tasks
 
 Service = dict[str, Any]
 # in ServiceHealth's field order
-_HEALTH_KEYS = ("State", "Why", "Wanted", "Ready", "Done", "Running", "Started", "Outdated", "Unapproved")
+_HEALTH_KEYS = (
+    "State", "Why", "Wanted", "Ready", "Done", "Running", "Started", "Outdated", "Unapproved", "DependencyFailed",
+)  # fmt: skip
 DEFAULT_MONITOR_PERIOD = 5.0  # seconds that all tasks must stay up
 
 
@@ -26,6 +28,7 @@ class ServiceHealth(NamedTuple):
     release do not report these two fields.
 
     `awaits_approval` means that the service waits until a user approves the canary of one of its dependencies.
+    `dependency_failed` means that it waits for a dependency that has failed.
     """
 
     state: str
@@ -37,6 +40,7 @@ class ServiceHealth(NamedTuple):
     started: bool = True
     outdated: int = 0
     awaits_approval: bool = False
+    dependency_failed: bool = False
 
     @property
     def is_healthy(self) -> bool:

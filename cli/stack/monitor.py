@@ -8,6 +8,8 @@ from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
+from cli.escape import escape_control_chars
+from cli.flags.grammar import echo
 from cli.service.health import Service, ServiceHealth, fetch_service_health, update_monitor_period
 from cli.show.status_area import StatusLines
 from cli.show.units import humanize_duration
@@ -68,6 +70,7 @@ class DeploymentMonitor:
         while True:
             states = self.poll_health()
             failures = {name: health.failure_reason for name, health in states.items() if health.failure_reason}
+            failures = failures or {name: health.reason for name, health in states.items() if health.dependency_failed}
             failures |= dict.fromkeys(sorted(self._expected_services - states.keys()), "removed during the deployment")
             for name, health in states.items():
                 lines.set_status(name, *self._status_line(name, health, strict=strict))
@@ -91,16 +94,20 @@ class DeploymentMonitor:
     def wait_until_started(self, lines: StatusLines) -> None:
         """Wait until all containers have started, like `docker compose up -d`. Raises CliError if a container cannot start.
 
-        If a service has a persistent problem, such as a missing node, report the problem and stop waiting for that service.
+        That includes a container whose dependency has failed. If a service has a persistent problem, such as a missing node,
+        report the problem and stop waiting for that service.
         """
         while True:
-            pending = {name: health for name, health in self.poll_health().items() if not health.started}
+            states = self.poll_health()
+            pending = {name: health for name, health in states.items() if not health.started}
             for name, health in pending.items():
                 text, color = self._status_line(name, health, strict=True)
                 transient = self._status_age(name) < STATUS_REPORT_INTERVAL and not health.awaits_approval
                 lines.set_status(name, text, color, transient=transient)
             failures = [
-                f"service {name}: {health.failure_reason}" for name, health in pending.items() if health.failure_reason
+                f"service {name}: {health.reason}"
+                for name, health in pending.items()
+                if health.failure_reason or health.dependency_failed
             ]
             stuck = [
                 name
@@ -114,6 +121,9 @@ class DeploymentMonitor:
         lines.finish()
         if failures:
             raise CliError("\n".join(failures))
+        for name, health in states.items():
+            if health.failure_reason:  # for example, an optional dependency
+                echo(f"WARNING: service {name} has failed: {escape_control_chars(health.failure_reason)}", err=True)
 
     def _status_age(self, name: str) -> float:
         """Return the seconds since the service's status last changed."""

@@ -11,12 +11,10 @@ from cli.api.errors import EXIT_DAEMON, ApiError, CliError
 from cli.api.urls import object_path
 from cli.flags.grammar import echo
 from cli.names.containers import task_container_id
-from cli.names.services import Service, service_stack_name
 from cli.run.session import ContainerAttachment, start_failure_exit_code
-from cli.service.health import ServiceHealth, fetch_service_health
+from cli.service.health import fetch_service_health
 from cli.service.progress import LIVE_STATES
 from cli.terminal.attached import AttachOptions
-from common.compose.names import STACK_LABEL
 
 MIN_POLL_INTERVAL, MAX_POLL_INTERVAL = 0.01, 0.5  # seconds
 QUIET_PERIOD = 2.0  # seconds before the reason for a delay is reported
@@ -62,20 +60,12 @@ def _has_run(status: dict[str, Any]) -> bool:
 
 def _report_delay(client: DaemonClient, job: str, reported: str) -> str:
     """Print why the job has not started unless that is `reported`, and return the reason. Raises CliError if it never will."""
-    for service, health in fetch_service_health(client, name=[job]):
+    for _, health in fetch_service_health(client, name=[job]):
         if health.failure_reason:
             raise CliError(f"cannot start the command: {health.reason}", start_failure_exit_code(health.reason.lower()))
-        if _awaits_failed_service(client, service, health):
+        if health.dependency_failed:
             raise CliError(f"cannot start the command: {health.reason}", EXIT_DAEMON)
         if health.reason and health.reason != reported:
             echo(f"{job}: {health.reason}", err=True)
         return health.reason
     raise CliError(f"cannot start the command: its job {job} was removed", EXIT_DAEMON)
-
-
-def _awaits_failed_service(client: DaemonClient, job: Service, health: ServiceHealth) -> bool:
-    """Return whether a dependency has failed. The job's reason then ends with that of the last service in the chain."""
-    if health.state != "troubled":
-        return False
-    others = fetch_service_health(client, label=[f"{STACK_LABEL}={service_stack_name(job)}"])
-    return any(other.failure_reason and health.reason.endswith(other.failure_reason) for _, other in others)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -74,8 +74,8 @@ def with_compose_label(service: Entry, where: str) -> Entry:
     return {**deploy, "labels": {**as_labels(deploy.get("labels"), f"{where}.labels"), COMPOSE_MODE_LABEL: "true"}}
 
 
-def check_dependencies(service: Entry, services: Mapping[str, Entry], where: str) -> None:
-    """Raise ComposeError if the service requires or links to a service that is not defined."""
+def check_dependencies(service: Entry, services: Mapping[str, Entry], disabled: Container[str], where: str) -> None:
+    """Raise ComposeError if the service requires or links to a service that is not defined, or is `disabled` by profiles."""
     links = [link.partition(":")[0] for link in as_str_list(service.get("links"), f"{where}.links")]
     awaited = parse_depends_on(service.get("depends_on"), f"{where}.depends_on")
     required = [name for name, options in awaited.items() if _is_required(options, f"{where}.depends_on.{name}")]
@@ -83,7 +83,13 @@ def check_dependencies(service: Entry, services: Mapping[str, Entry], where: str
         for name in names:
             if name not in services:
                 message = f"service {name!r} is not defined{did_you_mean(name, services)}"
-                raise ComposeError(f"{where}.{key}", message, at=f"{where}.{key}.{name}")
+            elif name in disabled:
+                profile = as_str_list(services[name]["profiles"], f"services.{name}.profiles")[0]
+                optional = ", or set `required: false`" if key == "depends_on" else ""
+                message = f"service {name!r} is not enabled: enable its profile {profile!r}{optional}"
+            else:
+                continue
+            raise ComposeError(f"{where}.{key}", message, at=f"{where}.{key}.{name}")
 
 
 def _is_required(options: Any, where: str) -> bool:

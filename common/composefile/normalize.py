@@ -69,7 +69,7 @@ def apply_profiles(compose: MergedComposeFiles, profiles: str) -> tuple[MergedCo
     services = {name: service for name, service in compose["services"].items() if name not in disabled}
     if compose.compose_mode:
         for name, service in services.items():
-            check_dependencies(service, compose["services"], f"services.{name}")
+            check_dependencies(service, compose["services"], disabled, f"services.{name}")
     return compose.with_services(
         {name: drop_dependencies(service, disabled) for name, service in services.items()}
     ), disabled

@@ -346,7 +346,7 @@ class Dependency(Spec, frozen=True, kw_only=True):
     """Declares a dependency on another service, by its name in the same stack.
 
     `condition` is started, healthy or completed. With `restart`, tasks are replaced whenever the dependency is updated. A
-    dependency that is not `required` may be missing.
+    dependency that is not `required` is skipped if it is missing, is stopped or fails.
     """
 
     service: Plain[str] = ""

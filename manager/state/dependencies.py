@@ -5,13 +5,16 @@ manager/state/health.py explains the wait to users.
 
 from __future__ import annotations
 
+from itertools import islice
+
 from common.model import Service, ServiceSpec, Task
 from common.model.service import Dependency
+from common.model.task import UNHEALTHY_ERROR
 from common.specs.graph import shortest_path
-from manager.state.canary import awaits_approval, is_canary_awaiting_promotion
+from manager.state.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
 from manager.state.runs import awaits_first_run, has_completed_during_current_run
-from manager.state.slots import awaits_dependencies, desired_replicas
-from manager.state.task_counts import count_service_tasks, permanently_finished_tasks
+from manager.state.slots import awaits_dependencies, desired_replicas, is_job
+from manager.state.task_counts import count_service_tasks, keeps_failing, permanently_finished_tasks, tasks_in_phase
 from manager.store.base import StoreView
 from manager.store.indices import qualify_service_name
 
@@ -26,11 +29,31 @@ def resolve_dependency(view: StoreView, service: Service, dependency: Dependency
 
 
 def first_unmet_dependency(view: StoreView, service: Service) -> Dependency | None:
+    """Return a dependency that the service waits for. An optional one is skipped if it is missing, stopped or has failed."""
     for dependency in service.spec.depends_on:
-        target = resolve_dependency(view, service, dependency)
-        if not _is_condition_met(view, target, dependency.condition) if target else dependency.required:
+        target, condition = resolve_dependency(view, service, dependency), dependency.condition
+        if target and _is_condition_met(view, target, condition):
+            continue
+        if dependency.required or (target and not target.stopped and not has_failed_condition(view, target, condition)):
             return dependency
     return None
+
+
+def has_failed_condition(view: StoreView, service: Service, condition: str) -> bool:
+    """Return whether there is no point in waiting for a service that does not satisfy `condition` yet."""
+    if is_update_paused(service) and not awaits_approval(service):
+        return True
+    if any(keeps_failing(service, task) for task in islice(tasks_in_phase(view, service, "delayed"), 1)):
+        return True
+    failed = permanently_finished_tasks(view, service, "failed")
+    if condition == "started":
+        return not all(map(_had_started, failed))
+    if next(failed, None):
+        return True
+    return condition == "healthy" and (
+        any(UNHEALTHY_ERROR in task.status.err for task in tasks_in_phase(view, service, "unhealthy"))
+        or (not is_job(service) and next(permanently_finished_tasks(view, service, "complete"), None) is not None)
+    )
 
 
 def find_dependency_cycle(view: StoreView, spec: ServiceSpec) -> list[str]:

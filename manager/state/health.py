@@ -15,6 +15,7 @@ from manager.state.canary import awaits_approval, is_canary_awaiting_promotion, 
 from manager.state.dependencies import (
     find_dependency_cycle,
     first_unmet_dependency,
+    has_failed_condition,
     has_service_started,
     is_rollout_settled,
     resolve_dependency,
@@ -28,18 +29,23 @@ from manager.state.slots import (
     is_job,
     should_task_run,
     total_completions,
-    uses_compose_restart_delay,
 )
-from manager.state.task_counts import TaskCounts, count_service_tasks, permanently_finished_tasks, tasks_in_phase
+from manager.state.task_counts import (
+    FAILING_THRESHOLD,
+    TaskCounts,
+    count_service_tasks,
+    keeps_failing,
+    permanently_finished_tasks,
+    tasks_in_phase,
+)
 from manager.store.base import StoreView
 from manager.store.indices import slot_key
 
 HEALTHY, CONVERGING, DEGRADED, FAILING, FAILED = "well", "changing", "troubled", "failing", "failed"
-FAILING_THRESHOLD = 3  # consecutive failures before a service counts as failing
-PROMPT_FAILING_THRESHOLD = 11  # the same for the shorter compose restart delay; reached in about the same time
 STABLE_UPTIME = timedelta(seconds=10)  # uptime after which a restart counts as successful
 TASK_CREATION_TIME = timedelta(seconds=10)  # after this time, a global service without tasks has no eligible node
 _AWAITING_APPROVAL = "awaiting approval"  # reported as CONVERGING, with `ServiceHealth.awaits_approval`
+_DEPENDENCY_FAILED = "dependency failed"  # reported as DEGRADED, with `ServiceHealth.dependency_failed`
 _NO_ELIGIBLE_NODE = "no available node satisfies its placement constraints"
 UNKNOWN_REASON = "unknown error"
 _MAX_CHAIN_LENGTH = 20  # the longest dependency chain to follow
@@ -58,6 +64,7 @@ class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
     an update that awaits approval or a failed last run.
 
     `awaits_approval` means that the service cannot converge until a user approves the canary of one of its dependencies.
+    `dependency_failed` means that it waits, possibly through other services, for a condition that a dependency has failed.
     """
 
     state: str
@@ -69,6 +76,7 @@ class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
     started: bool = False
     outdated: int = 0
     awaits_approval: bool = msgspec.field(name="unapproved", default=False)
+    dependency_failed: bool = False
 
 
 def assess_health(view: StoreView, service: Service) -> ServiceHealth:
@@ -100,6 +108,8 @@ def assess_health(view: StoreView, service: Service) -> ServiceHealth:
         has_service_started(view, service),
         counts.outdated,
     )
+    if state == _DEPENDENCY_FAILED:
+        return replace(health, state=DEGRADED, dependency_failed=True)
     return replace(health, state=CONVERGING, awaits_approval=True) if state == _AWAITING_APPROVAL else health
 
 
@@ -156,6 +166,9 @@ def _assess_dependencies(view: StoreView, service: Service) -> Assessment | None
         if target.spec.schedule and dependency.condition == "completed" and not active_job_runs(target):
             hint = f"wait for its next scheduled run, or start one with `shoal service run {target.spec.name}`"
             return DEGRADED, f"{': '.join(waits.values())}: {hint}"
+        if has_failed_condition(view, target, dependency.condition):
+            cause = _describe_failure(view, target)
+            return _DEPENDENCY_FAILED, ": ".join([*waits.values(), cause])
         service = target
     if service.id in waits:
         before = [*waits.values()][: [*waits].index(service.id)]
@@ -170,6 +183,15 @@ def _assess_dependencies(view: StoreView, service: Service) -> Assessment | None
         if state in (HEALTHY, CONVERGING)
         else (DEGRADED, ": ".join([*before, reason]))
     )
+
+
+def _describe_failure(view: StoreView, service: Service) -> str:
+    """Return why a dependency has failed its condition. This ignores its own dependencies, which may form a cycle."""
+    if service.update_status and is_update_paused(service):
+        return summarize_update_failure(service.update_status.message)
+    if failed := next(permanently_finished_tasks(view, service, "failed"), None):
+        return failed.status.err or UNKNOWN_REASON
+    return (_assess_task_errors(view, service) or ("", "it has exited"))[1]
 
 
 def _assess_disruption(view: StoreView, service: Service) -> Assessment | None:
@@ -212,9 +234,7 @@ def _assess_task_errors(view: StoreView, service: Service) -> Assessment | None:
             continue  # the previous task exited successfully
         if UNHEALTHY_ERROR in reason and phase == "unhealthy":
             return FAILED, reason  # it will not be restarted
-        if task.consecutive_restarts >= (
-            PROMPT_FAILING_THRESHOLD if uses_compose_restart_delay(service) else FAILING_THRESHOLD
-        ):
+        if keeps_failing(service, task):
             return FAILING, f"its tasks keep failing: {reason or UNKNOWN_REASON}"
         return (DEGRADED, reason) if reason else (CONVERGING, "last task exited, starting a replacement")
     return None

@@ -17,10 +17,14 @@ from manager.state.slots import (
     restart_policy,
     stable_spec_version,
     total_completions,
+    uses_compose_restart_delay,
 )
 from manager.state.specs import is_version_outdated
 from manager.store.base import StoreView
 from manager.store.indices import slot_key, task_phase_index_keys
+
+FAILING_THRESHOLD = 3  # consecutive failures before a service counts as failing
+PROMPT_FAILING_THRESHOLD = 11  # the same for the shorter compose restart delay; reached in about the same time
 
 
 class TaskCounts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -96,6 +100,12 @@ def permanently_finished_tasks(view: StoreView, service: Service, phase: str) ->
     limited = policy.max_attempts or policy.condition in ("none", "on-failure") or is_job(service)
     final = (task for task in tasks_in_phase(view, service, phase) if limited and not may_restart(service, task))
     return final if is_job(service) else (task for task in final if _is_newest_in_slot(view, task))
+
+
+def keeps_failing(service: Service, task: Task) -> bool:
+    """Return whether the task's slot has been restarted so often in a row that it is unlikely to recover."""
+    threshold = PROMPT_FAILING_THRESHOLD if uses_compose_restart_delay(service) else FAILING_THRESHOLD
+    return task.consecutive_restarts >= threshold
 
 
 def _is_newest_in_slot(view: StoreView, task: Task) -> bool:

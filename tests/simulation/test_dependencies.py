@@ -1,5 +1,6 @@
 """Tests service dependencies at first start, during updates and across leader changes."""
 
+from datetime import timedelta
 from random import Random
 from typing import Any
 
@@ -8,12 +9,14 @@ import pytest
 
 from common.model import SECOND, Service, ServiceMode, ServiceSpec, Task, TaskState, TaskStatus, UpdateConfig
 from common.model.service import Dependency, Replicated, ReplicatedJob, TaskRestartPolicy
-from common.model.task import ContainerStatus
+from common.model.task import UNHEALTHY_ERROR, ContainerStatus
 from manager.loops.all import create_control_loops
 from manager.loops.workqueue import ReconcileQueue
 from manager.state.dependencies import first_unmet_dependency
 from manager.state.health import assess_health, describe_service_wait
+from manager.state.slots import awaits_dependencies, should_task_run
 from manager.state.specs import apply_service_spec
+from manager.state.task_counts import FAILING_THRESHOLD
 from manager.store.base import PutObject
 from manager.store.view import LiveStoreView
 from tests.simulation.cluster import Simulation, template
@@ -106,6 +109,48 @@ def test_optional_dependency_may_be_missing(cluster: Simulation) -> None:
     cluster.create("web", spec("web", dependency("cache", required=False)))
     cluster.work()
     assert task_states(cluster, "web") == ["running"] * 2
+
+
+FAILURES = {
+    "rejected": ("started", TaskStatus(state=TaskState.REJECTED, err="no such image"), "no such image"),
+    "exit code": ("completed", TaskStatus(state=TaskState.FAILED, err="exit 3"), "exit 3"),
+    "exited early": ("healthy", TaskStatus(state=TaskState.COMPLETE), "it has exited"),
+    "unhealthy": ("healthy", TaskStatus(state=TaskState.RUNNING, healthy=False, err=UNHEALTHY_ERROR), UNHEALTHY_ERROR),
+}
+
+
+@pytest.mark.parametrize(("condition", "status", "reason"), FAILURES.values(), ids=FAILURES)
+def test_failed_dependency_blocks_only_services_that_require_it(
+    cluster: Simulation, condition: str, status: TaskStatus, reason: str
+) -> None:
+    cluster.create("cache", spec("cache", replicas=1, condition="none"))
+    cluster.create("optional", spec("optional", dependency("cache", condition, required=False)))
+    cluster.create("required", spec("required", dependency("cache", condition)))
+    cluster.create("indirect", spec("indirect", dependency("required")))
+    cluster.settle()
+    assert first_unmet_dependency(cluster.view, cluster.service("optional"))
+    assert not assess_health(cluster.view, cluster.service("required")).dependency_failed
+    cluster.commit(PutObject(replace(cluster.tasks("cache")[0], status=status)))
+    cluster.work()
+    assert task_states(cluster, "optional") == ["running"] * 2
+    for name in ("required", "indirect"):
+        health = assess_health(cluster.view, cluster.service(name))
+        assert (health.state, health.dependency_failed, health.started) == ("troubled", True, False)
+        assert health.reason.endswith(f": {reason}")
+
+
+def test_optional_dependency_is_skipped_once_it_keeps_failing(cluster: Simulation) -> None:
+    cluster.create("cache", spec("cache", replicas=1))
+    cluster.create("web", spec("web", dependency("cache", "healthy", required=False)))
+    for _ in range(FAILING_THRESHOLD):
+        cluster.settle()
+        cluster.now += timedelta(minutes=1)  # skip the restart delay without running the task
+        cluster.settle()
+        assert awaits_dependencies(cluster.service("web"))
+        (task,) = filter(should_task_run, cluster.tasks("cache"))
+        cluster.commit(PutObject(replace(task, status=TaskStatus(state=TaskState.FAILED, timestamp=cluster.now))))
+    cluster.settle()
+    assert not awaits_dependencies(cluster.service("web"))
 
 
 def test_started_condition_is_met_before_healthy_condition(cluster: Simulation) -> None:

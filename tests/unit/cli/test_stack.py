@@ -226,6 +226,28 @@ def test_detached_up_returns_once_containers_have_started(
     assert now[0] == seconds
 
 
+@pytest.mark.parametrize("required", [True, False])
+def test_detached_up_fails_only_if_a_failed_dependency_is_required(
+    required: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
+    counts = {"Wanted": 1, "Ready": 0, "Done": 0}
+    blocked = {"State": "troubled", "Why": "waiting for migrate: exit 1", "Started": False, "DependencyFailed": True}
+    states = {
+        "shop_migrate": {"State": "failed", "Why": "exit 1"},
+        "shop_web": blocked if required else {"State": "changing", "Why": ""},
+    }
+    services = [{"Spec": {"Name": name}, "Health": counts | health} for name, health in states.items()]
+    client: Any = SimpleNamespace(get=lambda *_, **__: services)
+    steps = [{"Kind": "service", "Name": name, "Action": "create"} for name in states]
+    monitor = DeploymentMonitor(client, {"Name": "shop", "Steps": steps})
+    if required:
+        with pytest.raises(CliError, match="service web: waiting for migrate: exit 1"):
+            monitor.wait_until_started(StatusLines(()))
+    else:
+        monitor.wait_until_started(StatusLines(()))
+        assert "WARNING: service migrate has failed: exit 1" in capsys.readouterr().err
+
+
 def test_up_does_not_wait_for_the_approval_of_a_dependency(capsys: pytest.CaptureFixture[str]) -> None:
     health = {
         "State": "changing",

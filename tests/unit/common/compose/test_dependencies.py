@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from common.compose.project import translate_project
-from common.composefile.load import load_compose
+from common.composefile.load import MergedComposeFiles, load_compose
 from common.composefile.normalize import LocalNode, apply_profiles, normalize_project
 from common.errors import InvalidArgument
 
@@ -85,6 +85,18 @@ def test_misspelled_dependency_is_rejected_only_in_projects(tmp_path: Path, key:
     with pytest.raises(InvalidArgument, match=rf"services.a.{key}: service 'bd' is not defined: did you mean 'db'\?"):
         apply_profiles(load_compose(path, {}, compose_mode=True), "")
     apply_profiles(load_compose(path, {}), "")
+
+
+def test_project_rejects_required_dependency_in_inactive_profile(tmp_path: Path) -> None:
+    def load(required: bool) -> MergedComposeFiles:
+        services = f"a: {{image: x, depends_on: {{b: {{required: {required}}}}}}}, b: {{image: x, profiles: [dev]}}"
+        (tmp_path / "compose.yaml").write_text(f"services: {{{services}}}")
+        return load_compose([str(tmp_path / "compose.yaml")], {}, compose_mode=True)
+
+    with pytest.raises(InvalidArgument, match="service 'b' is not enabled: enable its profile 'dev'"):
+        apply_profiles(load(required=True), "")
+    assert apply_profiles(load(required=True), "dev")[1] == []
+    assert apply_profiles(load(required=False), "")[1] == ["b"]
 
 
 def test_relative_bind_mount_pins_service_to_local_node(tmp_path: Path) -> None:
