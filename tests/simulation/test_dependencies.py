@@ -148,7 +148,7 @@ def test_optional_dependency_is_skipped_once_it_keeps_failing(cluster: Simulatio
         cluster.settle()
         assert awaits_dependencies(cluster.service("web"))
         (task,) = filter(should_task_run, cluster.tasks("cache"))
-        cluster.commit(PutObject(replace(task, status=TaskStatus(state=TaskState.FAILED, timestamp=cluster.now))))
+        cluster.commit(PutObject(replace(task, status=TaskStatus(state=TaskState.REJECTED, timestamp=cluster.now))))
     cluster.settle()
     assert not awaits_dependencies(cluster.service("web"))
 
