@@ -19,6 +19,7 @@ from typing import NamedTuple
 from common.errors import ShoalError
 from common.host import kernel_limits, requirements
 from common.settings import DEFAULT_GROUP
+from shoal.install import docker_shim
 
 UNIT_FILE = Path("/etc/systemd/system/shoald.service")
 SYSCTL_FILE = Path("/etc/sysctl.d/10-shoal.conf")  # sorts early, so that other files override it
@@ -50,6 +51,8 @@ def plan_install() -> Iterator[SetupStep]:
             yield _command_step("systemctl", "disable", "--now", "haproxy.service")  # shoald runs its own HAProxy
     if not _has_group():
         yield _command_step("groupadd", "--system", DEFAULT_GROUP)
+    if docker_shim.is_docker_missing():
+        yield SetupStep(f"write {docker_shim.SHIM_FILE}, for `docker -H ssh://`", docker_shim.install_shim)
     if SYSTEMD_RUN_DIR.is_dir():
         yield from _kernel_limit_steps()
         text = render_systemd_unit(shoald_path())
@@ -67,6 +70,8 @@ def plan_uninstall() -> Iterator[SetupStep]:
         yield _command_step("systemctl", "daemon-reload")
     if SYSCTL_FILE.exists():
         yield SetupStep(f"remove {SYSCTL_FILE}", SYSCTL_FILE.unlink)
+    if docker_shim.is_shim_installed():
+        yield SetupStep(f"remove {docker_shim.SHIM_FILE}", docker_shim.SHIM_FILE.unlink)
     if _has_group():
         yield _command_step("groupdel", DEFAULT_GROUP)
 

@@ -10,7 +10,7 @@ import pytest
 from common.errors import InvalidArgument
 from common.host import kernel_limits, requirements
 from common.settings import DaemonSettings
-from shoal.install import command, steps
+from shoal.install import command, docker_shim, steps
 
 PACKAGES = Path(__file__).parents[3] / "packaging/apt.txt"
 
@@ -26,6 +26,7 @@ class FakeMachine:
         monkeypatch.setenv("PATH", str(self.bin_dir))
         monkeypatch.setattr(steps, "UNIT_FILE", self.unit)
         monkeypatch.setattr(steps, "SYSCTL_FILE", folder / "etc/sysctl.d/10-shoal.conf")
+        monkeypatch.setattr(docker_shim, "SHIM_FILE", folder / "local/docker")
         monkeypatch.setattr(kernel_limits, "SYSCTL_DIR", folder / "sys")
         for limit in kernel_limits.KERNEL_LIMITS:
             limit.path.parent.mkdir(parents=True, exist_ok=True)
@@ -83,6 +84,26 @@ def test_setup_installs_the_service_and_remove_uninstalls_it(machine: FakeMachin
     assert command.main(["--remove", "--yes"]) == 0
     assert machine.calls[-3:] == ["systemctl disable --now shoald.service", "systemctl daemon-reload", "groupdel shoal"]
     assert not machine.unit.exists()
+
+
+def test_docker_shim_is_installed_and_removed_if_docker_is_missing(machine: FakeMachine) -> None:
+    machine.add_commands("conmon", "crun", "git")
+    assert command.main(["--yes"]) == 0
+    assert "dial-stdio" in docker_shim.SHIM_FILE.read_text()
+    assert command.main(["--remove", "--yes"]) == 0
+    assert not docker_shim.SHIM_FILE.exists()
+
+
+@pytest.mark.parametrize("directory", ["bin", "local"])
+def test_real_docker_is_never_hidden_replaced_or_removed(machine: FakeMachine, tmp_path: Path, directory: str) -> None:
+    machine.add_commands("conmon", "crun", "git")
+    docker = tmp_path / directory / "docker"
+    docker.parent.mkdir(exist_ok=True)
+    docker.write_bytes(b"\x7fELF\xff")
+    docker.chmod(0o755)
+    for arguments in (["--yes"], ["--remove", "--yes"]):
+        assert command.main(arguments) == 0
+        assert {path: path.read_bytes() for path in tmp_path.glob("*/docker")} == {docker: b"\x7fELF\xff"}
 
 
 def test_kernel_limits_are_raised_but_never_lowered(machine: FakeMachine, capsys: pytest.CaptureFixture[str]) -> None:
