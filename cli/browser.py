@@ -10,6 +10,6 @@ from threading import Thread
 
 def open_browser(url: str) -> None:
     """Open a URL, unless there is no graphical display: a text-mode browser would take over the terminal."""
-    if sys.platform == "darwin" or os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY"):
+    if sys.platform in ("darwin", "win32") or os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY"):
         # Some launchers block until the browser is closed.
         Thread(target=webbrowser.open, args=(url,), daemon=True).start()

@@ -55,6 +55,10 @@ def main() -> int:
         from cli.commands.completion import run_shell_completion
 
         return run_shell_completion(options)
+    if sys.platform == "win32":
+        from cli.terminal.windows_console import enable_terminal_output
+
+        enable_terminal_output()
     args = sys.argv[1:]
     if not {"-D", "--debug"} & set(args):
         sys.excepthook = _report_internal_error

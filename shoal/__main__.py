@@ -46,6 +46,9 @@ def _escape_unencodable_output() -> None:
 def daemon() -> int:
     """Run the `shoald` node daemon, or `shoald setup`, which prepares the host for it."""
     _escape_unencodable_output()
+    if sys.platform != "linux":
+        sys.stderr.write("shoald: the daemon requires Linux: run it on a server, in a Lima VM or in WSL\n")
+        return 1
     if sys.argv[1:2] == ["setup"]:
         from shoal.install.command import main as setup
 

@@ -102,7 +102,7 @@ def connect_to_daemon(endpoint: Endpoint, timeout: float | None = None) -> Daemo
         tunnel.sock.settimeout(timeout)
         return DaemonConnection(tunnel.sock, endpoint, tunnel)
     try:
-        sock = _connect_unix(endpoint.path) if endpoint.path else _connect_tcp(endpoint)
+        sock = connect_unix_socket(endpoint.path) if endpoint.path else _connect_tcp(endpoint)
     except OSError as error:
         raise ConnectError(_describe_connect_error(endpoint, error)) from None
     sock.settimeout(timeout)
@@ -131,10 +131,10 @@ def _describe_connect_error(endpoint: Endpoint, error: OSError) -> str:
     return f"Cannot connect to the Shoal daemon at {endpoint.url}: {error.strerror or error}. {hint}"
 
 
-def _connect_unix(path: str) -> plain_socket:
+def connect_unix_socket(path: str) -> plain_socket:
     """Connect to a UNIX socket without importing `socket`, which is slow to load."""
-    if not hasattr(_socket, "AF_UNIX"):
-        raise OSError("this system has no UNIX sockets")
+    if sys.platform == "win32":
+        raise OSError("Python on Windows has no UNIX sockets")
     sock = plain_socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
     try:
         sock.connect(path)

@@ -11,6 +11,13 @@ from typing import IO
 _READ_SIZE = 64 * 1024
 
 
+def bridge_descriptor(descriptor: int) -> socket.socket:
+    """Return a socket that yields the data of a file descriptor."""
+    reader, writer = socket.socketpair()
+    start_copy_to_socket(open(descriptor, "rb", buffering=0, closefd=False), writer)  # noqa: SIM115
+    return reader
+
+
 def start_copy_to_socket(source: IO[bytes], target: socket.socket) -> None:
     """Copy in the background until `source` ends or `target` fails, then close both."""
 

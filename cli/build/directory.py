@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 from cli.api.errors import CliError
 from cli.copy.pack import tar_member
+from cli.local_files import to_posix_path
 from common.errors import InvalidArgument
 from common.fs.dockerignore import IgnoreMatcher, decode_dockerignore, parse_dockerignore
 
@@ -55,6 +56,7 @@ class BuildContextDirectory:
         relative = os.path.relpath(
             os.path.join(os.path.realpath(os.path.dirname(path)), os.path.basename(path)), self.root
         )
+        relative = to_posix_path(relative)
         if relative.startswith("../"):
             self._external_dockerfile = _read_file(path)
         else:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import stat
 import time
+from _socket import gethostname
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
@@ -16,6 +17,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.response import DaemonResponse
 from cli.build.directory import BuildContextDirectory
+from cli.local_files import archive_permissions, open_scanned_file
 from common.protocol.context_transfer import (
     BUILD_PATH,
     encode_file_listing_entry,
@@ -62,7 +64,7 @@ class IncrementalBuildContext:
 
     def _add_entry(self, path: str, name: str, mode: int = 0) -> None:
         status, link = os.lstat(path), ""
-        mode = mode or status.st_mode
+        mode = mode or archive_permissions(status.st_mode)
         if stat.S_ISREG(mode):
             first = (
                 self._hard_link_names.setdefault((status.st_dev, status.st_ino), name) if status.st_nlink > 1 else name
@@ -71,7 +73,8 @@ class IncrementalBuildContext:
                 link = first
             elif status.st_size:
                 self._content_indexes.append(len(self._paths))
-                self._total_size += min(status.st_size, 512 * status.st_blocks)  # archives omit sparse holes
+                allocated = 512 * getattr(status, "st_blocks", status.st_size)  # missing on Windows
+                self._total_size += min(status.st_size, allocated)  # archives omit sparse holes
         elif stat.S_ISDIR(mode):
             self._listed_directories.add(name)
         elif stat.S_ISLNK(mode):
@@ -83,7 +86,7 @@ class IncrementalBuildContext:
         self, client: DaemonClient, query: Mapping[str, Any], headers: Mapping[str, str]
     ) -> DaemonResponse | None:
         """Start the build, or return None if the daemon does not support incremental contexts. Raises CliError."""
-        name = f"{self._directory.root} on {os.uname().nodename}"
+        name = f"{self._directory.root} on {gethostname()}"
         query = {**query, "folder": name.encode(errors="backslashreplace").decode()}
 
         def send(numbers: Collection[int]) -> DaemonResponse:
@@ -125,12 +128,9 @@ def _file_chunks(index: int, path: str) -> Iterator[bytes]:
 
     Since the scan, the file may have been replaced by a symlink or a FIFO, and it may keep growing.
     """
-    fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
-    try:
-        remaining = os.fstat(fd).st_size
-        while remaining > 0 and (data := os.read(fd, min(remaining, _CHUNK_SIZE))):
+    with open(path, "rb", buffering=0, opener=open_scanned_file) as file:
+        remaining = os.fstat(file.fileno()).st_size
+        while remaining > 0 and (data := file.read(min(remaining, _CHUNK_SIZE))):
             remaining -= len(data)
             yield encode_transfer_chunk(index, data)
-    finally:
-        os.close(fd)
     yield encode_transfer_chunk(index, b"")

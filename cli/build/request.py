@@ -103,7 +103,7 @@ def _read_secret(id: str, path: str, variable: str) -> bytes:
     if variable:
         if variable not in os.environ:
             raise ValueError(f"environment variable {variable} for secret {id!r} is not set")
-        return os.environb[variable.encode()]
+        return os.fsencode(os.environ[variable])
     try:
         with open(path, "rb") as file:
             data = file.read(_MAX_SECRET_SIZE + 1)

@@ -11,12 +11,12 @@ import socket
 import subprocess
 import threading
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from cli.api.client import DaemonClient
-from cli.api.connection import DaemonConnection
+from cli.api.connection import DaemonConnection, connect_unix_socket
 from cli.api.errors import CliError
 
 _AGENT_PATH = "/shoal/v1/build/agent"
@@ -46,6 +46,8 @@ def forward_ssh_agents(client: DaemonClient, build_id: str, agents: Iterable[Ssh
 
 def _agent_socket_path(id: str, paths: tuple[str, ...], stack: ExitStack) -> str:
     """Return the path of the agent's socket, starting an agent if `paths` are key files."""
+    if not hasattr(socket, "AF_UNIX"):
+        raise CliError(f"cannot forward SSH agent {id} from Windows: run the build in WSL")
     if not paths:
         if not (path := os.environ.get("SSH_AUTH_SOCK")):
             raise CliError(f"no SSH agent for {id}: start one and set SSH_AUTH_SOCK, or specify a key with {id}=PATH")
@@ -120,8 +122,7 @@ class _AgentForwarder:
                     self._connections.discard(connection)
 
     def _relay(self, connection: DaemonConnection, data: bytes) -> None:
-        with socket.socket(socket.AF_UNIX) as agent:
-            agent.connect(self._path)
+        with closing(connect_unix_socket(self._path)) as agent:
             responder = threading.Thread(target=_relay_responses, args=(agent, connection), daemon=True)
             responder.start()
             while data:
@@ -131,7 +132,7 @@ class _AgentForwarder:
             responder.join()
 
 
-def _relay_responses(agent: socket.socket, connection: DaemonConnection) -> None:
+def _relay_responses(agent: socket.SocketType, connection: DaemonConnection) -> None:
     with suppress(CliError, OSError):
         while data := agent.recv(1 << 16):
             connection.send(data)

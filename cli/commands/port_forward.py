@@ -20,6 +20,7 @@ from cli.session import CliSession
 from cli.terminal.pump import AttachStreamPump
 
 MAX_PORT = 65535
+_INTERRUPT_CHECK_INTERVAL = 0.5  # seconds; on Windows, Ctrl-C does not interrupt select
 
 
 class PortMapping(NamedTuple):
@@ -60,7 +61,7 @@ def port_forward(session: CliSession, address: str, name: str, ports: tuple[str,
             host = f"[{address}]" if ":" in address else address
             grammar.echo(f"Forwarding {host}:{listener.getsockname()[1]} to {name}:{remote}")
         while True:
-            for listener in select.select([*listeners], [], [])[0]:
+            for listener in select.select([*listeners], [], [], _INTERRUPT_CHECK_INTERVAL)[0]:
                 try:
                     local = listener.accept()[0]
                 except ConnectionError:
@@ -102,7 +103,7 @@ class PortForwarder:
         with local, suppress(OSError):  # the local client disconnected
             local.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             try:
-                AttachStreamPump(self._connect(port), stdin=local.fileno(), stdout=local.fileno()).run()
+                AttachStreamPump(self._connect(port), stdin=local, stdout=local).run()
             except CliError as error:
                 grammar.echo(error.message, err=True)
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 from cli.api.errors import CliError, SilentExit
 from cli.flags import grammar
 from cli.flags.grammar import command
@@ -14,6 +16,10 @@ if TYPE_CHECKING:
     from cli.trust.stores import TrustStore
 
 LOCAL_CA_PATH = "/shoal/v1/web/authority"
+_MANUAL_TRUST_COMMANDS = {
+    "darwin": "sudo security add-trusted-cert -d -k /Library/Keychains/System.keychain shoal.pem",
+    "win32": "certutil -user -addstore Root shoal.pem",
+}
 COLUMNS: Columns = {
     "Store": ("STORE", lambda result: result.store),
     "Place": ("LOCATION", lambda result: result.path),
@@ -51,6 +57,11 @@ def trust(session: CliSession, remove: bool, show: bool, form: str) -> None:
     if show:
         print(pem, end="")
         return
+    if manual_command := _MANUAL_TRUST_COMMANDS.get(sys.platform):
+        raise CliError(
+            "Shoal cannot change this system's trust store. To add the CA, run `shoal web trust --print >shoal.pem`, then "
+            f"`{manual_command}`. To remove it, use the system's certificate manager"
+        )
     stores: list[TrustStore] = [
         *filter(None, [find_system_trust_store()]),
         *find_browser_trust_stores(find_browser_owner()),

@@ -141,7 +141,7 @@ def _write_context_file(path: str, data: bytes) -> None:
     try:
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
         with os.fdopen(descriptor, "wb") as file:
-            os.fchmod(descriptor, 0o600)
+            os.chmod(path, 0o600)  # the file may have existed
             file.write(data)
     except OSError as error:
         raise CliError(

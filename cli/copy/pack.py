@@ -9,6 +9,7 @@ import tarfile
 from collections.abc import Iterator
 
 from cli.api.errors import CliError
+from cli.local_files import archive_permissions, open_scanned_file
 from common.fs import sparse_files
 
 CHUNK_SIZE = 256 * 1024
@@ -42,22 +43,18 @@ def tar_member(archive: tarfile.TarFile, path: str, name: str, *, keep_owner: bo
     if stat.S_ISSOCK(os.lstat(path).st_mode):
         return
     info = archive.gettarinfo(path, name)
+    info.mode = archive_permissions(info.mode)
     if not keep_owner:
         info.uid, info.gid, info.uname, info.gname = 0, 0, "", ""
         info.mtime = int(info.mtime)
     yield from _entry_chunks(path, info)
 
 
-def _open_nofollow(path: str, flags: int) -> int:
-    """Open a file without following symlinks, in case the file was replaced by one after the stat call."""
-    return os.open(path, flags | os.O_NOFOLLOW)
-
-
 def _entry_chunks(path: str, info: tarfile.TarInfo) -> Iterator[bytes]:
     if not info.isreg():
         yield info.tobuf(tarfile.PAX_FORMAT)
         return
-    with open(path, "rb", buffering=0, opener=_open_nofollow) as file:
+    with open(path, "rb", buffering=0, opener=open_scanned_file) as file:
         segments = sparse_files.find_data_segments(file.fileno(), info.size)
         yield info.tobuf(tarfile.PAX_FORMAT) if segments is None else _sparse_header(info, segments)
         for offset, length in [(0, info.size)] if segments is None else segments:
@@ -74,8 +71,9 @@ def _sparse_header(info: tarfile.TarInfo, segments: sparse_files.Segments) -> by
 
 
 def _read_range(path: str, fd: int, position: int, end: int) -> Iterator[bytes]:
+    os.lseek(fd, position, os.SEEK_SET)
     while position < end:
-        chunk = os.pread(fd, min(end - position, CHUNK_SIZE), position)
+        chunk = os.read(fd, min(end - position, CHUNK_SIZE))
         if not chunk:
             raise CliError(f"cannot read {path}: the file was truncated during the copy")
         position += len(chunk)

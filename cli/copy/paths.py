@@ -11,6 +11,7 @@ import os
 from typing import NamedTuple
 
 from cli.api.errors import CliError
+from cli.local_files import to_posix_path
 
 
 class CopyPath(NamedTuple):
@@ -39,9 +40,9 @@ class CopyDestination(NamedTuple):
 
 
 def parse_copy_path(text: str) -> CopyPath:
-    """Parse a `cp` argument. "web:/etc" is in a container; "./a:b", "/a:b" and paths without a colon are local."""
-    if text == "-" or text.startswith(("/", ".")) or ":" not in text:
-        return CopyPath("", text)
+    """Parse a `cp` argument. "web:/etc" is in a container; "./a:b", "/a:b", Windows' "C:/a" and paths without a colon are local."""
+    if text == "-" or text.startswith(("/", ".")) or os.path.isabs(text) or ":" not in text:
+        return CopyPath("", to_posix_path(text))
     container, _, path = text.partition(":")
     return CopyPath(container, path if path.startswith("/") else f"/{path}")
 
@@ -53,7 +54,7 @@ def copies_directory_contents(path: str) -> bool:
 
 def resolve_copy_destination(source: str, is_dir: bool, target: str, kind: PathExistence) -> CopyDestination:
     """Apply the rules in the module docstring. Raises CliError if they forbid the copy."""
-    clean = os.path.normpath(target)
+    clean = to_posix_path(os.path.normpath(target))
     if kind.exists and kind.is_dir:
         return CopyDestination(clean, "" if is_dir and copies_directory_contents(source) else base_name(source))
     if kind.exists and is_dir:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
+import posixpath
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
@@ -67,7 +67,7 @@ def follow_container_symlink(client: DaemonClient, source: CopyPath) -> CopyPath
 
 
 def _resolve_link(source: CopyPath, link: str) -> CopyPath:
-    return source._replace(path=os.path.normpath(os.path.join(os.path.dirname(source.path.rstrip("/")), link)))
+    return source._replace(path=posixpath.normpath(posixpath.join(posixpath.dirname(source.path.rstrip("/")), link)))
 
 
 def download_archive(

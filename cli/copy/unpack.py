@@ -9,6 +9,7 @@ from __future__ import annotations
 import copy
 import io
 import os
+import sys
 import tarfile
 from collections.abc import Iterator
 from contextlib import suppress
@@ -118,12 +119,12 @@ class _TarExtractor:
         """Set a directory's permissions and times, after its contents have been extracted."""
         target = os.path.join(self._root, member.name)
         self._check_within_root(target, member.name)
-        if self._preserve_owners:
+        if sys.platform != "win32" and self._preserve_owners:
             os.chown(target, member.uid, member.gid)
         os.chmod(target, member.mode & 0o7777)
         os.utime(target, (member.mtime, member.mtime))
 
     def _check_within_root(self, path: str, name: str) -> None:
         real = os.path.realpath(path)
-        if real != self._root and not real.startswith(self._root.rstrip("/") + "/"):
+        if real != self._root and not real.startswith(os.path.join(self._root, "")):
             raise CliError(f"unsafe archive from the container: {name!r} escapes {self._root} through a link")

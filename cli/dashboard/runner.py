@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import signal
+import sys
 from collections.abc import Mapping
 from functools import partial
 
@@ -23,8 +24,6 @@ from cli.stack.request import add_user_and_registry_auth
 from common.aio import asyncio311
 from common.errors import Unavailable
 from common.web import dashboard
-
-_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 def run_dashboard(endpoint: Endpoint, client: DaemonClient, name: str, port: int, *, browser: bool) -> None:
@@ -57,8 +56,9 @@ async def _serve(
     endpoint: Endpoint, client: DaemonClient, files: Mapping[str, bytes], session: Json, port: int, *, browser: bool
 ) -> None:
     loop, stopped = asyncio.get_running_loop(), asyncio.Event()
-    for signum in _STOP_SIGNALS:
-        loop.add_signal_handler(signum, stopped.set)
+    if sys.platform != "win32":  # there, Ctrl-C cancels this task
+        for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            loop.add_signal_handler(signum, stopped.set)
     async with open_daemon_proxy(endpoint) as daemon:
         server = DashboardServer(
             daemon,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import posixpath
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
@@ -11,6 +12,7 @@ from cli.build.directory import DOCKERIGNORE, read_dockerignore
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import COMPOSE_FILE_NAMES, ComposeProject
 from cli.flags import grammar
+from cli.local_files import to_posix_path
 from cli.stack.build_config import ServiceImageBuild, plan_builds
 from common.compose.develop import REBUILD, SYNC_EXEC, DevelopWatchRule, parse_watch_rules
 from common.compose.errors import ComposeError
@@ -41,7 +43,7 @@ class FileWatchRule(NamedTuple):
         target = self.trigger.target
         if path == self.root and target.endswith("/"):
             target += os.path.basename(path)
-        return os.path.normpath(f"/{target}/{path[len(self.root) :]}").strip("/")
+        return posixpath.normpath(f"/{target}/{path[len(self.root) :]}").strip("/")
 
 
 def load_watch_rules(project: ComposeProject, *, builds: bool = True) -> list[FileWatchRule]:
@@ -67,13 +69,13 @@ def _resolve_trigger(
 ) -> Iterator[FileWatchRule]:
     """Yield the rule for a trigger, or nothing if the path to sync is already bind-mounted. Raises ComposeError."""
     _check_trigger(trigger, build, builds=builds)
-    root = os.path.realpath(compose.resolve_path(trigger.path))
+    root = _real_path(compose.resolve_path(trigger.path))
     if trigger.syncs_files and any(
         _is_within(root, source) for source in _bind_mount_sources(compose["services"][name], compose, name)
     ):
         grammar.echo(f"Ignoring {trigger.where}: {trigger.path} is already bind-mounted into the container", err=True)
         return
-    context = os.path.realpath(build.sources.location) if build and os.path.isdir(build.sources.location) else ""
+    context = _real_path(build.sources.location) if build and os.path.isdir(build.sources.location) else ""
     dockerfile = build.sources.dockerfile if build else ""
     excluded = [IgnorePatterns(root, "\n".join(trigger.ignore))]
     if context:
@@ -108,7 +110,7 @@ def _project_definition_files(compose: MergedComposeFiles, context: str, dockerf
         compose.resolve_path(str(secret["file"])) for secret in compose["secrets"].values() if secret.get("file")
     ]
     paths = (*files, *secrets, dockerfile, os.path.join(context, DOCKERIGNORE))
-    return compose.files | {os.path.realpath(path) for path in paths if path}
+    return {_real_path(path) for path in (*compose.files, *paths) if path}
 
 
 def _bind_mount_sources(service: dict[str, Any], compose: MergedComposeFiles, name: str) -> Iterator[str]:
@@ -116,7 +118,11 @@ def _bind_mount_sources(service: dict[str, Any], compose: MergedComposeFiles, na
     for volume in as_list(service.get("volumes"), where):
         mount = expand_short_mount_syntax(volume, where)
         if mount.get("type") == "bind" and mount.get("source"):
-            yield os.path.realpath(compose.resolve_path(as_str(mount["source"], where)))
+            yield _real_path(compose.resolve_path(as_str(mount["source"], where)))
+
+
+def _real_path(path: str) -> str:
+    return to_posix_path(os.path.realpath(path))
 
 
 def _is_within(path: str, directory: str) -> bool:

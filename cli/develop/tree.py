@@ -94,7 +94,7 @@ class WatchedFileTree:
                 is_dir = entry.is_dir(follow_symlinks=False)
                 before = previous.get(entry.name)
                 tracked = before is not None and _is_directory(before) == is_dir
-                if tracked or self._filter.should_scan(entry.path, is_dir=is_dir):
+                if tracked or self._filter.should_scan(f"{directory}/{entry.name}", is_dir=is_dir):
                     with suppress(FileNotFoundError):
                         signatures[entry.name] = _stat_signature(entry.stat(follow_symlinks=False))
         return signatures

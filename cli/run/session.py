@@ -154,7 +154,9 @@ class SignalForwarder:
     def __init__(self, send: Callable[[str], object], enabled: bool = True) -> None:
         self._send = send
         self._signal_names: dict[int, str] = {
-            getattr(_signal, f"SIG{name}"): name for name in _FORWARDED_SIGNALS if enabled
+            getattr(_signal, f"SIG{name}"): name
+            for name in _FORWARDED_SIGNALS
+            if enabled and hasattr(_signal, f"SIG{name}")
         }
 
     def __enter__(self) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import getpass
-import os
+from _socket import gethostname
 from collections.abc import Mapping
 from typing import Any
 
@@ -35,9 +35,9 @@ def deploying_user() -> str:
     """Return "user@host" for the stack's history."""
     try:
         name = getpass.getuser()
-    except (KeyError, OSError):
+    except (KeyError, OSError, ImportError):
         name = "?"
-    return f"{name}@{os.uname().nodename}"
+    return f"{name}@{gethostname()}"
 
 
 def build_deployment(

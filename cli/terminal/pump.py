@@ -6,40 +6,41 @@ A single thread runs one poll loop. A slow daemon pauses the reading of input, a
 from __future__ import annotations
 
 import os
-import select
 import sys
 from _socket import SHUT_WR
+from _socket import socket as plain_socket
 
 from cli.api.connection import DaemonConnection
 from cli.api.errors import ConnectError
 from cli.terminal.frames import StdioFrameDecoder, write_all, write_frame_to_stdio
+from cli.terminal.readiness import wait_until_ready
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
 _READ_SIZE = 64 * 1024
-_READ_EVENTS = select.POLLIN | select.POLLHUP | select.POLLERR
 
 
 class AttachStreamPump:
-    """Relays one attached session. `stdin` is a file descriptor, or None for no input. `on_input` receives the data read.
+    """Relays one attached session. `stdin` is a file descriptor, a socket, or None for no input. `on_input` receives the data read.
 
-    Output that is not multiplexed goes to the descriptor `stdout`.
+    Output that is not multiplexed goes to `stdout`.
     """
 
     def __init__(
         self,
         connection: DaemonConnection,
         *,
-        stdin: int | None = None,
-        stdout: int = 1,
+        stdin: int | plain_socket | None = None,
+        stdout: int | plain_socket = 1,
         multiplexed: bool = False,
         on_input: Callable[[bytes], None] | None = None,
     ) -> None:
         self._connection = connection
         self._sock = connection.sock
         self._stdin = stdin
+        self._stdin_bridge: plain_socket | None = None
         self._stdout = stdout
         self._decoder = StdioFrameDecoder() if multiplexed else None
         self._on_input = on_input
@@ -50,6 +51,10 @@ class AttachStreamPump:
         """Relay data until the daemon closes the stream. Raises ConnectError if the connection is lost."""
         self._write_output(self._connection.take_buffered())
         self._sock.setblocking(False)
+        if sys.platform == "win32" and isinstance(self._stdin, int):
+            from cli.api.socket_bridge import bridge_descriptor
+
+            self._stdin = self._stdin_bridge = bridge_descriptor(self._stdin)
         try:
             while self._run_once():
                 pass
@@ -58,27 +63,26 @@ class AttachStreamPump:
             raise ConnectError(f"lost connection to the daemon: {error.strerror or error}") from None
         finally:
             self._connection.close()
+            if self._stdin_bridge is not None:
+                self._stdin_bridge.close()
 
     def _run_once(self) -> bool:
         """Wait for I/O and handle it. Return False at the end of the stream."""
-        ready = self._poll()
-        if self._stdin is not None and ready.get(self._stdin, 0) & _READ_EVENTS:
-            self._read_input()
-        if self._outgoing and ready.get(self._sock.fileno(), 0) & select.POLLOUT:
-            self._send()
-        return not ready.get(self._sock.fileno(), 0) & _READ_EVENTS or self._receive()
-
-    def _poll(self) -> dict[int, int]:
-        poll = select.poll()
-        poll.register(self._sock, select.POLLIN | (select.POLLOUT if self._outgoing else 0))
+        daemon = self._sock.fileno()
+        inputs = []
         if self._stdin is not None and not self._outgoing:
-            poll.register(self._stdin, select.POLLIN)
-        return dict(poll.poll())
+            inputs = [self._stdin if isinstance(self._stdin, int) else self._stdin.fileno()]
+        readable, writable = wait_until_ready([daemon, *inputs], [daemon] if self._outgoing else [])
+        if inputs and inputs[0] in readable:
+            self._read_input()
+        if writable:
+            self._send()
+        return daemon not in readable or self._receive()
 
     def _read_input(self) -> None:
         assert self._stdin is not None
         try:
-            data = os.read(self._stdin, _READ_SIZE)
+            data = os.read(self._stdin, _READ_SIZE) if isinstance(self._stdin, int) else self._stdin.recv(_READ_SIZE)
         except OSError:
             data = b""
         if not data:
@@ -127,11 +131,13 @@ class AttachStreamPump:
         return False
 
     def _write_output(self, data: bytes) -> None:
-        if self._decoder is None:
+        if self._decoder is not None:
+            for stream, payload in self._decoder.feed(data):
+                write_frame_to_stdio(stream, payload)
+        elif isinstance(self._stdout, int):
             write_all(self._stdout, data)
-            return
-        for stream, payload in self._decoder.feed(data):
-            write_frame_to_stdio(stream, payload)
+        else:
+            self._stdout.sendall(data)
 
 
 def _has_buffered_tls_data(sock: object) -> bool:

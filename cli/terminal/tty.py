@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import select
 import stat
 import sys
 
@@ -23,9 +22,12 @@ def has_unread_stdin() -> bool:
         return False
     if stat.S_ISREG(status.st_mode):
         return os.lseek(0, 0, os.SEEK_CUR) < status.st_size
-    poll = select.poll()
-    poll.register(0, select.POLLIN)
-    return stat.S_ISFIFO(status.st_mode) and any(events & select.POLLIN for _, events in poll.poll(0))
+    if sys.platform != "win32" and stat.S_ISFIFO(status.st_mode):
+        import fcntl
+        import termios
+
+        return any(fcntl.ioctl(0, termios.FIONREAD, bytes(4)))
+    return False
 
 
 def console_size() -> tuple[int, int]:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import os
-import pwd
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -62,7 +62,9 @@ class BrowserProfileOwner(NamedTuple):
 
 def find_browser_owner() -> BrowserProfileOwner:
     """Return the browsers' owner. Under sudo, use the invoking user: root-owned files would break the NSS databases."""
-    if os.geteuid() == 0 and int(os.environ.get("SUDO_UID") or 0):
+    if sys.platform != "win32" and os.geteuid() == 0 and int(os.environ.get("SUDO_UID") or 0):
+        import pwd
+
         user = pwd.getpwuid(int(os.environ["SUDO_UID"]))
         return BrowserProfileOwner(Path(user.pw_dir), (user.pw_uid, user.pw_gid))
     return BrowserProfileOwner(Path.home())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,18 +16,18 @@ def write_file_atomically(path: Path, data: bytes, *, mode: int = 0o600, durable
     """Replace `path` atomically, so that readers see either the old or the new content.
 
     With `durable`, the data and the directory entry are on disk on return. Otherwise, a power failure may restore the old
-    content.
+    content. The CLI calls this on macOS and Windows too.
     """
     temporary = path.with_name(f".{path.name}.new")
-    fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)
+    fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | getattr(os, "O_BINARY", 0), mode)
     try:
         write_all(fd, data)
         if durable:
-            os.fdatasync(fd)
+            getattr(os, "fdatasync", os.fsync)(fd)
     finally:
         os.close(fd)
-    os.rename(temporary, path)
-    if durable:
+    os.replace(temporary, path)
+    if durable and sys.platform != "win32":
         fsync_directory(path.parent)
 
 

@@ -5,19 +5,21 @@ from __future__ import annotations
 import ctypes
 import os
 import struct
+import sys
 from collections.abc import Iterator
+from typing import Any
 
 MODIFY, ATTRIBUTES, CLOSE_WRITE, MOVED_FROM, MOVED_TO, CREATE, DELETE = 0x2, 0x4, 0x8, 0x40, 0x80, 0x100, 0x200
 ONLY_DIR, MASK_ADD = 0x1000000, 0x20000000
 IGNORED = 0x8000  # sent when a watch is removed
 OVERFLOW_WATCH = -1  # watch descriptor of the queue overflow event
 _EVENT = struct.Struct("iIII")
-_libc = ctypes.CDLL(None, use_errno=True)
+_libc: Any = ctypes.CDLL(None, use_errno=True) if sys.platform == "linux" else None
 
 
 def open_inotify() -> int:
     """Return a non-blocking inotify file descriptor. Raises OSError."""
-    if not hasattr(_libc, "inotify_init1"):
+    if _libc is None:
         raise OSError("inotify is not supported on this system")
     return _check_errno(_libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
 

@@ -23,7 +23,7 @@ def find_data_segments(file: int, size: int, start: int = 0) -> Segments | None:
 
     If there are too many holes, only the largest are kept. This moves the file position.
     """
-    holes = list(_find_holes(file, start, size)) if size >= MIN_SPARSE_SIZE else []
+    holes = list(_find_holes(file, start, size)) if size >= MIN_SPARSE_SIZE and hasattr(os, "SEEK_HOLE") else []
     if not holes:
         return None
     if len(holes) >= _MAX_SEGMENTS:

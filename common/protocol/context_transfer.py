@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import os
 import struct
+import sys
 from collections.abc import Collection, Iterator
 
 BUILD_PATH = "/shoal/v1/build"  # like POST /build; the body is record(Dockerfile) and a transfer
@@ -53,10 +54,11 @@ def encode_file_listing_entry(name: str, mode: int, status: os.stat_result, link
 
     `link` is a symlink's target or an earlier hard link to the same file. `now` is a time in nanoseconds taken before the stat
     call. The stamp changes whenever the content may have changed. It uses ctime, which, unlike mtime, cannot be set back.
+    Windows reports the creation time as ctime, so mtime is used there.
     """
-    ctime = status.st_ctime_ns
+    ctime, device = (status.st_mtime_ns, 0) if sys.platform == "win32" else (status.st_ctime_ns, status.st_rdev)
     stamp = _STAMP.pack(ctime, status.st_ino) if is_mtime_reliable(ctime, now) else os.urandom(_STAMP.size)
-    header = ENTRY_HEADER.pack(mode, status.st_size, status.st_mtime_ns // _SECOND, status.st_rdev, stamp)
+    header = ENTRY_HEADER.pack(mode, status.st_size, status.st_mtime_ns // _SECOND, device, stamp)
     return header + os.fsencode(f"{name}\0{link}")
 
 

@@ -1,0 +1,25 @@
+"""Hides the differences between Windows and POSIX file systems from the code that sends local files to a daemon."""
+
+from __future__ import annotations
+
+import os
+import sys
+
+
+def to_posix_path(path: str) -> str:
+    """Return a local path with forward slashes, which every platform accepts and which archives and containers require."""
+    return path.replace(os.sep, "/")
+
+
+def open_scanned_file(path: str, flags: int) -> int:
+    """Open a file that a scan found, as the `opener` of `open`. A symlink that has replaced it since is not followed."""
+    if sys.platform != "win32":
+        flags |= os.O_NOFOLLOW | os.O_NONBLOCK  # opening a FIFO would block
+    return os.open(path, flags)
+
+
+def archive_permissions(mode: int) -> int:
+    """Return a local file's mode for an archive. Windows has no executable bit, so there every file gets one, as in Docker."""
+    if sys.platform == "win32":
+        return mode & ~0o022 | 0o111
+    return mode
