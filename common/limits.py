@@ -53,7 +53,7 @@ _LIMIT_BY_FIELD = {
     **dict.fromkeys(("ports", "port_bindings", "exposed_ports"), "long_lists"),
     **dict.fromkeys(("PutManifest.blobs", "PutManifest.children", "Deployment.contents"), "long_lists"),
     **dict.fromkeys(("digests", "paths", "ReferenceQuery.candidates"), "batch"),
-    **dict.fromkeys(("Deployment.volumes", "Deployment.notes"), "batch"),
+    **dict.fromkeys(("Deployment.volumes", "Deployment.stale_tasks", "Deployment.notes"), "batch"),
 }
 _SETTING_NAMES = {field: field.replace("_", "-") for field in InputLimits._fields}  # as spelled in the setting
 _current = InputLimits()

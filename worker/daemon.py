@@ -354,5 +354,5 @@ class WorkerDaemon:
             *git_project.routes(distribution, builder),
             *dashboard.routes(builder),
             *swarm.routes(SwarmLifecycle(settings, membership, manager)),
-            *cluster.routes(settings, distribution, self._volumes, self._networks, containers, manager),
+            *cluster.routes(settings, self._images, distribution, self._volumes, self._networks, containers, manager),
         ]

@@ -32,7 +32,7 @@ from common.notation.renamed import SERVICE_KEYS
 from common.notation.signals import parse_catchable_signal
 
 Spec = dict[str, Any]
-_PULL_POLICIES = {
+PULL_POLICY_BY_NAME = {
     "always": "always",
     "never": "never",
     "missing": "missing",
@@ -61,11 +61,11 @@ def _pull_policy(value: Any, where: str) -> str:
     policy = as_str(value, where)
     if policy.startswith(_PERIODIC_PULL_POLICIES):
         return "always"
-    if policy not in _PULL_POLICIES:
+    if policy not in PULL_POLICY_BY_NAME:
         raise ComposeError(
-            where, f"unknown policy {policy!r}: use {', '.join(_PULL_POLICIES)}, daily, weekly or every_12h"
+            where, f"unknown policy {policy!r}: use {', '.join(PULL_POLICY_BY_NAME)}, daily, weekly or every_12h"
         )
-    return _PULL_POLICIES[policy]
+    return PULL_POLICY_BY_NAME[policy]
 
 
 def _hooks(value: Any, where: str) -> list[Spec]:

@@ -73,7 +73,8 @@ def anonymous_volume_pattern(stack: str) -> str:
 
 def is_compose_mode(service: Mapping[str, Any]) -> bool:
     deploy = service.get("deploy")
-    return isinstance(deploy, dict) and COMPOSE_MODE_LABEL in (deploy.get("labels") or ())
+    labels = deploy.get("labels") if isinstance(deploy, dict) else None
+    return isinstance(labels, dict | list) and COMPOSE_MODE_LABEL in labels
 
 
 def is_external_resource(entry: dict[str, Any], where: str) -> bool:

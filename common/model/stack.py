@@ -38,6 +38,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `notes`: messages about the files to include in the plan.
     - `renew_volumes`: replaced tasks get new anonymous volumes.
     - `volumes`: this stack's volumes on the node that received the request.
+    - `stale_tasks`: the IDs of that node's tasks whose image tag now refers to another image there.
     - `directory`: the project directory on the client.
     - `keep_orphans`: keep services that were deployed from another directory, because they may belong to another project.
     """
@@ -55,6 +56,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     notes: list[str] = []
     renew_volumes: bool = False
     volumes: list[str] = []
+    stale_tasks: list[str] = []
     directory: str = ""
     keep_orphans: bool = False
 

@@ -224,7 +224,7 @@ class _DeployPlanner:
             elif not (service.pending_delete or self._deployment.only or service.spec.name in spared):
                 step = DeployPlanStep(kind="service", name=service.spec.name, action="remove")
                 self._add_object_plan(ObjectDeployPlan(step, tuple(service_removal_changes(self._view, service))))
-        middlewares = collect_planned_middlewares(specs.values())
+        middlewares, stale_tasks = collect_planned_middlewares(specs.values()), {*self._deployment.stale_tasks}
         for key, spec in specs.items():
             name = spec.name.lower()
             existing = current.get(name) or next(iter(self._view.find(Service, "name", name)), None)
@@ -238,6 +238,7 @@ class _DeployPlanner:
                 self._start_stopped,
                 self._rerun_exited,
                 middlewares,
+                stale_tasks,
             )
             if existing:
                 self._planned_view.put(existing)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -38,6 +39,7 @@ from manager.state.specs import (
     host_mode_ports,
     is_same_service_spec,
     is_same_task_template,
+    is_version_outdated,
     normalize_service_spec,
     without_placement,
 )
@@ -60,6 +62,7 @@ class DesiredService(NamedTuple):
     """A service as the compose file defines it. `spec` uses names, not IDs; `registry_auth` is an X-Registry-Auth header.
 
     `start_stopped` and `rerun_exited` control whether the deploy starts the service again even though its definition is unchanged.
+    `stale_tasks` comes from the `Deployment`.
     """
 
     key: str
@@ -70,6 +73,7 @@ class DesiredService(NamedTuple):
     start_stopped: bool = True
     rerun_exited: bool = True
     middlewares: PlannedMiddlewares | None = None
+    stale_tasks: Collection[str] = ()
 
 
 def plan_service(
@@ -81,7 +85,8 @@ def plan_service(
     _check_external_volumes(view, desired)
     _check_driver_options(view, desired, existing)
     try:
-        spec = _pin_image(spec, desired.image, existing)
+        is_retagged = existing is not None and _is_image_retagged(view, desired, existing)
+        spec = _pin_image(spec, desired.image, None if is_retagged else existing)
     except InvalidArgument as error:
         raise ComposeError(f"services.{desired.key}.image", error.message) from None
     step = DeployPlanStep(kind="service", name=spec.name, key=f"services.{desired.key}", action="keep")
@@ -101,7 +106,7 @@ def plan_service(
         raise ComposeError(step.key, f"service {spec.name} already exists and does not belong to this stack")
     if existing.pending_delete:
         raise ComposeError(step.key, f"service {spec.name} is still being removed: try again in a moment")
-    forced = existing.spec.task_template.force_update
+    forced = existing.spec.task_template.force_update + is_retagged
     renewed = {name: version for name, version in existing.spec.labels.items() if name == VOLUMES_RENEWED_LABEL}
     spec = replace(spec, labels=spec.labels | renewed, task_template=replace(spec.task_template, force_update=forced))
     updated = admit_service_update(view, existing, spec, desired.middlewares)
@@ -131,6 +136,7 @@ def plan_service(
     ]
     step = replace(step, action="update", fields=fields, display_fields=shown)
     step = _with_restarts(view, step, existing, updated)
+    step = _explain_retagged_image(step, _image_name(updated)) if is_retagged else step
     if desired.renew_volumes and step.restarts:
         labels = {**spec.labels, VOLUMES_RENEWED_LABEL: str(updated.spec_version.index)}
         updated = admit_service_update(view, existing, replace(spec, labels=labels), desired.middlewares)
@@ -229,6 +235,29 @@ def _pin_image(spec: ServiceSpec, image: PinnedImage, existing: Service | None) 
             placement = replace(placement or Placement(), platforms=before.placement.platforms)
     container = replace(container, image=name)
     return replace(spec, task_template=replace(template, container_spec=container, placement=placement))
+
+
+def _is_image_retagged(view: StoreView, desired: DesiredService, existing: Service) -> bool:
+    """Return whether the service names the same tag as before, but a current task runs an earlier image of that tag."""
+    if desired.image.digest or not desired.stale_tasks:
+        return False
+    image = (desired.spec.task_template.container_spec or ContainerSpec()).image
+    if parse_reference(image).with_default_tag().familiar_reference != _image_name(existing):
+        return False
+    stale = (task for task in view.find(Task, "service", existing.id) if task.id in desired.stale_tasks)
+    versions = {task.spec_version.index for task in stale if should_task_run(task)}
+    return existing.spec_version.index in versions or not all(is_version_outdated(existing, v) for v in versions)
+
+
+def _explain_retagged_image(step: DeployPlanStep, image: str) -> DeployPlanStep:
+    """Show the new image as the cause, in place of the counter that forces the update."""
+    replaced = ("image", "ForceUpdate")
+    change = FieldChange(name="image", old=image, new=f"{image} (changed on this node)")
+    return replace(
+        step,
+        display_fields=[change, *(field for field in step.display_fields or () if field.name not in replaced)],
+        restart_causes=["image", *(cause for cause in step.restart_causes if cause not in replaced)],
+    )
 
 
 def _image_name(service: Service) -> str:

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
-from common.model import Deployment, GitOpsSource, Network, Secret, Service, Stack, Task, TaskState
+from common.model import Deployment, GitOpsSource, Network, PinnedImage, Secret, Service, Stack, Task, TaskState
 from common.protocol.gitops_api import FetchGitProjectResponse
 from manager.stacks.capacity import add_capacity_errors_to_plan
 from manager.stacks.gitops import deploy_git_commit, enable_gitops_sync
@@ -318,3 +318,19 @@ def test_new_project_network_is_attachable_by_default(deploy: Any, network: Any,
     )
     assert [step.action for step in redeployed.plan.steps if step.kind == "network"] == ["keep"]
     assert [n.spec.attachable for n in cluster.view.find(Network, "name", "shop_default")] == [expected]
+
+
+def test_tasks_with_a_stale_image_are_replaced_once() -> None:
+    cluster = two_node_cluster()
+    deployment = Deployment(project={"services": {"web": {"image": "app", "deploy": RUN_ONCE_DEPLOY}}})
+    deploy_and_settle(cluster, replace(deployment, images={"web": PinnedImage(digest="sha256:" + "1" * 64)}))
+    before = live_task_ids(cluster)["shop_web"]
+    stale = replace(deployment, stale_tasks=[*before])
+    step = deploy_and_settle(cluster, stale).plan.steps[-1]
+    assert (step.restart_causes, [field.new for field in step.display_fields]) == (
+        ["image"],
+        ["app:latest (changed on this node)"],
+    )
+    assert live_task_ids(cluster)["shop_web"].isdisjoint(before)
+    assert cluster.view.find(Service, "name", "shop_web")[0].spec.task_template.container_spec.image == "app:latest"
+    assert not plan(cluster, stale).plan.changed

@@ -24,6 +24,7 @@ from worker.api.versions.negotiation import api_version_of_request
 from worker.engine.container.container import TASK_LABEL
 from worker.engine.containers import ContainerManager
 from worker.images.distribution.distribution import RegistryOperations
+from worker.images.store import LocalImageStore
 from worker.membership.manager_api import LocalManagerClient
 from worker.network.assembly.networks import LocalNetworkManager
 from worker.volumes.local import LocalVolumeStore
@@ -59,6 +60,7 @@ async def _forward_once(
 
 def routes(
     settings: DaemonSettings,
+    images: LocalImageStore,
     distribution: RegistryOperations,
     volumes: LocalVolumeStore,
     networks: LocalNetworkManager,
@@ -78,7 +80,7 @@ def routes(
         )
 
     async def deploy(request: web.Request, action: str = "") -> web.StreamResponse:
-        from worker.api.projects.images import pin_deployment_images
+        from worker.api.projects.images import find_stale_tasks, pin_deployment_images
 
         manager.require_local_manager()
         async with http.interrupt_on_disconnect(request):
@@ -88,7 +90,8 @@ def routes(
             )
             deployment = await pin_deployment_images(distribution, deployment, request.headers, credentials)
         stack = request.match_info["name"]
-        deployment = replace(deployment, volumes=_stack_volume_names(volumes, stack))
+        stale_tasks = find_stale_tasks(stack, deployment, containers.list(), images)
+        deployment = replace(deployment, volumes=_stack_volume_names(volumes, stack), stale_tasks=stale_tasks)
         path = f"{_STACKS_PATH}/{quote(stack, safe='')}{action}"
         return await forward_to_manager(
             manager, request, path, msgspec.json.encode(deployment), _used_ports_header(settings, networks, containers)
