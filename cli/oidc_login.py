@@ -32,13 +32,13 @@ _SUCCESS_PAGE = "You are signed in to the cluster. You can close this window and
 _FAILURE_PAGE = "Sign-in failed. See the terminal for details."
 
 
-def sign_in(server: str, options: ConnectionOptions) -> None:
-    """Sign in through the browser, and create or renew the context. Raises CliError."""
+def sign_in(server: str, options: ConnectionOptions, callback_port: int) -> None:
+    """Sign in through the browser, and create or renew the context. A `callback_port` of 0 picks a free one. Raises CliError."""
     name = options.context or parse_daemon_address(server).host
     ca_file = options.cacert or _existing_ca_file(name, server)
     endpoint = parse_daemon_address(server, TlsConfig(ca=ca_file))
     client = DaemonClient(endpoint)
-    with _CallbackServer() as listener:
+    with _CallbackServer(callback_port) as listener:
         verifier, nonce = secrets.token_urlsafe(48), secrets.token_urlsafe()
         echo(
             f"Open this URL to sign in:\n\n    {(url := _authorization_url(client, listener, verifier, nonce))}\n",
@@ -95,8 +95,13 @@ def _save_context(name: str, endpoint: Endpoint, ca_file: str, key: str, respons
 class _CallbackServer(HTTPServer):
     """Receives the provider's redirect on loopback. Requests with the wrong `state` get a 404 and are otherwise ignored."""
 
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), _CallbackHandler)
+    def __init__(self, port: int) -> None:
+        try:
+            super().__init__(("127.0.0.1", port), _CallbackHandler)
+        except OSError as error:
+            raise CliError(
+                f"cannot listen on 127.0.0.1:{port} ({error.strerror}): free the port, or choose another with --callback-port"
+            ) from None
         self.state = secrets.token_urlsafe()
         self.code = self.failure = ""
 

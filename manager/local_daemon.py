@@ -12,6 +12,7 @@ import msgspec
 
 from common.api.parse import parse_base64_json_header
 from common.errors import Unavailable, error_from_status
+from common.net.internal_http import create_internal_session
 from common.protocol.cluster_recovery import SAVE_BACKUP_PATH, SaveBackupRequest, SaveBackupResponse
 from common.protocol.gitops_api import REPOSITORY_PATH, FetchGitProjectRequest, FetchGitProjectResponse
 
@@ -45,11 +46,10 @@ class LocalDaemonClient:
         return msgspec.json.decode(response, type=SaveBackupResponse)
 
     async def _post(self, path: str, body: bytes, timeout: float) -> bytes:
-        limits = aiohttp.ClientTimeout(total=timeout)
         headers = {"Content-Type": "application/json"}
         connector = aiohttp.UnixConnector(str(self._socket))
         try:
-            async with aiohttp.ClientSession(connector=connector, timeout=limits, headers=headers) as session:
+            async with create_internal_session(connector, headers=headers) as session, asyncio.timeout(timeout):
                 status, data = await _post_when_listening(session, f"http://node{path}", body)
         except (aiohttp.ClientError, OSError) as error:
             reason = str(error) or type(error).__name__

@@ -15,7 +15,7 @@ from typing import BinaryIO, NamedTuple
 from cli.api.errors import CliError
 from cli.build.directory import TAR_END, BuildContextDirectory, single_file_archive
 from cli.show.files import read_chunks
-from common.errors import InvalidArgument
+from common.errors import InvalidArgument, ShoalError
 from common.fs.gitsource import (
     GIT_MISSING,
     GitSource,
@@ -74,7 +74,7 @@ def open_build_context(
         what = "a Dockerfile outside the context requires" if text is not None else "additional build contexts require"
         raise CliError(f"{what} a directory or git repository as the main context")
     if is_download_url(location):
-        return _context_from_stream(stack.enter_context(_download(location)), dockerfile)
+        return _context_from_stream(_download(location, stack), dockerfile)
     if os.path.isfile(location):
         return _context_from_archive(stack.enter_context(open(location, "rb")), location, dockerfile)
     raise CliError(f'unable to prepare context: path "{location}" not found')
@@ -191,11 +191,23 @@ def _dockerfile_in_repo(checkout: Path, dockerfile: str) -> str:
     return str(checkout / dockerfile) if dockerfile else ""
 
 
-def _download(url: str) -> BinaryIO:
-    from urllib.error import URLError
-    from urllib.request import Request, urlopen
+def _download(url: str, stack: ExitStack) -> BinaryIO:
+    """Download the URL to a temporary file, which is deleted when `stack` exits."""
+    import asyncio
+    import tempfile
+
+    from common.net.url_fetch import fetch_url
+
+    file = stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
+
+    async def copy_response() -> None:
+        async with fetch_url(url, f"unable to prepare context: fetching {url} failed") as response:
+            async for chunk in response.content.iter_any():
+                file.write(chunk)
 
     try:
-        return urlopen(Request(url, headers={"User-Agent": "shoal"}), timeout=60)  # type: ignore[no-any-return]
-    except (URLError, OSError) as error:
-        raise CliError(f"unable to prepare context: fetching {url} failed: {error}") from None
+        asyncio.run(copy_response())
+    except ShoalError as error:
+        raise CliError(error.message) from None
+    file.seek(0)
+    return file

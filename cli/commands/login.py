@@ -30,9 +30,17 @@ from cli.show.files import read_stdin_text
     help="Password or token; prefer --password-stdin, which keeps it out of the shell history",
 )
 @grammar.option("--password-stdin", is_flag=True, help="Read the password from standard input")
+@grammar.option(
+    "--callback-port",
+    type=int,
+    default=0,
+    help="Local port that receives the identity provider's redirect in a cluster login (default: any free port)",
+)
 @grammar.argument("server", required=False, default="")
 @grammar.pass_session
-def login(session: CliSession, username: str, password: str, password_stdin: bool, server: str) -> None:
+def login(
+    session: CliSession, username: str, password: str, password_stdin: bool, callback_port: int, server: str
+) -> None:
     """Registry credentials are stored in ~/.docker/config.json, or by the credential helper configured there.
     If SERVER is the tcp://HOST:PORT of a manager, you sign in to the cluster through its identity provider in a browser. This creates
     or renews a context.
@@ -42,10 +50,14 @@ def login(session: CliSession, username: str, password: str, password_stdin: boo
             raise grammar.UsageError(
                 "cluster login uses the identity provider: omit --username, --password and --password-stdin"
             )
+        if not 0 <= callback_port <= 65535:
+            raise grammar.UsageError(f"invalid --callback-port {callback_port}: expected a port from 1 to 65535")
         from cli.oidc_login import sign_in
 
-        sign_in(server, session.connection_options)
+        sign_in(server, session.connection_options, callback_port)
         return
+    if callback_port:
+        raise grammar.UsageError("--callback-port applies only to a cluster login: pass tcp://HOST:PORT as the server")
     if password and password_stdin:
         raise grammar.UsageError("--password and --password-stdin are mutually exclusive")
     server = server or DOCKER_HUB_SERVER

@@ -18,7 +18,7 @@ from cli.api.errors import ConnectError
 from cli.dashboard.ssh_connector import SshConnector
 from common.api.relay import forwardable_headers, relay_response
 from common.errors import Unavailable, error_from_status
-from common.net.client_middleware import prevent_delete_retry
+from common.net.internal_http import create_internal_session
 
 _BROWSER_ONLY_HEADERS = ("authorization", "cookie", "origin", "referer")  # never forwarded to the daemon
 _MAX_MESSAGE_SIZE = 1 << 20  # bytes per WebSocket message from the browser
@@ -100,10 +100,7 @@ async def open_daemon_proxy(endpoint: Endpoint) -> AsyncIterator[DaemonProxy]:
         connector = aiohttp.UnixConnector(endpoint.path, limit=0)
     else:
         connector = aiohttp.TCPConnector(ssl=context, limit=0)
-    timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT)
-    async with aiohttp.ClientSession(
-        connector=connector, timeout=timeout, auto_decompress=False, middlewares=[prevent_delete_retry]
-    ) as session:
+    async with create_internal_session(connector, connect_timeout=CONNECT_TIMEOUT, auto_decompress=False) as session:
         yield DaemonProxy(endpoint, session)
 
 

@@ -18,8 +18,9 @@ from typing import Any, TypeVar
 
 import msgspec
 import structlog
-from aiohttp import StreamReader, web
+from aiohttp import web
 
+from common.aio.bounded_reads import read_bounded
 from common.api.parse import parse_json
 from common.errors import InvalidArgument, NoSpace, ShoalError, TooLarge, Unavailable
 from common.limits import INT64, MAX_JSON_BODY, out_of_range_message
@@ -133,24 +134,6 @@ def _truncate_names(names: Sequence[str]) -> list[str]:
 async def read_large_body(request: web.Request, limit: int = MAX_LARGE_BODY) -> bytes:
     """Read a body that may exceed the JSON limit. Raises TooLarge."""
     return await read_bounded(request.content, limit, "request body")
-
-
-async def read_bounded(stream: StreamReader, limit: int, subject: str) -> bytes:
-    """Read a whole stream. Raises TooLarge as soon as the data exceeds `limit` bytes; `subject` names it in the message."""
-    data = bytearray()
-    async for chunk in stream.iter_any():
-        data += chunk
-        if len(data) > limit:
-            raise TooLarge(f"{subject} exceeds {limit} bytes")
-    return bytes(data)
-
-
-async def read_first_bytes(stream: StreamReader, size: int) -> bytes:
-    """Read the first `size` bytes of a stream, or all of it if it is shorter. `stream.read(size)` may return fewer."""
-    try:
-        return await stream.readexactly(size)
-    except asyncio.IncompleteReadError as error:
-        return error.partial
 
 
 def query_bool(request: web.Request, name: str, default: bool = False) -> bool:

@@ -6,9 +6,11 @@ the current one is unavailable, because all managers reject the same requests.
 
 from __future__ import annotations
 
+import asyncio
 import socket
 import ssl
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager
 from itertools import product
 from typing import Any, NamedTuple, Self, TypeVar
 
@@ -17,8 +19,8 @@ import msgspec
 
 from common.errors import ShoalError, Unavailable, error_from_status
 from common.identity.tls import SERVER_NAME
-from common.net.client_middleware import prevent_delete_retry
 from common.net.error_messages import describe_request_error
+from common.net.internal_http import create_internal_session
 from common.net.keepalive import keepalive_socket
 
 T = TypeVar("T")
@@ -34,6 +36,8 @@ class RequestTimeout(NamedTuple):
 
 DEFAULT_TIMEOUT = RequestTimeout()
 NO_TOTAL_TIMEOUT = RequestTimeout(None)
+_WEBSOCKET_CONNECT_TIMEOUT = 30.0  # seconds
+_WEBSOCKET_HANDSHAKE_TIMEOUT = 300.0  # seconds
 
 
 class ManagerClient:
@@ -65,21 +69,28 @@ class ManagerClient:
         for session in self._sessions.values():
             await session.close()
 
-    def request(
+    @asynccontextmanager
+    async def request(
         self, method: str, address: str, path: str, limit: RequestTimeout = NO_TOTAL_TIMEOUT, **options: Any
-    ) -> aiohttp.client._RequestContextManager:
-        """Start a request for use with `async with`. Entering the block raises aiohttp's errors if the manager does not respond.
+    ) -> AsyncIterator[aiohttp.ClientResponse]:
+        """Send a request and yield the response. The total timeout covers the whole block.
 
-        Raises Unavailable if the client is closed or the node has no certificate.
+        Raises aiohttp's errors or TimeoutError if the manager does not respond, and Unavailable if the client is closed or the node has
+        no certificate.
         """
         session, target = self._resolve_target(address, path)
-        timeout = aiohttp.ClientTimeout(total=limit.total, sock_connect=limit.connect)
-        return session.request(method, **target, **options, timeout=timeout)
+        timeout = aiohttp.ClientTimeout(sock_connect=limit.connect)
+        async with (
+            asyncio.timeout(limit.total),
+            session.request(method, **target, **options, timeout=timeout) as response,
+        ):
+            yield response
 
     async def connect_websocket(self, address: str, path: str, **options: Any) -> aiohttp.ClientWebSocketResponse:
         """Open a WebSocket. Raises the same errors as `request`."""
         session, target = self._resolve_target(address, path)
-        websocket: aiohttp.ClientWebSocketResponse = await session.ws_connect(**target, **options)
+        async with asyncio.timeout(_WEBSOCKET_HANDSHAKE_TIMEOUT):
+            websocket: aiohttp.ClientWebSocketResponse = await session.ws_connect(**target, **options)
         return websocket
 
     async def call(
@@ -145,8 +156,8 @@ class ManagerClient:
                 if socket_path
                 else aiohttp.TCPConnector(limit=0, socket_factory=self._socket_factory)
             )
-            self._sessions[socket_path] = aiohttp.ClientSession(
-                connector=connector, auto_decompress=False, middlewares=[prevent_delete_retry]
+            self._sessions[socket_path] = create_internal_session(
+                connector, connect_timeout=_WEBSOCKET_CONNECT_TIMEOUT, auto_decompress=False
             )
         return self._sessions[socket_path]
 

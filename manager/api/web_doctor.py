@@ -12,6 +12,7 @@ import aiohttp
 from common.model import Node, Secret, WebConfig
 from common.net import tls_trust
 from common.net.error_messages import describe_request_error
+from common.net.outbound import outbound_request
 from common.protocol.checkup import WARNING, DoctorFinding, clock_skew_findings
 from common.web.service_routes import acme_hostnames, explicit_web_routes, is_private_hostname
 from manager.api.web_details import inspect_custom_certificate
@@ -76,12 +77,11 @@ async def _check_proxy_ports(node: Node, prober: ProxyProber) -> list[DoctorFind
 async def check_acme_ca(config: WebConfig) -> list[DoctorFinding]:
     """Check that this manager can reach the ACME CA and that their clocks agree."""
     tls = tls_trust.create_extended_tls_client_context(config.roots)
-    timeout, sent_at = aiohttp.ClientTimeout(total=CA_REQUEST_TIMEOUT), time.time()
+    sent_at = time.time()
     try:
-        async with (
-            aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls), timeout=timeout, trust_env=True) as session,
-            session.get(config.directory_url) as response,
-        ):
+        async with outbound_request(
+            "GET", config.directory_url, timeout=CA_REQUEST_TIMEOUT, tls=tls, allow_redirects=True
+        ) as response:
             date = response.headers.get("Date", "")
             return [*_check_clock_skew(date, sent_at, time.time())]
     except (aiohttp.ClientError, OSError, ValueError) as error:

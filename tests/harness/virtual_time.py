@@ -38,6 +38,10 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
     def _on_thread_done(self, _: object) -> None:
         self._threads -= 1
 
+    async def shutdown_default_executor(self, timeout: float | None = None) -> None:
+        """Wait for the threads without the timeout that Python 3.12 added, which would expire immediately in virtual time."""
+        await super().shutdown_default_executor()
+
     def close(self) -> None:
         signal.setitimer(signal.ITIMER_PROF, 0)
         signal.signal(signal.SIGPROF, self._previous_handler)

@@ -14,6 +14,7 @@ import aiohttp
 from yarl import URL
 
 from common.errors import ShoalError, Unavailable
+from common.net.internal_http import create_internal_session
 from common.notation.prometheus import parse_metric_selector, sum_metric_samples
 from common.protocol.wire import MetricRequest
 from worker.engine.container.container import TASK_LABEL
@@ -53,7 +54,7 @@ async def _fetch(networks: LocalNetworkManager, containers: ContainerManager, re
     with closing(await networks.open_socket(container.id, address)) as socket:
         connector = aiohttp.TCPConnector(socket_factory=lambda _: socket, force_close=True)
         async with (
-            aiohttp.ClientSession(connector=connector, headers={"Host": url.authority}) as session,
+            create_internal_session(connector, headers={"Host": url.authority}) as session,
             session.get(url.with_host(address), allow_redirects=False) as response,
         ):
             if response.status != 200:

@@ -12,6 +12,7 @@ from common.api.filters import QueryFilters
 from common.errors import InvalidArgument, Unavailable
 from common.masking import mask_credentials
 from common.model.container import ContainerConfig
+from common.net.url_fetch import fetch_url
 from common.protocol.references import PruneCandidate, ReferenceQuery
 from common.text.image_reference import ImageReference, parse_reference
 from worker.api.references import fetch_referenced_names
@@ -20,7 +21,6 @@ from worker.api.uploads import stream_request_body
 from worker.builder.changes import apply_dockerfile_changes
 from worker.engine.containers import ContainerManager
 from worker.host.events import EventBus
-from worker.host.url_fetch import fetch_url
 from worker.images.catalog import StoredImage
 from worker.images.config import ImageConfig
 from worker.images.distribution.distribution import RegistryOperations

@@ -13,10 +13,10 @@ from common.errors import InvalidArgument, Unsupported
 from common.fs.dockerignore import IgnoreMatcher, decode_dockerignore, parse_dockerignore
 from common.fs.gitsource import is_download_url, parse_git_url
 from common.fs.textfiles import decode_text
+from common.net.url_fetch import fetch_url
 from worker.builder.base import BuildClient, BuildContext
 from worker.builder.file_workers import HelperProcessPool
 from worker.builder.gitclone import clone_git_source
-from worker.host.url_fetch import fetch_url
 from worker.images.tar.compression import detect_compression
 from worker.images.tar.tarformat import BLOCK_SIZE
 from worker.runtime.syscalls import open_in_root

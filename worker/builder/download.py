@@ -12,8 +12,8 @@ from urllib.parse import unquote, urlsplit
 from aiohttp import ClientResponse
 
 from common.errors import InvalidArgument
+from common.net.url_fetch import fetch_url
 from worker.builder.reporter import BuildStepReporter
-from worker.host.url_fetch import fetch_url
 from worker.images.distribution.progress import progress_message
 from worker.images.layout import translate_disk_full
 

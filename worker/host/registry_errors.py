@@ -5,10 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 import msgspec
+from yarl import URL
 
 from common.errors import Forbidden, InvalidArgument, NotFound, ShoalError, TooLarge, Unauthorized, Unavailable
+from common.masking import sanitize_line
 from common.text.image_reference import ImageReference
 
+_MAX_REASON_LENGTH = 300  # characters
 _CODE_BY_STATUS = {401: "UNAUTHORIZED", 403: "DENIED", 429: "TOOMANYREQUESTS"}
 _DEFAULT_MESSAGES = {
     "UNAUTHORIZED": "authentication required",
@@ -39,6 +42,25 @@ class RegistryError(Exception):
         return f"{self.code.lower().replace('_', ' ')}: {self.message}" if self.code else self.message
 
 
+class TokenDenied(RegistryError):
+    """Represents a token server's refusal to issue a token. `reason` is the server's explanation, or ""."""
+
+    def __init__(self, status: int, body: bytes, url: URL) -> None:
+        self.reason = sanitize_line(_parse_first_error(body)[1] or _parse_token_error(body))[:_MAX_REASON_LENGTH]
+        super().__init__(403 if status == 403 else 401, b"", str(url))
+        self.message = f"{self.reason or self.message} ({url.host} denied the token request with status {status})"
+        self.args = (self.text,)
+
+
+def _parse_token_error(body: bytes) -> str:
+    """Return the message of an error in Docker Hub's format or in OAuth 2.0's."""
+    try:
+        document = msgspec.json.decode(body, type=dict[str, Any])
+    except msgspec.MsgspecError:
+        return ""
+    return str(document.get("details") or document.get("error_description") or document.get("error") or "")
+
+
 def _parse_first_error(body: bytes) -> tuple[str, str]:
     try:
         document: Any = msgspec.json.decode(body)
@@ -50,10 +72,6 @@ def _parse_first_error(body: bytes) -> tuple[str, str]:
 
 class PullDenied(NotFound):
     """Signals that a pull was denied, and might succeed with other credentials."""
-
-
-class TokenDenied(Forbidden):
-    """Signals that a registry's token server denied a request, which might succeed with other credentials."""
 
 
 def pull_error(error: RegistryError, reference: ImageReference) -> ShoalError:

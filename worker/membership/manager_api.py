@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import AbstractAsyncContextManager
 from typing import Any, TypeVar
 
 import aiohttp
@@ -47,7 +48,7 @@ class LocalManagerClient:
     async def __aexit__(self, *_: object) -> None:
         await self._client.close()
 
-    def request(self, method: str, path: str, **options: Any) -> aiohttp.client._RequestContextManager:
+    def request(self, method: str, path: str, **options: Any) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
         """Start a request. `async with` raises aiohttp's errors if the manager does not respond.
 
         Raises Unavailable once this client is closed, because the daemon may still be handling requests during shutdown.

@@ -10,6 +10,7 @@ import aiohttp
 import msgspec
 
 from common.errors import Unavailable, error_from_status
+from common.net.internal_http import create_internal_session
 from common.net.keepalive import keepalive_socket
 from worker.host.http_pool import SharedHttpSession
 from worker.membership.membership import NodeMembership
@@ -60,6 +61,7 @@ def _error_message(body: bytes) -> str:
 
 def _create_session() -> aiohttp.ClientSession:
     """Create a session with TCP keepalive: some responses take an hour, so only the kernel can detect that a peer has died."""
-    timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT)
     connector = aiohttp.TCPConnector(socket_factory=keepalive_socket)
-    return aiohttp.ClientSession(connector=connector, timeout=timeout, auto_decompress=False, read_bufsize=1 << 20)
+    return create_internal_session(
+        connector, connect_timeout=CONNECT_TIMEOUT, auto_decompress=False, read_bufsize=1 << 20
+    )

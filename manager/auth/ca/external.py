@@ -10,15 +10,15 @@ from collections.abc import Sequence
 import aiohttp
 import msgspec
 
-from common.api.http import read_bounded
+from common.aio.bounded_reads import read_bounded
 from common.errors import ShoalError, Unavailable
 from common.identity.tls import PeerIdentity, pinned_roots_tls_context
 from common.model.node import ExternalCA
 from common.net.error_messages import describe_request_error
+from common.net.outbound import MAX_RESPONSE_BYTES, outbound_request
 from common.protocol.users_api import USER_OU
 
 REQUEST_TIMEOUT = 10.0  # seconds
-MAX_RESPONSE_BYTES = 1 << 20
 CLIENT_PROFILE = "client"
 
 
@@ -64,12 +64,10 @@ def encode_sign_request(csr: str, node: PeerIdentity, names: Sequence[str] = ())
 
 
 async def _post_sign_request(ca: ExternalCA, root: str, data: bytes) -> str:
-    connector = aiohttp.TCPConnector(ssl=pinned_roots_tls_context(ca.ca_cert or root))
-    timeout, headers = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT), {"Content-Type": "application/json"}
-    async with (
-        aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
-        session.post(ca.url, data=data, headers=headers, allow_redirects=False) as response,
-    ):
+    tls, headers = pinned_roots_tls_context(ca.ca_cert or root), {"Content-Type": "application/json"}
+    async with outbound_request(
+        "POST", ca.url, timeout=REQUEST_TIMEOUT, tls=tls, data=data, headers=headers
+    ) as response:
         body = msgspec.json.decode(
             await read_bounded(response.content, MAX_RESPONSE_BYTES, "the response"), type=_SignResponse
         )

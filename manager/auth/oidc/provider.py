@@ -12,12 +12,12 @@ import aiohttp
 import msgspec
 from yarl import URL
 
-from common.api import http
+from common.aio.bounded_reads import read_bounded
 from common.errors import ShoalError, Unauthorized, Unavailable
 from common.fs.textfiles import read_text
 from common.masking import sanitize_line
-from common.net import tls_trust
 from common.net.error_messages import describe_request_error
+from common.net.outbound import MAX_RESPONSE_BYTES, outbound_request
 from common.settings import DaemonSettings
 from common.web.origin_checks import is_loopback
 from manager.auth.oidc import idtoken
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
 REQUEST_TIMEOUT = 10.0  # seconds
 CACHE_TTL = 3600.0  # seconds to cache the discovery document and keys
 KEY_REFETCH_INTERVAL = 30.0  # minimum seconds between key fetches for an unknown key ID
-_MAX_RESPONSE_BYTES = 1 << 20
 _MAX_ERROR_LENGTH = 200  # characters
 T = TypeVar("T")
 _SCOPES = ("openid", "profile", "email", "groups", "offline_access")
@@ -169,13 +168,8 @@ class OidcProvider:
             url = URL(address)
             if url.scheme != "https" and not is_loopback(url.authority):
                 raise Unavailable(f"OIDC provider URL {url.with_query(None)} must use https://")
-            connector = aiohttp.TCPConnector(ssl=tls_trust.system_tls_client_context())
-            timeout = aiohttp.ClientTimeout(total=REQUEST_TIMEOUT)
-            async with (
-                aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
-                session.request(method, url, allow_redirects=False, **options) as response,
-            ):
-                body = await http.read_bounded(response.content, _MAX_RESPONSE_BYTES, "the OIDC provider's response")
+            async with outbound_request(method, url, timeout=REQUEST_TIMEOUT, **options) as response:
+                body = await read_bounded(response.content, MAX_RESPONSE_BYTES, "the OIDC provider's response")
         except (aiohttp.ClientError, OSError, ValueError) as error:
             raise Unavailable(f"OIDC provider {self.issuer} is unreachable: {describe_request_error(error)}") from None
         if response.status == 200:
@@ -191,7 +185,10 @@ def _decode_response(body: bytes, kind: type[T]) -> T:
 
 
 def _parse_error(status: int, body: bytes) -> ShoalError:
-    """Convert an error response (RFC 6749, section 5.2). Only `invalid_grant` concerns the user; other errors become Unavailable."""
+    """Convert an error response (RFC 6749, section 5.2). A rejected code or token becomes Unauthorized, and all else Unavailable.
+
+    Dex reports a revoked or expired refresh token as `invalid_request` with status 400, and its own failures with status 500.
+    """
     try:
         fields = msgspec.json.decode(body, type=dict[str, Any])
     except msgspec.MsgspecError:
@@ -199,7 +196,8 @@ def _parse_error(status: int, body: bytes) -> ShoalError:
     code = str(fields.get("error", f"status {status}"))
     message = f"{code}: {fields['error_description']}" if fields.get("error_description") else code
     sanitized = sanitize_line(message)[:_MAX_ERROR_LENGTH]
-    kind = Unauthorized if code == "invalid_grant" else Unavailable
+    is_rejected = code == "invalid_grant" or (code, status) == ("invalid_request", 400)
+    kind = Unauthorized if is_rejected else Unavailable
     return kind(f"OIDC provider rejected the request ({sanitized})")
 
 

@@ -6,7 +6,6 @@ Orders are serialized as JSON between steps, so that another manager can resume 
 from __future__ import annotations
 
 import re
-import ssl
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
@@ -20,13 +19,12 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from josepy.b64 import b64encode
 from josepy.jwa import ES256
 from josepy.jwk import JWKEC
-from requests.adapters import HTTPAdapter
 
 from common.errors import InvalidArgument
 from common.identity.x509_utils import load_certificate, private_key_to_pem
 from common.net.error_messages import describe_request_error
-from common.net.tls_trust import create_extended_tls_client_context
-from common.version import VERSION
+from common.net.outbound import USER_AGENT
+from common.net.outbound_adapter import configure_requests_session
 from manager.controllers.certificates.account import (
     AccountDeactivatedError,
     AcmeAccount,
@@ -71,28 +69,14 @@ class _NonceRetryingNetwork(client.ClientNetwork):
         return super().post(*args, **options)
 
 
-class _TlsContextAdapter(HTTPAdapter):
-    """Verifies servers with the given TLS context, both directly and through a proxy."""
-
-    def __init__(self, context: ssl.SSLContext) -> None:
-        self._context = context
-        super().__init__()
-
-    def init_poolmanager(self, *args: Any, **options: Any) -> None:
-        super().init_poolmanager(*args, **options, ssl_context=self._context)
-
-    def proxy_manager_for(self, proxy: str, **options: Any) -> Any:
-        return super().proxy_manager_for(proxy, **options, ssl_context=self._context)
-
-
 @contextmanager
 def _open_client(account: AcmeAccount) -> Iterator[client.ClientV2]:
     """Yield an ACME client, and convert errors raised in the block to AcmeError."""
     registration = messages.RegistrationResource(uri=account.url, body=messages.Registration()) if account.url else None
     net = _NonceRetryingNetwork(
-        _load_jwk(account.key), registration, ES256, user_agent=f"shoal/{VERSION}", timeout=REQUEST_TIMEOUT
+        _load_jwk(account.key), registration, ES256, user_agent=USER_AGENT, timeout=REQUEST_TIMEOUT
     )
-    net.session.mount("https://", _TlsContextAdapter(create_extended_tls_client_context(account.roots)))
+    configure_requests_session(net.session, account.roots)
     with net.session:
         try:
             yield client.ClientV2(client.ClientV2.get_directory(account.directory, net), net)

@@ -176,7 +176,7 @@ def _rfc2136_updater(_: str, settings: Mapping[str, str]) -> RecordUpdater:
 
 
 def _lexicon_updater(name: str, settings: Mapping[str, str]) -> RecordUpdater:
-    """Return an updater that calls a provider's API. Most providers set no timeout, so a call that hangs is abandoned."""
+    """Return an updater that calls a provider's API. Providers with their own SDK may never time out, so a slow call is abandoned."""
 
     def change(action: str, record: TxtRecord) -> None:
         call = run_in_daemon_thread(
@@ -197,16 +197,19 @@ def _call_lexicon_provider(name: str, settings: Mapping[str, str], action: str, 
     from lexicon._private.discovery import load_provider_module
     from lexicon.config import ConfigResolver
 
+    from common.net.outbound_adapter import intercept_requests_sessions
+
     validate_dns_provider(name)  # another manager may have accepted the setting
     options = {key: value for key, value in settings.items() if key not in ("wait", "zone")}
     config = {"provider_name": name, "domain": _find_zone(record[0], settings), name: options}
-    provider = load_provider_module(name).Provider(ConfigResolver().with_dict(config))  # type: ignore[no-untyped-call]
-    provider.authenticate()
-    try:
-        method = provider.create_record if action == "add" else provider.delete_record
-        method(rtype="TXT", name=record[0], content=record[1])
-    finally:
-        provider.cleanup()
+    with intercept_requests_sessions():
+        provider = load_provider_module(name).Provider(ConfigResolver().with_dict(config))  # type: ignore[no-untyped-call]
+        provider.authenticate()
+        try:
+            method = provider.create_record if action == "add" else provider.delete_record
+            method(rtype="TXT", name=record[0], content=record[1])
+        finally:
+            provider.cleanup()
 
 
 def _find_zone(record_name: str, settings: Mapping[str, str]) -> str:

@@ -12,10 +12,12 @@ import aiohttp
 import msgspec
 from yarl import URL
 
-from common.api.http import read_first_bytes
+from common.aio.bounded_reads import read_first_bytes
 from common.errors import ShoalError, Unavailable
 from common.masking import sanitize_line
 from common.net import tls_trust
+from common.net.error_messages import describe_request_error
+from common.net.outbound import outbound_request
 from manager.controllers.notifications.destination import DEFAULT_PORTS, MAIL, NotificationDestination, display_address
 from manager.controllers.notifications.formatting import Notification, build_email, build_webhook_request
 
@@ -31,7 +33,7 @@ async def send_notification(format_name: str, target: NotificationDestination, m
             return _sanitize(target, await asyncio.to_thread(_send_email, target, message))
         return _sanitize(target, await _send_http(format_name, target, message))
     except (aiohttp.ClientError, OSError, smtplib.SMTPException, ValueError) as error:
-        reason = "timed out" if isinstance(error, TimeoutError) else str(error) or type(error).__name__
+        reason = "timed out" if isinstance(error, TimeoutError) else describe_request_error(error)
         raise Unavailable(
             f"failed to send notification to {display_address(target)}: {_sanitize(target, reason)}"
         ) from None
@@ -45,15 +47,10 @@ def _sanitize(target: NotificationDestination, text: str, max_length: int = _MAX
 
 async def _send_http(form: str, target: NotificationDestination, message: Notification) -> str:
     url, content = build_webhook_request(form, target, message)
-    headers = {"Content-Type": "application/json", "User-Agent": "shoal", **_auth_header(target)}
-    connector = aiohttp.TCPConnector(ssl=tls_trust.system_tls_client_context())
-    timeout = aiohttp.ClientTimeout(total=SEND_TIMEOUT)
-    async with (
-        aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
-        session.post(
-            url.with_user(None), data=msgspec.json.encode(content), headers=headers, allow_redirects=False
-        ) as response,
-    ):
+    headers, data = {"Content-Type": "application/json", **_auth_header(target)}, msgspec.json.encode(content)
+    async with outbound_request(
+        "POST", url.with_user(None), timeout=SEND_TIMEOUT, data=data, headers=headers
+    ) as response:
         body = (await read_first_bytes(response.content, 4 * _MAX_RESPONSE_LENGTH)).decode(errors="replace")
         if response.status in range(300, 400):
             body = "redirects are not followed: use the final URL"
@@ -100,6 +97,7 @@ def _smtp_session(url: URL) -> Iterator[smtplib.SMTP]:
         smtp.ehlo()
         if url.scheme == "smtp" and smtp.has_extn("starttls"):
             smtp.starttls(context=tls_trust.system_tls_client_context())
+            smtp.ehlo()  # the server forgets the first one (RFC 3207, section 4.2)
         yield smtp
 
 

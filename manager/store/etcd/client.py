@@ -13,9 +13,10 @@ from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from typing import Any, Self, TypeVar
 
 import msgspec
-from aiohttp import ClientError, ClientResponse, ClientSession, ClientTimeout, TCPConnector
+from aiohttp import ClientError, ClientResponse, TCPConnector
 
 from common.errors import Forbidden, InvalidArgument, NoSpace, NotFound, ShoalError, Unavailable
+from common.net.internal_http import create_internal_session
 from manager.store.etcd.wire import (
     EtcdErrorResponse,
     EtcdLease,
@@ -65,8 +66,7 @@ class EtcdClient:
 
     async def __aenter__(self) -> Self:
         connector = TCPConnector(ssl=self._context if self._context is not None else True, limit=0)
-        timeout = ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT)
-        self._session = ClientSession(connector=connector, headers=_HEADERS, timeout=timeout)
+        self._session = create_internal_session(connector, connect_timeout=CONNECT_TIMEOUT, headers=_HEADERS)
         return self
 
     async def __aexit__(self, *exc: object) -> None:

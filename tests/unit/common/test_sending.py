@@ -5,7 +5,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from common.net.client_middleware import prevent_delete_retry
+from common.net.internal_http import create_internal_session
 
 
 @pytest.mark.parametrize(("method", "times"), [("DELETE", 1), ("POST", 1), ("GET", 2)])
@@ -20,7 +20,7 @@ async def test_mutating_request_is_not_retried_if_response_is_lost(method: str, 
 
     app = web.Application()
     app.router.add_route("*", "/", drop_connection)
-    async with TestServer(app) as server, aiohttp.ClientSession(middlewares=[prevent_delete_retry]) as session:
+    async with TestServer(app) as server, create_internal_session(aiohttp.TCPConnector()) as session:
         with pytest.raises(aiohttp.ClientConnectionError):
             await session.request(method, server.make_url("/"))
     assert received == [method] * times

@@ -8,10 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 from yarl import URL
 
+from common.net.proxy_env import proxy_for_url
 from common.net.registry_address import parse_registry_mirrors
 from common.protocol.checkup import WARNING, DoctorFinding
 from common.settings import DaemonSettings
-from worker.host.proxy_env import proxy_for_url
 from worker.images.distribution.endpoints import registry_host
 from worker.membership.addresses import split_host_port
 
@@ -45,7 +45,11 @@ def check_managers(addresses: Iterable[str]) -> Iterator[DoctorFinding]:
 
 def check_registries(settings: DaemonSettings) -> Iterator[DoctorFinding]:
     """Check the registry mirrors and caches, except those reached through a proxy."""
-    urls = [url for url in _registry_urls(settings) if url.host and proxy_for_url(url) is None]
+    try:
+        urls = [url for url in _registry_urls(settings) if url.host and proxy_for_url(url) is None]
+    except ValueError as error:
+        yield DoctorFinding(level=WARNING, topic="registry", text=str(error), next="correct it and restart shoald")
+        return
     for (host, port), reason in find_unreachable((url.host or "", url.port or 443) for url in urls).items():
         text = f"cannot connect to configured registry {host} on port {port}: {reason}"
         step = "check `--registry-mirrors` and `--registry-caches`, or set HTTPS_PROXY if a proxy is required"
@@ -53,7 +57,6 @@ def check_registries(settings: DaemonSettings) -> Iterator[DoctorFinding]:
 
 
 def _registry_urls(settings: DaemonSettings) -> Iterator[URL]:
-
     for _, mirror in parse_registry_mirrors(settings.registry_mirrors):
         yield URL(mirror)
     for text in settings.registry_caches:

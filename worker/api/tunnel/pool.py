@@ -12,6 +12,7 @@ import msgspec
 
 from common.errors import NotFound, ShoalError, Unavailable, error_from_status
 from common.net.error_messages import describe_request_error
+from common.net.internal_http import create_internal_session
 from common.net.keepalive import keepalive_socket, reset_on_close
 from common.net.tunnel_api import TUNNEL_PATH, NodeLocation
 from worker.api.tunnel.stream import CHUNK_SIZE, TunnelStream, WebSocketTunnelStream, abort_on_disconnect
@@ -134,10 +135,8 @@ class NodeTunnelPool:
             raise TunnelNotServed(
                 f"node {node.host} is down or does not accept requests from other nodes", ("node", node.node_id)
             )
-        session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(socket_factory=keepalive_socket, ssl=tls.node_client_context),
-            timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT),
-        )
+        connector = aiohttp.TCPConnector(socket_factory=keepalive_socket, ssl=tls.node_client_context)
+        session = create_internal_session(connector, connect_timeout=CONNECT_TIMEOUT)
         try:
             async with asyncio.timeout(2 * CONNECT_TIMEOUT):
                 headers, url = {GRANT_HEADER: node.grant}, f"https://{node.address}{TUNNEL_PATH}"

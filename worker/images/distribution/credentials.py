@@ -11,7 +11,7 @@ from msgspec import field
 
 from common.api.parse import encode_base64_json_header, parse_base64_json_header
 from common.model.base import EngineSpec
-from worker.host.registry_errors import PullDenied, TokenDenied
+from worker.host.registry_errors import PullDenied
 from worker.images.distribution.endpoints import registry_host
 
 AUTH_HEADER, CONFIG_HEADER = "X-Registry-Auth", "X-Registry-Config"
@@ -54,15 +54,15 @@ async def try_credentials(
     The fallback keeps expired credentials from blocking a public image. If anonymous access is also denied, raise the error from the
     last authenticated attempt.
     """
-    denied: PullDenied | TokenDenied | None = None
+    denied: PullDenied | None = None
     for credentials in dict.fromkeys(credentials for credentials in candidates if credentials != ANONYMOUS):
         try:
             return await attempt(credentials)
-        except (PullDenied, TokenDenied) as error:
+        except PullDenied as error:
             denied = error
     try:
         return await attempt(ANONYMOUS)
-    except (PullDenied, TokenDenied) as error:
+    except PullDenied as error:
         raise denied or error from None
 
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from common.errors import Forbidden, InvalidArgument, Unauthorized, Unavailable, Unsupported
+from common.errors import InvalidArgument, Unauthorized, Unavailable, Unsupported
 from common.settings import DaemonSettings
-from worker.host.registry_errors import RegistryError
+from worker.host.registry_errors import RegistryError, TokenDenied
 from worker.images.distribution.credentials import RegistryCredentials
 from worker.images.distribution.endpoints import registry_endpoints, registry_host
 from worker.images.distribution.tokens import RegistryAuthorizer
@@ -52,9 +52,9 @@ async def _log_in(client: RegistryEndpointClient, credentials: RegistryCredentia
         raise Unsupported(f"login failed: {base} returned status {response.status} without an authentication challenge")
     try:
         await authorizer.handle_challenge(challenges, "", "")
-    except Forbidden:
-        raise _login_denied_error(client, 401) from None
-    headers = {"Authorization": header} if (header := authorizer.cached_auth_header("")) else {}
+    except TokenDenied as error:
+        raise _login_denied_error(client, 401, error.reason) from None
+    headers = {"Authorization": header} if (header := await authorizer.get_auth_header("")) else {}
     async with await client.send_request("GET", base, headers=headers) as response:
         if response.status in _DENIED_STATUSES:
             raise _login_denied_error(client, response.status)
@@ -63,6 +63,7 @@ async def _log_in(client: RegistryEndpointClient, credentials: RegistryCredentia
     return authorizer.identity_token
 
 
-def _login_denied_error(client: RegistryEndpointClient, status: int) -> Unauthorized:
+def _login_denied_error(client: RegistryEndpointClient, status: int, reason: str = "") -> Unauthorized:
     host = client.endpoint.host.rpartition(":")[0] or client.endpoint.host
-    return Unauthorized(f"login failed: incorrect username or password (status {status} from {host})")
+    message = f"login failed: incorrect username or password (status {status} from {host})"
+    return Unauthorized(f"{message}: {reason}" if reason and reason not in message else message)

@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 import aiohttp
 from yarl import URL
 
-from common.api.http import read_first_bytes
-from common.errors import InvalidArgument, ShoalError, TooLarge, Unavailable
+from common.aio.bounded_reads import read_bounded, read_first_bytes
+from common.errors import InvalidArgument, ShoalError, Unavailable
 from common.net.error_messages import describe_request_error
 from common.text.image_reference import ImageReference
 from worker.host.registry_errors import RegistryError
@@ -30,7 +30,6 @@ from worker.images.distribution.transport import (
 )
 
 MAX_JSON_BYTES = 8 << 20  # limit for a manifest, config or list
-_CHUNK_SIZE = 1 << 18
 
 
 class RegistryResponse(NamedTuple):
@@ -80,7 +79,7 @@ class RegistryRepositoryClient:
         """
         scope, same_origin = scope or self.scope, URL(url, encoded=True).origin() == self._origin
         for last in (False, True):
-            header = self._authorizer.cached_auth_header(scope) if same_origin else ""
+            header = await self._authorizer.get_auth_header(scope) if same_origin else ""
             headers = {**options.get("headers", {}), **({"Authorization": header} if header else {})}
             response = await self._client.send_request(method, url, **{**options, "headers": headers})
             if response.status < 400:
@@ -110,9 +109,10 @@ class RegistryRepositoryClient:
         while True:
             try:
                 async with await self.send(method, url, **options) as response:
-                    return RegistryResponse(
-                        response.url, response.status, response.headers, await _read_small_body(response)
+                    body = await read_bounded(
+                        response.content, MAX_JSON_BYTES, f"registry response from {response.url}"
                     )
+                    return RegistryResponse(response.url, response.status, response.headers, body)
             except (RegistryError, *NETWORK_ERRORS) as error:
                 await attempts.wait_or_raise(error)
 
@@ -163,16 +163,6 @@ class RegistryRepositoryClient:
             location = link[1:].partition(">")[0]
             url = location if "://" in location else f"{self.endpoint.url}{location}"
         return tags
-
-
-async def _read_small_body(response: aiohttp.ClientResponse) -> bytes:
-    """Read a small body, which is empty after HEAD regardless of Content-Length. Raises TooLarge."""
-    body = b""
-    async for chunk in response.content.iter_chunked(_CHUNK_SIZE):
-        body += chunk
-        if len(body) > MAX_JSON_BYTES:
-            raise TooLarge(f"registry response from {response.url} exceeds {MAX_JSON_BYTES} bytes")
-    return body
 
 
 class RegistryRetryState:

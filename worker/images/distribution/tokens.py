@@ -4,25 +4,36 @@ from __future__ import annotations
 
 import asyncio
 import base64
-from typing import Any
+import time
+from typing import Any, NamedTuple
 
 import aiohttp
 import msgspec
 
-from common.api.http import read_bounded, read_first_bytes
+from common.aio.bounded_reads import read_bounded, read_first_bytes
 from common.errors import Unavailable, Unsupported
+from common.net.outbound import MAX_RESPONSE_BYTES
 from worker.host.registry_errors import RegistryError, TokenDenied
 from worker.images.distribution import challenge
 from worker.images.distribution.credentials import RegistryCredentials
 
 CLIENT_ID = "shoal"
-_MAX_RESPONSE_BYTES = 1 << 20  # limit for a token server's response
+_DEFAULT_TOKEN_LIFETIME = 60.0  # seconds, if the server reports none
+_USABLE_LIFETIME_FRACTION = 0.9  # a token must still be valid when the request arrives
+
+
+class _BearerToken(NamedTuple):
+    """Holds a token as an Authorization header, with the challenge that is needed to renew it."""
+
+    header: str
+    renew_at: float  # monotonic time
+    challenge_fields: dict[str, str]
 
 
 class RegistryAuthorizer:
-    """Obtains and caches one token per scope.
+    """Obtains one token per scope, and caches it until it expires or is rejected.
 
-    `http` is the `RegistryEndpointClient`, which applies the proxy and TLS settings. `sent_credentials` records whether the client
+    `http` is the `RegistryEndpointClient`, which applies the registry's TLS settings. `sent_credentials` records whether the client
     identified itself. With `offline`, the authorizer also requests a refresh token, which can replace the password, and stores it in
     `identity_token`.
     """
@@ -30,39 +41,47 @@ class RegistryAuthorizer:
     def __init__(self, http: Any, credentials: RegistryCredentials, *, offline: bool = False) -> None:
         self._http = http
         self._credentials = credentials
-        self._headers: dict[str, str] = {}
+        self._tokens: dict[str, _BearerToken] = {}  # by scope
+        self._default_header = f"Bearer {credentials.registry_token}" if credentials.registry_token else ""
         self._lock = asyncio.Lock()
         self._offline = offline
         self.identity_token = ""
         self.sent_credentials = bool(credentials.registry_token)
-        if credentials.registry_token:
-            self._headers[""] = f"Bearer {credentials.registry_token}"
 
-    def cached_auth_header(self, scope: str) -> str:
-        """Return the cached Authorization header for a scope, or "" if there is none yet."""
-        return self._headers.get(scope) or self._headers.get("", "")
+    async def get_auth_header(self, scope: str) -> str:
+        """Return the Authorization header for a scope, or "" before the first challenge. An expired token is renewed first."""
+        if self._has_expired_token(scope):
+            async with self._lock:
+                if self._has_expired_token(scope):
+                    self._tokens[scope] = await self._fetch_token(self._tokens[scope].challenge_fields, scope)
+        return self._cached_header(scope)
 
     async def handle_challenge(self, headers: list[str], scope: str, rejected: str) -> bool:
         """Handle a 401's challenge `headers`. Return True if there is now an Authorization header other than `rejected`."""
         async with self._lock:
-            if self.cached_auth_header(scope) != rejected:
+            if self._cached_header(scope) != rejected:
                 return True  # another request already refreshed it
             chosen = challenge.choose_auth_challenge(challenge.parse_auth_challenges(headers))
             if chosen is None:
                 if headers:
                     raise Unsupported(f"the registry requires an unsupported authentication scheme: {headers[0]!r}")
                 return False
-            if chosen.scheme == "basic":
-                return self._use_basic_auth(rejected)
-            self._headers[scope] = f"Bearer {await self._fetch_token(dict(chosen.fields), scope)}"
-            return self._headers[scope] != rejected
+            if chosen.scheme != "basic":
+                self._tokens[scope] = await self._fetch_token(dict(chosen.fields), scope)
+            elif token := self._tokens.get(scope):  # Harbor responds to an expired token with a Basic challenge
+                self._tokens[scope] = await self._fetch_token(token.challenge_fields, scope)
+            else:
+                self.sent_credentials = bool(self._credentials.username)
+                self._default_header = _basic_auth_header(self._credentials) if self.sent_credentials else ""
+            return self._cached_header(scope) not in ("", rejected)
 
-    def _use_basic_auth(self, rejected: str) -> bool:
-        self.sent_credentials = bool(self._credentials.username)
-        self._headers[""] = _basic_auth_header(self._credentials) if self.sent_credentials else ""
-        return self._headers[""] not in ("", rejected)
+    def _cached_header(self, scope: str) -> str:
+        return self._tokens[scope].header if scope in self._tokens else self._default_header
 
-    async def _fetch_token(self, fields: dict[str, str], scope: str) -> str:
+    def _has_expired_token(self, scope: str) -> bool:
+        return scope in self._tokens and time.monotonic() >= self._tokens[scope].renew_at
+
+    async def _fetch_token(self, fields: dict[str, str], scope: str) -> _BearerToken:
         scopes = list(dict.fromkeys([*scope.split(" "), *fields.get("scope", "").split(" ")]))
         credentials, realm = self._credentials, fields["realm"]
         self.sent_credentials = bool(credentials.identity_token or credentials.username)
@@ -86,19 +105,21 @@ class RegistryAuthorizer:
                 f"authorization server {response.url.host} did not include a token in the response: "
                 "check the registry's token service and any proxy in front of it"
             )
-        return str(token)
+        lifetime = body.get("expires_in")
+        if not isinstance(lifetime, int | float) or not 0 < lifetime < 1 << 32:
+            lifetime = _DEFAULT_TOKEN_LIFETIME
+        return _BearerToken(f"Bearer {token}", time.monotonic() + lifetime * _USABLE_LIFETIME_FRACTION, fields)
 
 
 async def _read_token_response(response: aiohttp.ClientResponse, realm: str) -> dict[str, Any]:
     async with response:
-        if response.status in (401, 403):
-            raise TokenDenied(
-                f"unauthorized: incorrect username or password: {response.url.host} denied the token request (status {response.status})"
-            )
         if response.status >= 400:
-            raise RegistryError(response.status, await read_first_bytes(response.content, _MAX_RESPONSE_BYTES), realm)
+            data = await read_first_bytes(response.content, MAX_RESPONSE_BYTES)
+            if response.status in (401, 403) or b'"invalid_grant"' in data:  # OAuth 2.0 uses status 400
+                raise TokenDenied(response.status, data, response.url)
+            raise RegistryError(response.status, data, realm)
         data = await read_bounded(
-            response.content, _MAX_RESPONSE_BYTES, f"the response of authorization server {response.url.host}"
+            response.content, MAX_RESPONSE_BYTES, f"the response of authorization server {response.url.host}"
         )
     try:
         return msgspec.json.decode(data, type=dict[str, Any])

@@ -1,10 +1,9 @@
-"""Provides HTTP access to registries: shared connection pools, proxies from the environment, redirects and TLS."""
+"""Provides HTTP access to registries: shared connection pools, redirects and TLS."""
 
 from __future__ import annotations
 
-import socket
 import ssl
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, Literal
@@ -16,13 +15,12 @@ from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.errors import Forbidden, Unavailable
 from common.net.error_messages import describe_request_error
+from common.net.local_guard import LocalAddressBlocked
+from common.net.outbound import MAX_REDIRECTS, READ_TIMEOUT, REDIRECT_STATUSES, create_outbound_session
 from common.net.registry_address import is_local_registry
 from common.settings import DaemonSettings
-from common.version import VERSION
 from worker.host.http_pool import SharedHttpSession
-from worker.host.proxy_env import proxy_for_url
-from worker.host.url_fetch import REDIRECT_STATUSES
-from worker.images.distribution.confined import LocalAddressBlocked, is_caller_confined, non_local_socket_factory
+from worker.images.distribution.confined import is_caller_confined
 from worker.images.distribution.endpoints import (
     RegistryEndpoint,
     has_client_certificate,
@@ -31,10 +29,10 @@ from worker.images.distribution.endpoints import (
     ssl_context_for,
 )
 
-_MAX_REDIRECTS = 10
-_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10, sock_read=60)
+_CONNECT_TIMEOUT = 10.0  # seconds; short, because requests are retried and another endpoint may be reachable
+_TIMEOUT = aiohttp.ClientTimeout(sock_connect=_CONNECT_TIMEOUT, sock_read=READ_TIMEOUT)
 # a registry may copy a large blob before responding
-_UPLOAD_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=10, sock_read=1800)
+_UPLOAD_TIMEOUT = aiohttp.ClientTimeout(sock_connect=_CONNECT_TIMEOUT, sock_read=1800)
 _BODY_PRESERVING_REDIRECTS = (307, 308)
 NETWORK_ERRORS = (aiohttp.ClientError, TimeoutError, ConnectionError)
 
@@ -46,10 +44,11 @@ class RegistryTransport(SharedHttpSession):
     """
 
     def __init__(self, settings: DaemonSettings, *, trusted_endpoints: bool = False) -> None:
-        super().__init__(_create_session)
+        create_session = partial(create_outbound_session, decompress=False)  # digests cover the stored bytes
+        super().__init__(create_session)
         self.settings = settings
         self.trusted_endpoints = trusted_endpoints
-        self._confined_pool = SharedHttpSession(partial(_create_session, non_local_socket_factory))
+        self._confined_pool = SharedHttpSession(partial(create_session, block_local=True))
 
     @asynccontextmanager
     async def keep_open(self) -> AsyncIterator[None]:
@@ -64,28 +63,13 @@ class RegistryTransport(SharedHttpSession):
             or is_local_registry(host, settings.registry)
             or is_listed_insecure(host, settings.insecure_registries)
         )
-        exempt = (
-            self.trusted_endpoints
-            or (configured and _host_and_port(target) == host)
-            or proxy_for_url(target) is not None
-        )
+        exempt = self.trusted_endpoints or (configured and _host_and_port(target) == host)
         return self.session if exempt or not is_caller_confined() else self._confined_pool.session
 
 
 def _host_and_port(target: URL) -> str:
     """Return the URL's host and port, without credentials."""
     return target.authority.rpartition("@")[2]
-
-
-def _create_session(socket_factory: Callable[[tuple[Any, ...]], socket.socket] | None = None) -> aiohttp.ClientSession:
-    # Digests cover the stored bytes, so disable transfer compression.
-    headers = {"User-Agent": f"shoal/{VERSION}", "Accept-Encoding": "identity"}
-    connector = aiohttp.TCPConnector(limit_per_host=16, socket_factory=socket_factory)
-    # All users of the node share this session, and Harbor rejects uploads that carry its session cookie.
-    cookies = aiohttp.DummyCookieJar()
-    return aiohttp.ClientSession(
-        connector=connector, timeout=_TIMEOUT, headers=headers, cookie_jar=cookies, auto_decompress=False
-    )
 
 
 class RegistryEndpointClient:
@@ -106,7 +90,7 @@ class RegistryEndpointClient:
         target, data = URL(url, encoded=True), options.pop("data", None)
         is_read = method in ("GET", "HEAD")
         options.setdefault("timeout", _UPLOAD_TIMEOUT if method == "PUT" else _TIMEOUT)
-        for _ in range(_MAX_REDIRECTS):
+        for _ in range(MAX_REDIRECTS):
             response = await self._send_once(method, target, data() if callable(data) else data, options)
             location = response.headers.get("Location", "")
             if response.status not in REDIRECT_STATUSES or not location:
@@ -121,23 +105,20 @@ class RegistryEndpointClient:
             options.pop("params", None)
             if target.origin() != previous.origin():
                 options["headers"] = {k: v for k, v in options.get("headers", {}).items() if k != "Authorization"}
-        raise Unavailable(f"registry request to {url} stopped after {_MAX_REDIRECTS} redirects")
+        raise Unavailable(f"registry request to {url} stopped after {MAX_REDIRECTS} redirects")
 
     async def _send_once(self, method: str, target: URL, data: Any, options: dict[str, Any]) -> aiohttp.ClientResponse:
         """Send a request without following redirects. Raises Forbidden if a confined user's request targets this node."""
         session = self._transport.session_for(self.endpoint, target)
         headers = {**options.get("headers", {}), **self._caller_headers(target)}
-        routing: dict[str, Any] = {
-            "ssl": self._ssl_for(target),
-            "proxy": proxy_for_url(target),
-            "allow_redirects": False,
-        }
+        options = {**options, "headers": headers, "ssl": self._ssl_for(target)}
         try:
-            return await session.request(method, target, data=data, **{**options, "headers": headers}, **routing)
-        except aiohttp.ClientConnectorError as error:
-            if isinstance(error.os_error, LocalAddressBlocked):
-                raise Forbidden(f"registry {_host_and_port(target)} {error.os_error.strerror}") from None
-            raise
+            return await session.request(method, target, data=data, allow_redirects=False, **options)
+        except LocalAddressBlocked:
+            raise Forbidden(
+                f"registry {_host_and_port(target)} is an address of this node: "
+                "only admins are allowed to use it, unless it is listed in insecure-registries"
+            ) from None
 
     def _caller_headers(self, target: URL) -> Mapping[str, str]:
         """Return headers that identify a deploy user to the cluster registry, so that it applies that user's permissions."""

@@ -4,6 +4,7 @@ import asyncio
 import ssl
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest.mock import MagicMock
 
 import pytest
 from aiohttp import web
@@ -98,3 +99,21 @@ async def test_error_response_is_reported_when_it_arrives_in_chunks(body: str, e
             await send_notification(
                 "webhook", NotificationDestination(address=f"http://{address}/"), SAMPLE_NOTIFICATION
             )
+
+
+async def test_webhook_is_sent_through_the_proxy(
+    sink_and_url: tuple[NotificationSink, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sink, url = sink_and_url
+    monkeypatch.setenv("HTTP_PROXY", url)
+    await send_notification("webhook", NotificationDestination(address="http://far.invalid/a"), SAMPLE_NOTIFICATION)
+    assert len(sink.messages()) == 1
+
+
+async def test_mail_client_greets_again_after_starttls(monkeypatch: pytest.MonkeyPatch) -> None:
+    smtp = MagicMock(**{f"{command}.return_value": (250, b"ok") for command in ("mail", "rcpt", "data")})
+    monkeypatch.setattr("smtplib.SMTP", lambda *_, **__: smtp)
+    relay = NotificationDestination(address="smtp://127.0.0.1", sender="a@b.c", to=["d@e.f"])
+    await send_notification("mail", relay, SAMPLE_NOTIFICATION)
+    commands = [name for name, *_ in smtp.method_calls if name != "has_extn"]
+    assert commands == ["ehlo", "starttls", "ehlo", "mail", "rcpt", "data"]

@@ -5,16 +5,25 @@ from __future__ import annotations
 import ipaddress
 import os
 from collections.abc import Iterator
+from contextlib import suppress
 
 from yarl import URL
 
 
 def proxy_for_url(target: URL) -> URL | None:
-    """Return the proxy for the URL, or None for a direct connection. Loopback addresses are never proxied."""
-    proxy = _getenv(f"{target.scheme}_proxy")
+    """Return the proxy for the URL, or None for a direct connection. Loopback addresses are never proxied.
+
+    Raises ValueError if the proxy variable is invalid.
+    """
+    variable = f"{target.scheme}_proxy"
+    proxy = _getenv(variable)
     if not proxy or target.host is None or _is_exempt(target.host.rstrip("."), target.port):
         return None
-    return URL(proxy if "://" in proxy else f"http://{proxy}")
+    with suppress(ValueError):
+        url = URL(proxy if "://" in proxy else f"http://{proxy}")
+        if url.scheme in ("http", "https") and url.host:
+            return url
+    raise ValueError(f"invalid {variable.upper()}: expected http://HOST:PORT or https://HOST:PORT")
 
 
 def _getenv(name: str) -> str:

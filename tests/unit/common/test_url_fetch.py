@@ -7,8 +7,8 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from common.errors import InvalidArgument, NotFound
+from common.net import url_fetch as fetching
 from worker.api.images import _download
-from worker.host import url_fetch as fetching
 
 
 async def fetch_text(url: str) -> str:
@@ -34,7 +34,7 @@ async def test_remote_redirect_to_a_local_address_is_rejected(name: str) -> None
             assert await fetch_text(url) == "own", "an explicitly local URL may redirect to a local address"
         paths.clear()
         with (
-            patch.object(fetching._GuardedResolver, "resolves_to_local", return_value=False),
+            patch.object(fetching, "resolves_to_local_address", return_value=False),
             pytest.raises(InvalidArgument, match="an address of this host"),
         ):
             await fetch_text(url)

@@ -3,7 +3,7 @@
 import pytest
 from yarl import URL
 
-from worker.host.proxy_env import proxy_for_url
+from common.net.proxy_env import proxy_for_url
 
 
 @pytest.fixture(autouse=True)
