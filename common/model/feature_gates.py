@@ -31,6 +31,7 @@ EXTENSION_FIELDS: dict[type[object], tuple[str, ...]] = {
 HOST_IP, IMAGE_MOUNT, MAC_ADDRESS = "port.host_ip", "mount.image", "network.mac_address"
 ON_CHANGE = "on_change"
 ROUTE_PORTS = "route ports"  # an older node would drop `Task.route_ports`, and its assignment digest would differ
+DATA_PATH_PROBE = "data path probe"  # an older node would not send or report test packets
 OPTIONAL_FEATURES = (ON_CHANGE, "on_unhealthy")  # nodes without these replace the task instead
 USERS = "users"  # gates from here on apply to managers; an older manager cannot read users in the log
 RECEIVERS = "receivers"  # an older manager cannot read receivers in the log
@@ -58,6 +59,7 @@ SUPPORTED_FEATURES = [
     IMAGE_MOUNT,
     MAC_ADDRESS,
     ROUTE_PORTS,
+    DATA_PATH_PROBE,
     USERS,
     RECEIVERS,
     TOKENS,

@@ -8,6 +8,7 @@ from common.errors import InvalidArgument
 
 MTU_OPTION = "com.docker.network.driver.mtu"
 MTU_OPTION_ALIAS = "mtu"
+MAX_MTU = 65535
 MIN_IPV6_MTU = 1280  # the kernel disables IPv6 on an interface with a smaller MTU
 
 
@@ -17,8 +18,8 @@ def configured_mtu(options: Mapping[str, str]) -> int | None:
     text = options.get(name, "")
     if not text:
         return None
-    if not text.isascii() or not text.isdigit() or not 68 <= int(text) <= 65535:
+    if not text.isascii() or not text.isdigit() or not 68 <= int(text) <= MAX_MTU:
         raise InvalidArgument(
-            f"invalid value {text!r} for network option {name!r}: must be an integer from 68 to 65535"
+            f"invalid value {text!r} for network option {name!r}: must be an integer from 68 to {MAX_MTU}"
         )
     return int(text)

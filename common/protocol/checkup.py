@@ -45,9 +45,13 @@ class DoctorFinding(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CheckupRequest(EngineSpec, frozen=True, kw_only=True):
-    """Requests a checkup. With `repair`, problems that are safe to fix are fixed."""
+    """Requests a checkup. With `repair`, problems that are safe to fix are fixed.
+
+    With `data_path_nodes` (names or IDs), only the data path between those nodes and others is tested.
+    """
 
     repair: bool = False
+    data_path_nodes: list[str] = []
 
 
 class CheckupReport(msgspec.Struct, frozen=True, kw_only=True):

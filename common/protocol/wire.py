@@ -37,6 +37,7 @@ from common.model import (
 )
 from common.model.service import TargetPorts
 from common.protocol.checkup import DoctorFinding
+from common.protocol.data_path import DataPathProbe, DataPathReport
 from common.protocol.doctor import NetworkDifference
 
 PROTOCOL = 1
@@ -265,7 +266,7 @@ class NetworkRequest(Message, frozen=True, kw_only=True):
     """Requests a comparison of the node's kernel with the desired state of `networks` (names or IDs; empty for all).
 
     With `repair`, differences are fixed. With `all_checks`, all other node checks run too. `digest` covers the assignments sent before
-    this request.
+    this request. With `data_path`, the node only runs that round of a data path test.
     """
 
     id: str
@@ -273,6 +274,7 @@ class NetworkRequest(Message, frozen=True, kw_only=True):
     repair: bool = False
     digest: str = ""
     all_checks: bool = msgspec.field(name="whole", default=False)
+    data_path: DataPathProbe | None = None
 
 
 class NetworkReport(Message, frozen=True, kw_only=True):
@@ -288,6 +290,7 @@ class NetworkReport(Message, frozen=True, kw_only=True):
     findings: list[DoctorFinding] = []
     started_at: float = msgspec.field(name="began", default=0.0)
     finished_at: float = msgspec.field(name="ended", default=0.0)
+    data_path: DataPathReport | None = None
 
 
 class EndpointsApplied(Message, frozen=True, kw_only=True, tag="Told"):

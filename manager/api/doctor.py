@@ -16,11 +16,11 @@ from msgspec.structs import replace
 from common.api import http
 from common.errors import Forbidden, NotFound, ShoalError, Unavailable
 from common.model import Network, Node
+from common.net.connect import try_connect
 from common.protocol import doctor, wire
 from common.protocol.checkup import (
     CLUSTER_CHECKUP_PATH,
     UNKNOWN,
-    WARNING,
     CheckupRequest,
     ClusterCheckup,
     DoctorFinding,
@@ -32,13 +32,14 @@ from common.protocol.checkup import (
 from common.protocol.doctor import UnreachableNode
 from manager.api.base import Endpoints
 from manager.api.cluster_checks import CHECKS, ClusterCheckInput
+from manager.api.data_path.findings import peer_port_finding
+from manager.api.data_path.runner import check_data_path
 from manager.api.web_doctor import check_custom_certificates, check_web_routes
 from manager.auth.ca.authorizer import is_manager_request
 from manager.context import Context
-from manager.state.lookup import find_object, node_name
+from manager.state.lookup import find_object, node_name, require_object
 
 READ_BARRIER_TIMEOUT = 2.0  # seconds
-CONNECT_TIMEOUT = 2.0
 NodeResponse = wire.NetworkReport | UnreachableNode
 MAX_CONCURRENT_NODES = 50
 
@@ -56,6 +57,8 @@ class DoctorApi(Endpoints):
         view = self._context.view
         if body.repair and not is_manager_request(request, view):
             raise Forbidden("a worker can only repair itself: run this on a manager to repair all nodes")
+        if body.data_path_nodes:
+            return http.json_response(await self._verify_data_path(body.data_path_nodes))
         group = self._context.group
         state = ClusterCheckInput(view, any(member.leader for member in group.members()), group.votes)
         findings = [finding for check in CHECKS for finding in run_doctor_check(check, state)]
@@ -63,9 +66,10 @@ class DoctorApi(Endpoints):
         slots = asyncio.Semaphore(MAX_CONCURRENT_NODES)
         unseal = self._context.vault.unseal_secret
         findings += await await_doctor_check("custom certificates", check_custom_certificates(view, unseal))
-        web_findings, responses = await asyncio.gather(
+        web_findings, responses, data_path = await asyncio.gather(
             await_doctor_check("web routes", check_web_routes(view, nodes, self._context.hostname_checker)),
             asyncio.gather(*(self._check_node(node, body, slots) for node in nodes)),
+            check_data_path(view, nodes, self._context.dispatcher.check_node_network),
         )
         unreachable, findings = {}, [*findings, *web_findings]
         for node, response in zip(nodes, responses, strict=True):
@@ -73,8 +77,20 @@ class DoctorApi(Endpoints):
                 unreachable[node.id] = _unreachable_finding(response)
             else:
                 findings += [replace(finding, node=node_name(node)) for finding in response]
-        checked = sorted(node_name(node) for node in nodes if node.id not in unreachable)
-        return http.json_response(ClusterCheckup(nodes=checked, findings=findings, unreachable=unreachable))
+        silent = {finding.node for finding in unreachable.values()}
+        findings += [finding for finding in data_path.findings if finding.node not in silent]
+        checked = [node for node in nodes if node.id not in unreachable]
+        findings += await check_peer_ports([node for node in checked if node.id not in data_path.probed], slots)
+        names = sorted(map(node_name, checked))
+        return http.json_response(ClusterCheckup(nodes=names, findings=findings, unreachable=unreachable))
+
+    async def _verify_data_path(self, references: Sequence[str]) -> ClusterCheckup:
+        """Test only the data path of these nodes. A cluster's only node has none, and counts as verified."""
+        view = self._context.view
+        nodes = [*{node.id: node for node in (require_object(view, Node, name) for name in references)}.values()]
+        probed, findings = await check_data_path(view, nodes, self._context.dispatcher.check_node_network)
+        names = sorted(node_name(node) for node in nodes if node.id in probed or view.count(Node) == 1)
+        return ClusterCheckup(nodes=names, findings=findings)
 
     async def _check_node(
         self, node: Node, body: CheckupRequest, slots: asyncio.Semaphore
@@ -86,8 +102,7 @@ class DoctorApi(Endpoints):
             )
             if isinstance(report, UnreachableNode):
                 return report
-            findings = [*findings_from_report(report, sent_at, time.time())]
-            return [*findings, *await check_peer_port(node.description.peer_address)]
+            return [*findings_from_report(report, sent_at, time.time())]
 
 
 def _unreachable_finding(node: UnreachableNode) -> DoctorFinding:
@@ -96,22 +111,16 @@ def _unreachable_finding(node: UnreachableNode) -> DoctorFinding:
     return DoctorFinding(level=UNKNOWN, topic="nodes", text=text, next=hint, node=node.node)
 
 
-async def check_peer_port(address: str) -> list[DoctorFinding]:
-    """Check that this manager can connect to a node's peer port (host:port), which serves images and container access."""
-    host, _, port = address.rpartition(":")
-    if not host:
-        return []
-    try:
-        async with asyncio.timeout(CONNECT_TIMEOUT):
-            _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
-        writer.transport.abort()
-    except (OSError, TimeoutError) as error:
-        text = f"the manager cannot connect to port {port} on this node: {str(error) or 'timed out'}"
-        hint = f"open port {port}/TCP to all nodes; until then, managers cannot reach this node's task containers"
-        if isinstance(error, ConnectionRefusedError):
-            hint = f"nothing is listening on {address}: check `journalctl -u shoald` on that node, then run `systemctl restart shoald`"
-        return [DoctorFinding(level=WARNING, topic="ports", text=text, next=hint)]
-    return []
+async def check_peer_ports(nodes: Sequence[Node], slots: asyncio.Semaphore) -> list[DoctorFinding]:
+    """Connect from this manager to the peer ports of nodes that the data path test did not cover."""
+
+    async def check(node: Node, address: str) -> DoctorFinding | None:
+        async with slots:
+            error = await try_connect(address)
+        return peer_port_finding(node_name(node), address, "the manager", error) if error else None
+
+    checks = (check(node, address) for node in nodes if (address := node.description.peer_address))
+    return [*filter(None, await asyncio.gather(*checks))]
 
 
 def findings_from_report(report: wire.NetworkReport, sent_at: float, received_at: float) -> Iterator[DoctorFinding]:

@@ -8,49 +8,28 @@ from itertools import permutations
 import pytest
 
 from examples.lab.host import Host
+from examples.lab.nat import ROUTER_NETNS
 from tests.harness.lab import ClusterLab, lab, service_containers
 from tests.harness.netns import in_namespace, socket_in
 from tests.harness.networks import network_testbed
+from tests.integration.test_data_path import data_path_findings
 from tests.integration.test_network_tunnels import make_overlay, make_peer
 from tests.integration.test_overlay import container_address, fetch, network, service
 from worker.network.base import LocalNodeInfo
 
 PUBLIC_ADDRESS = "203.0.113.7"
-NAT_RULES = """
-table ip nat {{
-  chain prerouting {{ type nat hook prerouting priority dstnat; iifname "eth0" dnat to {private}; }}
-  chain postrouting {{ type nat hook postrouting priority srcnat; oifname "eth0" snat to {public}; }}
-}}
-"""
-
-
-def move_behind_nat(host: Host, subnet_prefix: str) -> None:
-    """Move the host's interface and address into a router namespace, and give the host a private address.
-
-    The private link has an MTU of 1460, as on Google Cloud.
-    """
-    private, gateway = f"{subnet_prefix}.2", f"{subnet_prefix}.1"
-    script = f"""
-        ip netns add router
-        ip link set eth0 netns router
-        ip -n router addr add {host.ip}/24 dev eth0
-        ip -n router link set eth0 up
-        ip link add eth0 mtu 1460 type veth peer name lan mtu 1460 netns router
-        ip -n router addr add {gateway}/24 dev lan
-        ip -n router link set lan up
-        ip addr add {private}/24 dev eth0
-        ip link set eth0 up
-        ip route add default via {gateway}
-        nsenter --net=/run/netns/router sh -c 'echo 1 >/proc/sys/net/ipv4/ip_forward; nft -f -'
-    """
-    host.run("sh", "-ec", script, stdin=NAT_RULES.format(private=private, public=host.ip))
 
 
 @pytest.fixture
 def cluster_behind_nat() -> Iterator[ClusterLab]:
     with lab(managers=1, workers=1, form=False) as cluster:
-        for number, host in enumerate(cluster.hosts):
-            move_behind_nat(host, f"192.168.{number + 201}")
+        for host in cluster.hosts:
+            host.put_behind_nat("one-to-one")
+            for interface in (
+                ["ip", "link", "set", "eth0"],
+                ["nsenter", f"--net={ROUTER_NETNS}", "ip", "link", "set", "lan"],
+            ):
+                host.run(*interface, "mtu", "1460")  # as on Google Cloud
         cluster.cluster.form()
         yield cluster
 
@@ -79,6 +58,8 @@ def test_overlay_and_ingress_carry_traffic_behind_nat(cluster_behind_nat: Cluste
         for host in cluster.hosts:
             assert not host.run("conntrack", "-L", "-p", "udp", "--dport", "4789")
         cluster.cluster.until(lambda: cluster.managers[0].shoal("network", "doctor"), "the doctor finds no differences")
+        assert " mtu 1410 " in target.docker("exec", tasks[target], "ip", "link", "show", "eth0")
+        assert data_path_findings(cluster) == []
 
 
 @pytest.mark.parametrize("repaired_by", ["restart", "doctor"])

@@ -1,4 +1,4 @@
-"""Responds to a manager's doctor requests, which cover this node's network or the whole node."""
+"""Responds to a manager's doctor requests, which cover this node's network, its data path or the whole node."""
 
 from __future__ import annotations
 
@@ -25,6 +25,11 @@ async def build_doctor_report(
     checkup: Callable[[bool], Awaitable[Sequence[DoctorFinding]]],
 ) -> NetworkReport:
     """Build the report once earlier assignments are applied. A whole-node check responds even if the network check hangs."""
+    if request.data_path is not None:
+        try:
+            return NetworkReport(id=request.id, data_path=await networks.probe_data_path(request.data_path))
+        except (ShoalError, OSError, ValueError) as error:
+            return NetworkReport(id=request.id, error=f"cannot send test packets: {error}")
     if not request.all_checks:
         await wait_applied()
         return await build_network_report(networks, request, digest)

@@ -55,6 +55,8 @@ async def _run_checkup(
             nodes, findings = [*nodes, host.hostname()], [*findings, *await _check_local_node(networks, checker, body)]
         findings = [*findings, *result.unreachable.values()]
     except (Forbidden, NotFound, TimeoutError, Unavailable) as error:
+        if body.data_path_nodes:  # only a manager can run this test
+            raise Unavailable("the data path test timed out") if isinstance(error, TimeoutError) else error from None
         nodes = [host.hostname()]
         findings = [*await _check_local_node(networks, checker, body), _unchecked_nodes_finding(error)]
     return http.json_response(CheckupResponse(nodes=sorted(nodes), findings=sort_findings(findings)))

@@ -16,6 +16,7 @@ import msgspec
 from common.model import Network, WireGuard
 from common.model.container import EndpointSettings, PortBinding
 from common.protocol.attachment_api import NetworkAttachResponse
+from common.protocol.data_path import DataPathProbe, DataPathReport
 from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import Peer, ServiceEndpoint
 
@@ -151,6 +152,9 @@ class ClusterNetworks(Protocol):
 
         Return the entries of `networks` that exist on this node, and the differences.
         """
+
+    async def probe_data_path(self, probe: DataPathProbe) -> DataPathReport:
+        """Run one round of a data path test. Raises Unavailable or OSError."""
 
 
 class NetworkControlPlane(Protocol):

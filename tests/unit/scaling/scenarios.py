@@ -136,6 +136,7 @@ _PARSED_ONLY = {
         "CreateAlertReceiverRequest",
         "RegistryLoginRequest",
         "NetworkDiagnosisRequest",
+        "CheckupRequest",
         "CreateBackupTargetRequest",
     ),
     *("VolumeCreateRequest", "ContainerUpdateRequest", "ExecRequest", "_ExecStartRequest", "_RemovePathsRequest"),

@@ -24,6 +24,7 @@ from common.model import IPAM, Network, NetworkInspect, NetworkSpec, WireGuard
 from common.model.container import EndpointSettings
 from common.model.web import ProxyListenConfig
 from common.net.mtu import MTU_OPTION
+from common.protocol.data_path import DataPathProbe, DataPathReport
 from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import Peer, ServiceEndpoint
 from common.settings import DaemonSettings
@@ -64,6 +65,7 @@ from worker.network.names.etc import ContainerEtcFiles
 from worker.network.names.sandbox_dns import SandboxDns
 from worker.network.overlay.bridges import BridgeManager
 from worker.network.overlay.overlays import OverlayTunnels
+from worker.network.probe.prober import DataPathProber
 from worker.network.sandbox.sandboxes import NetworkSandboxes
 from worker.network.services import return_path
 from worker.network.services.balance import IngressMesh
@@ -90,6 +92,7 @@ class LocalNetworkManager:
         self._wireguard = WireGuardTunnel(settings, self._threads, plane.local_node)
         overlays = OverlayTunnels(prefix, self._threads, self._wireguard, plane.local_node)
         self._bridges = BridgeManager(prefix, self._threads, overlays)
+        self._prober = DataPathProber(self._threads, overlays, self._wireguard, plane.local_node)
         self._firewall = Firewall(settings.nft_table)
         self._anti_spoofing = AntiSpoofing(settings.nft_table)
         self._ports = HostPortReservations(self._describe_port_owner, self._yield_proxy_port)
@@ -222,6 +225,7 @@ class LocalNetworkManager:
         self._firewall.close()
         self._anti_spoofing.close()
         self._threads.close()
+        self._prober.close()
 
     async def create(self, spec: NetworkSpec) -> str:
         """Create a local network and return its ID. Raises Conflict if the name is in use, and Forbidden if a subnet overlaps."""
@@ -402,6 +406,9 @@ class LocalNetworkManager:
         differences = await self.doctor.run_checks(names, repair=repair)
         existing = [reference for reference in networks if reference in {*names, *names.values()}]
         return existing, [d for d in differences if d.network in ("", *names.values())]
+
+    async def probe_data_path(self, probe: DataPathProbe) -> DataPathReport:
+        return await self._prober.run_round(probe)
 
     def interface_stats(self, container_id: str) -> dict[str, dict[str, int]]:
         """Return the counters of each interface (rx_bytes, tx_packets and so on), named as in Docker's stats."""

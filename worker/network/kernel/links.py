@@ -15,6 +15,7 @@ from worker.network.kernel import rtnl
 from worker.network.kernel.netlink import NetlinkSocket
 from worker.network.kernel.rtnl import Interface
 
+_INTERNET_MTU = 1500
 _RA_DEFAULT_ROUTE_FLAGS = 0x10000 | 0x40000  # RTF_DEFAULT, RTF_ADDRCONF
 
 
@@ -134,14 +135,23 @@ def remove_interface(name: str) -> None:
                 raise
 
 
+def has_address(address: str) -> bool:
+    with NetlinkSocket() as sock:
+        return rtnl.is_address_assigned(sock, ip_address(address))
+
+
 def underlay_mtu(local: str) -> int:
-    """Return the MTU of the interface that has this address, or 0 if there is none."""
+    """Return the MTU of the interface that has this address.
+
+    Behind a 1:1 NAT no interface has it. Traffic then crosses the internet, by the default route.
+    """
     address = ip_address(local)
     with NetlinkSocket() as sock:
-        indices = [index for index, ip in rtnl.list_addresses(sock) if ip == address]
-        name = rtnl.link_names(sock)[indices[0]] if indices else ""
-        link = rtnl.get_link(sock, name) if name else None
-    return link.mtu if link else 0
+        mtus = {link.index: link.mtu for link in rtnl.list_links(sock)}
+        if owners := [mtus[index] for index, ip in rtnl.list_addresses(sock) if ip == address and index in mtus]:
+            return owners[0]
+        uplinks = [index for index, gateway in rtnl.default_routes(sock) if gateway.version == address.version]
+    return min(_INTERNET_MTU, mtus.get(uplinks[0], _INTERNET_MTU)) if uplinks else _INTERNET_MTU
 
 
 def set_sysctl(name: str, value: str) -> None:

@@ -97,6 +97,11 @@ def run_in_temporary_netns(function: Callable[[], T]) -> T:
     return _run_and_switch_back(enter)
 
 
+def open_current_netns() -> int:
+    """Return a new descriptor of the calling thread's namespace."""
+    return os.open(_THREAD_NAMESPACE, os.O_RDONLY | os.O_CLOEXEC)
+
+
 def unpin_netns(path: Path) -> None:
     """Unpin the namespace. The kernel destroys it once no process or socket uses it. Idempotent."""
     while _libc.umount2(os.fsencode(path), _MNT_DETACH) == 0:
@@ -113,7 +118,7 @@ def is_netns_pinned(path: Path) -> bool:
 
 
 def _run_and_switch_back(function: Callable[[], T]) -> T:
-    original = os.open(_THREAD_NAMESPACE, os.O_RDONLY | os.O_CLOEXEC)
+    original = open_current_netns()
     try:
         return function()
     finally:

@@ -139,13 +139,20 @@ def new_link(name: str, kind: str) -> NetlinkMessage:
 
 
 def new_vxlan(
-    name: str, mtu: int, *, vni: int, port: int, local: Address | None = None, link: int = 0
+    name: str,
+    mtu: int,
+    *,
+    vni: int,
+    port: int,
+    local: Address | None = None,
+    link: int = 0,
+    namespace: int | None = None,
 ) -> NetlinkMessage:
     """Create a VXLAN device with learning disabled and ARP/NDP proxying enabled.
 
     If `link` is given, the VXLAN device sends only through that interface, over IPv6, from the route's preferred source address.
     Deleting the interface also deletes the VXLAN device. With neither `local` nor `link`, the device uses IPv4, and the route to each
-    peer selects the source address.
+    peer selects the source address. With the descriptor `namespace`, the device is created there but still sends from this namespace.
     """
     data = u32_attribute(1, vni)
     if local:
@@ -155,6 +162,8 @@ def new_vxlan(
     # learning off, proxy on
     data += u8_attribute(7, 0) + u8_attribute(11, 1) + netlink_attribute(15, port.to_bytes(2, "big"))
     body = _ifinfo() + string_attribute(_IFLA_IFNAME, name) + u32_attribute(_IFLA_MTU, mtu)
+    if namespace is not None:
+        body += u32_attribute(_IFLA_NET_NS_FD, namespace)
     return NetlinkMessage(
         _NEWLINK,
         body + nested_attribute(_IFLA_LINKINFO, string_attribute(1, "vxlan"), nested_attribute(2, data)),
@@ -304,9 +313,11 @@ def veth_peer_counters(sock: NetlinkSocket, name: str) -> dict[str, int] | None:
     return dict(zip(names, values, strict=True))
 
 
-def is_address_assigned(sock: NetlinkSocket, address: IPv4Address) -> bool:
+def is_address_assigned(sock: NetlinkSocket, address: Address) -> bool:
     """Return whether the address is assigned to this namespace. The cost does not depend on the number of interfaces."""
-    body = struct.pack("=BBBBBBBBI", socket.AF_INET, 32, 0, 0, 0, 0, 0, 0, 0) + netlink_attribute(1, address.packed)
+    family = socket.AF_INET if address.version == 4 else socket.AF_INET6
+    body = struct.pack("=BBBBBBBBI", family, address.max_prefixlen, 0, 0, 0, 0, 0, 0, 0)
+    body += netlink_attribute(1, address.packed)
     try:
         return sock.get(NetlinkMessage(_GETROUTE, body))[7] == _RTN_LOCAL
     except OSError:  # there is no usable route, but a local address always has one

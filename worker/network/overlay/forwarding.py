@@ -57,7 +57,7 @@ def desired_fdb_entries(peers: Iterable[Peer]) -> VxlanForwardingEntries:
 
 def fdb_add_messages(index: int, before: VxlanForwardingEntries, after: VxlanForwardingEntries) -> list[NetlinkMessage]:
     """Return idempotent messages that add new and changed entries to the tunnel with this `index`."""
-    fdb = (_new_fdb_entry(index, mac, host) for mac, host in after.fdb.items() if before.fdb.get(mac) != host)
+    fdb = (new_tunnel_fdb_entry(index, mac, host) for mac, host in after.fdb.items() if before.fdb.get(mac) != host)
     neighbors = (
         _new_neighbor(index, ip, mac) for ip, mac in after.neighbors.items() if before.neighbors.get(ip) != mac
     )
@@ -106,8 +106,9 @@ def _dump_static_entries(sock: NetlinkSocket, family: int, index: int) -> Iterat
             yield flags, parse_netlink_attributes(payload[_NDMSG.size :])
 
 
-def _new_fdb_entry(index: int, mac: str, host: str) -> NetlinkMessage:
-    body = _NDMSG.pack(_AF_BRIDGE, index, _STATIC, _SELF | _MASTER, 0)
+def new_tunnel_fdb_entry(index: int, mac: str, host: str, *, bridged: bool = True) -> NetlinkMessage:
+    """Forward `mac` to `host`. If the tunnel is `bridged`, its bridge also forwards `mac` to the tunnel."""
+    body = _NDMSG.pack(_AF_BRIDGE, index, _STATIC, _SELF | _MASTER if bridged else _SELF, 0)
     return NetlinkMessage(
         _NEWNEIGH,
         body + netlink_attribute(_LLADDR, _pack_mac(mac)) + netlink_attribute(_DST, _pack_ip(host)),

@@ -6,7 +6,7 @@ kept.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from ipaddress import ip_address, ip_interface
 
@@ -19,7 +19,6 @@ from worker.network.base import LocalNodeInfo
 from worker.network.kernel import links
 from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.rtnl import Interface
-from worker.network.model import options
 from worker.network.model.live import LiveNetwork
 from worker.network.overlay import forwarding, tunnels
 from worker.network.overlay.forwarding import VxlanForwardingEntries
@@ -96,17 +95,19 @@ class OverlayTunnels:
     def peer_addresses(self) -> set[str]:
         return {address for peers in (self._peers or {}).values() for peer in peers for address in peer.addresses}
 
+    def wireguard_addresses(self, node_ids: Collection[str]) -> dict[str, str]:
+        """Return the in-tunnel addresses of those nodes that share an encrypted network with this one, by node ID."""
+        peers = (peer for peers in (self._peers or {}).values() for peer in peers if peer.node_id in node_ids)
+        return {peer.node_id: peer.host for peer in config.with_tunnel_addresses(peers)}
+
     async def compute_mtu(self, network: LiveNetwork) -> int:
         """Return the user's MTU, or else the largest that fits the tunnel. On encrypted networks, the user's MTU is capped to fit."""
         local = self._local_node().data_path
         user_mtu = configured_mtu(network.model.spec.options)
         if not network.cluster or not local or (user_mtu and not network.encrypted):
             return network.options.mtu
-        version = ip_address(local).version
-        underlay = await self._threads.run(partial(links.underlay_mtu, local)) or options.BRIDGE_MTU
-        if not network.encrypted:
-            return underlay - VXLAN_OVERHEAD[version]
-        max_mtu = device.mtu_for_underlay(underlay, version) - VXLAN_OVERHEAD[6]
+        underlay = await self._threads.run(partial(links.underlay_mtu, local))
+        max_mtu = overlay_mtu(underlay, ip_address(local).version, encrypted=network.encrypted)
         return min(max_mtu, network.options.mtu) if user_mtu else max_mtu
 
     async def sync_tunnel(self, network: LiveNetwork) -> None:
@@ -188,6 +189,13 @@ class OverlayTunnels:
             mtu=network.mtu,
             alias=f"{self._alias_prefix}{network.name}",
         )
+
+
+def overlay_mtu(underlay_mtu: int, ip_version: int, *, encrypted: bool) -> int:
+    """Return the largest MTU of an overlay network whose packets fit the underlay."""
+    if encrypted:
+        return device.mtu_for_underlay(underlay_mtu, ip_version) - VXLAN_OVERHEAD[6]
+    return underlay_mtu - VXLAN_OVERHEAD[ip_version]
 
 
 def vxlan_device_name(network: LiveNetwork) -> str:

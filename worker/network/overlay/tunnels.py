@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-from ipaddress import IPv4Address, ip_address
+from ipaddress import ip_address
 
 import msgspec
 
@@ -38,11 +38,7 @@ def select_source_address(advertised: str) -> str:
 
     Behind a 1:1 NAT the advertised IPv4 address is not assigned to the host, and the kernel drops every packet with that source.
     """
-    address = ip_address(advertised)
-    if not isinstance(address, IPv4Address):
-        return advertised
-    with NetlinkSocket() as sock:
-        return advertised if rtnl.is_address_assigned(sock, address) else ""
+    return advertised if ":" in advertised or links.has_address(advertised) else ""
 
 
 def sync_vxlan_tunnel(tunnel: VxlanSpec, before: VxlanForwardingEntries | None, after: VxlanForwardingEntries) -> None:

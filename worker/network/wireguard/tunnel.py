@@ -22,7 +22,6 @@ from common.settings import DaemonSettings
 from worker.network.base import LocalNodeInfo
 from worker.network.kernel import links, nft
 from worker.network.kernel.namespaces import NetnsThreadPool
-from worker.network.model import options
 from worker.network.model.live import LiveNetwork
 from worker.network.wireguard import config, device, keys, leak_guard
 from worker.network.wireguard.config import WireGuardConfig, WireGuardPeer
@@ -152,7 +151,7 @@ class WireGuardTunnel:
     async def _update_mtu(self) -> None:
         local = self._local_node().data_path
         if local != self._local_address:
-            underlay = await self._threads.run(partial(links.underlay_mtu, local)) or options.BRIDGE_MTU
+            underlay = await self._threads.run(partial(links.underlay_mtu, local))
             self._mtu, self._local_address = device.mtu_for_underlay(underlay, ip_address(local).version), local
 
     async def _sync_device(self, remotes: dict[str, WireGuardPeer]) -> None:

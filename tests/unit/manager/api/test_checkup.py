@@ -1,5 +1,6 @@
 """Tests the doctor's cluster-wide checks and how a manager interprets a node's report."""
 
+import asyncio
 import socket
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
@@ -38,7 +39,7 @@ from common.protocol.doctor import FORWARDING_BLOCKED, NetworkDifference
 from common.protocol.wire import NetworkReport
 from manager.api import cluster_checks as checks
 from manager.api.cluster_checks import ClusterCheckInput
-from manager.api.doctor import check_peer_port, findings_from_report
+from manager.api.doctor import check_peer_ports, findings_from_report
 from manager.store.base import PutObject, StoredObject
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
@@ -241,6 +242,11 @@ async def test_node_without_session_is_reported_as_unresponsive(manager: Api) ->
 
 
 async def test_closed_node_port_is_reported() -> None:
+    async def check_peer_port(address: str) -> list[DoctorFinding]:
+        return await check_peer_ports(
+            [Node(id="a", description=NodeDescription(peer_address=address))], asyncio.Semaphore()
+        )
+
     with socket.create_server(("127.0.0.1", 0)) as server:
         assert await check_peer_port(f"127.0.0.1:{server.getsockname()[1]}") == []
     assert await check_peer_port("") == []

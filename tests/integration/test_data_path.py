@@ -1,0 +1,97 @@
+"""Checks that `shoal doctor` finds broken links between nodes by sending real packets, and names their cause."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from common.protocol.checkup import CHECKUP_PATH
+from examples.lab.host import Host
+from tests.harness import api
+from tests.harness.lab import ClusterLab, lab
+from tests.integration.test_overlay import network, service
+
+
+def request_checkup(cluster: ClusterLab, **body: object) -> Any:
+    return api.request_json(
+        Path(cluster.managers[0].url.removeprefix("unix://")), CHECKUP_PATH, method="POST", body=body
+    )
+
+
+def data_path_findings(cluster: ClusterLab) -> list[tuple[str, str, str]]:
+    """Test all nodes, and return the node, text and next step of each finding."""
+    names = [host.name for host in cluster.hosts]
+    report = request_checkup(cluster, DataPathNodes=names)
+    assert report["nodes"] == names, report
+    return [(finding["node"], finding["text"], finding["next"]) for finding in report["findings"]]
+
+
+@contextmanager
+def dropping(host: Host, match: str) -> Iterator[None]:
+    """Drop the matching packets that arrive at the host."""
+    host.run("nft", f"add table ip other {{ chain input {{ type filter hook input priority 0; {match} drop; }}; }}")
+    try:
+        yield
+    finally:
+        host.run("nft", "delete table ip other")
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[ClusterLab]:
+    """Yield a cluster whose second worker is behind a 1:1 NAT."""
+    with lab(managers=1, workers=2, form=False) as hosts:
+        hosts.workers[1].put_behind_nat("one-to-one")
+        hosts.cluster.form()
+        yield hosts
+
+
+def test_healthy_cluster_has_no_findings_and_keeps_no_devices(cluster: ClusterLab) -> None:
+    assert data_path_findings(cluster) == []
+    for host in cluster.hosts:
+        cluster.cluster.until(lambda at=host: ":4789 " not in at.run("ss", "-lun"), "the VXLAN port is closed")
+    with pytest.raises(AssertionError, match=r"404 .*node nowhere not found"):
+        request_checkup(cluster, DataPathNodes=["nowhere"])
+
+
+def test_doctor_names_firewall_and_mtu(cluster: ClusterLab) -> None:
+    with (
+        dropping(cluster.workers[0], "udp dport 4789"),
+        dropping(cluster.managers[0], "meta l4proto udp ip length > 1400"),
+    ):
+        findings = [f for f in request_checkup(cluster)["findings"] if f["topic"] in ("data path", "ports")]
+    mtu, firewall = findings
+    assert (mtu["node"], mtu["level"], firewall["node"], firewall["level"]) == ("manager1", "error", "worker1", "error")
+    assert "packets of 1450 bytes from worker1, worker2 are lost" in mtu["text"]
+    assert "interfaces to 1400" in mtu["next"]
+    assert firewall["text"] == "overlay traffic from manager1, worker2 does not reach this node at 10.77.0.101"
+    assert firewall["next"].startswith("allow port 4789/UDP from the other nodes")
+
+
+def test_encrypted_networks_are_probed_through_wireguard(cluster: ClusterLab) -> None:
+    with (
+        network(cluster, "safe", "--opt", "encrypted"),
+        service(cluster, "web", 3, "--mode", "global", "--network", "safe"),
+    ):
+        cluster.cluster.until(lambda: data_path_findings(cluster) == [], "all tunnels are up")
+        with dropping(cluster.workers[0], "udp dport 51820"):
+            ((node, text, step),) = data_path_findings(cluster)
+    assert (node, text.startswith("encrypted overlay traffic from manager1, worker2 ")) == ("worker1", True)
+    assert step.startswith("allow port 51820/UDP")
+
+
+def test_node_behind_home_nat_is_named() -> None:
+    with lab(managers=1, workers=1, form=False) as hosts:
+        manager, worker = hosts.hosts
+        worker.put_behind_nat("home")
+        hosts.cluster.until(lambda: hosts.cluster.manages(manager), "the manager responds")
+        manager.docker("swarm", "init", "--advertise-addr", manager.ip)
+        token = manager.docker("swarm", "join-token", "--quiet", "worker").strip()
+        worker.docker("swarm", "join", "--token", token, f"{manager.ip}:2377")
+        hosts.cluster.until_ready()
+        ((node, text, step),) = data_path_findings(hosts)
+    assert node == "worker1"
+    assert f"behind NAT: it advertises {worker.private_ip}, but connects from {worker.ip}" in text
+    assert "cannot pull images pushed or built here" in text
+    assert f"--advertise-addr {worker.ip}" in step

@@ -1,0 +1,135 @@
+"""Runs this node's part of data path tests. common/protocol/data_path.py describes the protocol."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from ipaddress import ip_address
+
+from common.errors import Unavailable
+from common.net.connect import try_connect
+from common.protocol.data_path import SMALL_PACKET_SIZE, DataPathProbe, DataPathReport, ProbePeer, TunnelReport
+from worker.network.base import LocalNodeInfo
+from worker.network.kernel import links
+from worker.network.kernel.namespaces import NetnsThreadPool
+from worker.network.overlay import tunnels
+from worker.network.overlay.overlays import OverlayTunnels, overlay_mtu
+from worker.network.probe.device import ProbeDevice
+from worker.network.wireguard.tunnel import WireGuardTunnel
+
+IDLE_TIMEOUT = 60.0  # seconds after which a test that its manager abandoned is closed
+MAX_OPEN_TESTS = 16
+# Packets are also sent at these underlay sizes, to find one that passes: Ethernet, PPPoE, Google Cloud, WireGuard, IPsec, Tailscale.
+_COMMON_LINK_MTUS = (1500, 1492, 1460, 1450, 1420, 1400, 1350, 1280, 1200, 1000, 576)
+
+
+@dataclass(eq=False)
+class _OpenTest:
+    """Holds a test's devices. The one for encrypted networks exists only if a peer shares such a network."""
+
+    plain: ProbeDevice | None = None
+    encrypted: ProbeDevice | None = None
+    expiry: asyncio.TimerHandle | None = None
+
+
+class DataPathProber:
+    def __init__(
+        self,
+        threads: NetnsThreadPool,
+        overlays: OverlayTunnels,
+        wireguard: WireGuardTunnel,
+        local_node: Callable[[], LocalNodeInfo],
+    ) -> None:
+        self._threads = threads
+        self._overlays = overlays
+        self._wireguard = wireguard
+        self._local_node = local_node
+        self._tests: dict[int, _OpenTest] = {}  # by VNI
+        self._lock = asyncio.Lock()  # keeps a test open while a thread uses its devices
+
+    async def run_round(self, probe: DataPathProbe) -> DataPathReport:
+        """Send packets to the peers, and report what has arrived from them. Raises Unavailable or OSError."""
+        if probe.close:
+            async with self._lock:
+                self._close_test(probe.vni)
+            return DataPathReport()
+        targets = [peer for peer in probe.peers if peer.peer_address]
+        errors = await asyncio.gather(*(try_connect(peer.peer_address) for peer in targets))
+        connect_errors = {peer.node_id: error for peer, error in zip(targets, errors, strict=True) if error}
+        async with self._lock:
+            test = self._open_test(probe.vni)
+            link = self._wireguard.device_index
+            addresses = self._overlays.wireguard_addresses({peer.node_id for peer in probe.peers}) if link else {}
+            exchange = partial(_exchange_packets, test, probe, self._local_node(), link, addresses, connect_errors)
+            return await self._threads.run(exchange)
+
+    def close(self) -> None:
+        for vni in [*self._tests]:
+            self._close_test(vni)
+
+    def _open_test(self, vni: int) -> _OpenTest:
+        if vni not in self._tests and len(self._tests) >= MAX_OPEN_TESTS:
+            raise Unavailable(f"{MAX_OPEN_TESTS} other tests are running on this node")
+        test = self._tests.setdefault(vni, _OpenTest())
+        if test.expiry:
+            test.expiry.cancel()
+        test.expiry = asyncio.get_running_loop().call_later(IDLE_TIMEOUT, self._close_test, vni)
+        return test
+
+    def _close_test(self, vni: int) -> None:
+        test = self._tests.pop(vni, _OpenTest())
+        if test.expiry:
+            test.expiry.cancel()
+        for device in filter(None, (test.plain, test.encrypted)):
+            device.close()
+
+
+def _exchange_packets(
+    test: _OpenTest,
+    probe: DataPathProbe,
+    node: LocalNodeInfo,
+    wireguard_index: int,
+    wireguard_addresses: Mapping[str, str],
+    connect_errors: dict[str, str],
+) -> DataPathReport:
+    version = ip_address(node.data_path).version
+    link_mtu = links.underlay_mtu(node.data_path)
+    plain_mtu, encrypted_mtu = (overlay_mtu(link_mtu, version, encrypted=kind) for kind in (False, True))
+    if test.plain is None:
+        source = tunnels.select_source_address(node.data_path)
+        test.plain = ProbeDevice(vni=probe.vni, port=probe.port, mtu=plain_mtu, local=source)
+    if test.encrypted is None and wireguard_addresses:
+        test.encrypted = ProbeDevice(vni=probe.vni + 1, port=probe.port, mtu=encrypted_mtu, link=wireguard_index)
+
+    def exchange(device: ProbeDevice | None, mtu: int, targets: Iterable[tuple[str, int]]) -> TunnelReport:
+        if device is None:
+            return TunnelReport()
+        for host, size in targets:
+            device.send(node.node_id, host, packet_sizes(size, link_mtu - mtu))
+        received = device.read_received({peer.node_id for peer in probe.peers})
+        return TunnelReport(mtu=mtu, overhead=link_mtu - mtu, received=received)
+
+    return DataPathReport(
+        plain=exchange(test.plain, plain_mtu, _plain_targets(probe.peers)),
+        encrypted=exchange(test.encrypted, encrypted_mtu, _encrypted_targets(probe.peers, wireguard_addresses)),
+        encrypted_peers=[*wireguard_addresses],
+        connect_errors=connect_errors,
+        has_data_path_address=links.has_address(node.data_path),
+        has_source_address=not probe.source_address or links.has_address(probe.source_address),
+    )
+
+
+def _plain_targets(peers: Iterable[ProbePeer]) -> list[tuple[str, int]]:
+    return [(peer.host, peer.plain_size) for peer in peers if peer.plain_size]
+
+
+def _encrypted_targets(peers: Iterable[ProbePeer], addresses: Mapping[str, str]) -> list[tuple[str, int]]:
+    return [(addresses[p.node_id], p.encrypted_size) for p in peers if p.encrypted_size and p.node_id in addresses]
+
+
+def packet_sizes(largest: int, overhead: int) -> list[int]:
+    """Return the sizes to send: the smallest, the largest, and those in between that fill a link with a common MTU."""
+    common = (mtu - overhead for mtu in _COMMON_LINK_MTUS)
+    return sorted({SMALL_PACKET_SIZE, largest, *(size for size in common if size < largest)})
