@@ -19,7 +19,7 @@ from worker.builder.file_workers import HelperProcessPool
 from worker.builder.gitclone import clone_git_source
 from worker.images.tar.compression import detect_compression
 from worker.images.tar.tarformat import BLOCK_SIZE
-from worker.runtime.syscalls import open_in_root
+from worker.runtime.syscalls import open_regular_file_in_root
 
 _CHUNK_SIZE = 1 << 18
 _MAX_FILE_SIZE = 4 << 20  # bytes, for a Dockerfile or .dockerignore
@@ -121,10 +121,10 @@ async def prepend_bytes(head: bytes, rest: AsyncIterator[bytes]) -> AsyncIterato
 
 
 def _read_context_file(directory: Path, name: str) -> bytes | None:
-    """Read a file, resolving links within the context. Return None if it is missing. Raises InvalidArgument."""
+    """Read a file, resolving links within the context. Return None unless it is a regular file. Raises InvalidArgument."""
     root = os.open(directory, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        fd = open_in_root(root, name, os.O_RDONLY | os.O_NONBLOCK)
+        fd = open_regular_file_in_root(root, name)
     except OSError:
         return None
     finally:
@@ -132,8 +132,6 @@ def _read_context_file(directory: Path, name: str) -> bytes | None:
     try:
         with os.fdopen(fd, "rb", closefd=False) as opened:
             data = opened.read(_MAX_FILE_SIZE + 1)
-    except IsADirectoryError:
-        return None
     finally:
         os.close(fd)
     if len(data) > _MAX_FILE_SIZE:

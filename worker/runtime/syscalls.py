@@ -8,6 +8,7 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
+import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
@@ -41,6 +42,20 @@ class _MountAttributes(ctypes.Structure):
 def open_in_root(root: int, path: str, flags: int, mode: int = 0) -> int:
     """Open `path` as if the directory descriptor `root` were "/", so that neither ".." nor a symlink can escape it."""
     return _openat2(root, path, flags, mode, _RESOLVE_IN_ROOT | _RESOLVE_NO_MAGICLINKS)
+
+
+def open_regular_file_in_root(root: int, path: str) -> int:
+    """Open a regular file for reading, like `open_in_root`. Raises OSError (EINVAL) for any other type of file.
+
+    An untrusted directory can hold device nodes. Reading one exposes the host's device, and even opening one can have side effects.
+    """
+    handle = open_in_root(root, path, os.O_PATH)
+    try:
+        if not stat.S_ISREG(os.fstat(handle).st_mode):
+            raise OSError(errno.EINVAL, "not a regular file", path)
+        return os.open(f"/proc/self/fd/{handle}", os.O_RDONLY | os.O_CLOEXEC)
+    finally:
+        os.close(handle)
 
 
 def open_beneath(root: int, path: str, flags: int) -> int:

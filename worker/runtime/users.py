@@ -13,7 +13,7 @@ from stat import S_ISREG
 from typing import NamedTuple
 
 from common.errors import InvalidArgument
-from worker.runtime.syscalls import open_in_root
+from worker.runtime.syscalls import open_regular_file_in_root
 
 _MAX_ID = 2**31 - 1
 _MAX_FILE_SIZE = 4 << 20  # bytes read from a passwd or group file
@@ -71,11 +71,10 @@ def read_in_rootfs(rootfs: Path, path: str) -> str:
 
 
 def open_in_rootfs(rootfs: Path, path: str) -> int:
-    """Open `path` for reading, resolving symlinks as if `rootfs` were the root. Raises OSError."""
+    """Open the regular file `path` for reading, resolving symlinks as if `rootfs` were the root. Raises OSError."""
     root = os.open(rootfs, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        # Non-blocking, so that a FIFO at this path cannot hang the daemon.
-        return open_in_root(root, path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
+        return open_regular_file_in_root(root, path)
     finally:
         os.close(root)
 

@@ -12,7 +12,7 @@ from common.errors import InvalidArgument
 from common.fs.dockerignore import IgnoreMatcher
 from worker.builder.files.modes import ModeChange, parse_chmod_mode
 from worker.builder.files.selection import ResolvedCopySource, resolve_copy_sources
-from worker.builder.files.sources import CopySourceTree
+from worker.builder.files.sources import CopySourceTree, open_source_file
 from worker.builder.files.targets import CopyTarget, resolve_owner
 from worker.images.tar.compression import CHUNK_SIZE, decompress, detect_compression
 from worker.images.tar.extractor import TarExtractOptions, TarExtractor
@@ -87,7 +87,7 @@ class _Copier:
 
     def _unpack(self, item: ResolvedCopySource) -> bool:
         """Extract an archive into the target. Return False if the file is not an archive."""
-        fd = open_in_root(item.root, item.source.path, os.O_RDONLY | os.O_NONBLOCK)
+        fd = open_source_file(item.root, item.source)
         try:
             if not is_archive(fd):
                 if self._job.get("unpack"):

@@ -6,6 +6,7 @@ copying and for the cache key.
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import stat
@@ -18,7 +19,7 @@ from common.fs.dockerignore import IgnoreMatcher, compile_ignore_patterns
 from worker.images.tar.packer import read_file_content, tar_entry_from_stat
 from worker.images.tar.tarformat import HARD_LINK, TarEntry
 from worker.images.tar.tarread import DataReader
-from worker.runtime.syscalls import open_in_root
+from worker.runtime.syscalls import open_in_root, open_regular_file_in_root
 
 _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
@@ -89,6 +90,16 @@ def _compile_matcher(pattern: str) -> Callable[[str], Sequence[int]]:
     return compile_ignore_patterns([pattern])
 
 
+def open_source_file(root: int, source: CopySourcePath) -> int:
+    """Open a source that is not a directory. Raises InvalidArgument for a special file."""
+    try:
+        return open_regular_file_in_root(root, source.path)
+    except OSError as error:
+        if error.errno != errno.EINVAL:
+            raise
+        raise InvalidArgument(f"cannot copy {source.path!r}: not a regular file or directory") from None
+
+
 class CopySourceTree:
     """Walks `source` and yields tar entries prefixed with `name`. `excluded` matches paths relative to the source."""
 
@@ -115,11 +126,9 @@ class CopySourceTree:
     def _walk_file(self) -> Iterator[tuple[TarEntry, DataReader]]:
         if self._excluded and self._excluded.excludes(self._source.path.rpartition("/")[2]):
             return
-        fd = open_in_root(self._root, self._source.path, os.O_RDONLY | os.O_NONBLOCK)
+        fd = open_source_file(self._root, self._source)
         try:
             status = os.fstat(fd)
-            if not stat.S_ISREG(status.st_mode):
-                raise InvalidArgument(f"cannot copy {self._source.path!r}: not a regular file or directory")
             yield tar_entry_from_stat(status, self._name, fd, ""), _reader(fd, status.st_size)
         finally:
             os.close(fd)
