@@ -42,11 +42,30 @@ def resolve_daemon_endpoint(options: ConnectionOptions, env: Mapping[str, str] =
     """Return the selected daemon's endpoint. Raises CliError for conflicting options, an unknown context or an invalid address."""
     if options.host and options.context:
         raise CliError("conflicting options: specify either -H or --context, not both")
-    host = options.host or ("" if options.context else env.get("SHOAL_HOST") or env.get("DOCKER_HOST") or "")
-    name = context_name(options.context, host, env)
+    name, token = selected_context_name(options, env), _read_token(env)
     if name == contexts.DEFAULT_CONTEXT:
-        return parse_daemon_address(host or DEFAULT_HOST, _tls_config(options, env))
-    return _context_endpoint(contexts.load_context(name))
+        endpoint = parse_daemon_address(_selected_host(options, env) or DEFAULT_HOST, _tls_config(options, env, token))
+    else:
+        endpoint = _context_endpoint(contexts.load_context(name), token)
+    if token and not endpoint.auth_headers:
+        reason = "the context has a client certificate" if endpoint.tls else f"{endpoint.url} is not a TLS address"
+        raise CliError(f"cannot use SHOAL_TOKEN because {reason}: unset it, or set SHOAL_HOST=tcp://MANAGER:{TLS_PORT}")
+    return endpoint
+
+
+def selected_context_name(options: ConnectionOptions, env: Mapping[str, str] = os.environ) -> str:
+    return context_name(options.context, _selected_host(options, env), env)
+
+
+def _selected_host(options: ConnectionOptions, env: Mapping[str, str]) -> str:
+    return options.host or ("" if options.context else env.get("SHOAL_HOST") or env.get("DOCKER_HOST") or "")
+
+
+def _read_token(env: Mapping[str, str]) -> str:
+    token = env.get("SHOAL_TOKEN", "").strip()
+    if not (token.isascii() and token.isprintable()) or " " in token:
+        raise CliError("invalid SHOAL_TOKEN: set it to the token that `shoal user create --token` printed")
+    return token
 
 
 def context_name(requested: str, host: str = "", env: Mapping[str, str] = os.environ) -> str:
@@ -92,26 +111,28 @@ def _split_host_port(address: str, default: int) -> tuple[str, int]:
     return name.strip("[]") or "127.0.0.1", int(port)
 
 
-def _tls_config(options: ConnectionOptions, env: Mapping[str, str]) -> TlsConfig | None:
-    verify = options.tlsverify or bool(env.get("SHOAL_TLS_VERIFY") or env.get("DOCKER_TLS_VERIFY"))
+def _tls_config(options: ConnectionOptions, env: Mapping[str, str], token: str) -> TlsConfig | None:
+    """Return the TLS settings from flags and variables. A token implies --tlsverify, and replaces the client certificate."""
+    verify = options.tlsverify or bool(token or env.get("SHOAL_TLS_VERIFY") or env.get("DOCKER_TLS_VERIFY"))
     if not (verify or options.tls):
         return None
     directory = env.get("SHOAL_CERT_PATH") or env.get("DOCKER_CERT_PATH") or contexts.config_dir()
     files = (os.path.join(directory, name) for name in ("ca.pem", "cert.pem", "key.pem"))
     overrides = (options.cacert, options.cert, options.key)
     ca, cert, key = (override or _path_if_exists(path) for override, path in zip(overrides, files, strict=True))
-    return TlsConfig(ca, cert, key, verify)
+    return TlsConfig(ca, token=token) if token else TlsConfig(ca, cert, key, verify)
 
 
 def _path_if_exists(path: str) -> str:
     return path if os.path.exists(path) else ""
 
 
-def _context_endpoint(context: dict[str, Any]) -> Endpoint:
+def _context_endpoint(context: dict[str, Any], token: str) -> Endpoint:
     """Return the context's endpoint. Of several managers, select one that works, and try that one first from now on."""
     docker = context["Endpoints"]["docker"]
     files = docker.get("TLS") or {}
     tls = TlsConfig(files.get("ca", ""), files.get("cert", ""), files.get("key", ""), not docker.get("SkipTLSVerify"))
+    tls.token = "" if tls.cert else token
     uses_tls = files or docker.get("SkipTLSVerify")
     addresses = contexts.context_addresses(context)
     endpoints = [parse_daemon_address(address, tls if uses_tls else None) for address in addresses]

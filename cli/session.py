@@ -6,7 +6,7 @@ import os
 
 from cli.api.address import Endpoint
 from cli.api.client import DaemonClient
-from cli.endpoint import ConnectionOptions, resolve_daemon_endpoint
+from cli.endpoint import ConnectionOptions, resolve_daemon_endpoint, selected_context_name
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -27,6 +27,10 @@ class CliSession:
     def endpoint(self) -> Endpoint:
         self._endpoint = self._endpoint or resolve_daemon_endpoint(self.connection_options)
         return self._endpoint
+
+    @property
+    def context_name(self) -> str:
+        return selected_context_name(self.connection_options)
 
     @property
     def client(self) -> DaemonClient:

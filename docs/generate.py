@@ -65,6 +65,7 @@ other object gets the same response as a request for an object that does not exi
 |---|---|
 | change | read, create, update and remove |
 | use | see the object in services, and reference it from them |
+| build | [build, tag and push](users.md#builds) the stack's images |
 | see | read; values that may be secret are hidden from `view` |
 | shared | use, if an admin has shared the object with all stacks through the label `shoal.shared` |
 

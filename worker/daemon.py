@@ -39,6 +39,7 @@ from worker.api import (
     diskusage,
     doctor,
     execs,
+    file_stamp,
     git_project,
     images,
     logs,
@@ -59,6 +60,7 @@ from worker.api.audit import AuditLog, create_audit_queue
 from worker.api.auth import ApiAuthenticator, authenticate_unix_peer
 from worker.api.containers import routes as container_routes
 from worker.api.deploy_access import DeployRoleAccessControl
+from worker.api.deploy_images import DeployRoleImageAccess
 from worker.api.diagnostics.runner import NodeDoctor
 from worker.api.events import relay_cluster_events
 from worker.api.metrics import MetricsEndpoint
@@ -329,15 +331,16 @@ class WorkerDaemon:
         """Return the routes that both the local API and the tunnel serve."""
         settings, events, manager, membership = self._settings, self._events, self._manager, self._membership
         runtime, containers, builder, distribution = self._runtime, self._containers, self._builder, self._distribution
+        image_access = DeployRoleImageAccess(settings, manager)
         return [
             *unsupported.routes(),
-            *registries.routes(distribution, manager),
+            *registries.routes(distribution, manager, image_access),
             *registry_admin.routes(self._registry.metadata),
             *archive.routes(events, runtime, self._images, self._volumes, containers),
-            *build.routes(events, self._images, containers, builder),
+            *build.routes(events, self._images, containers, builder, image_access),
             *container_routes(settings, containers, partial(self._host.wrap_manual_stop, self._session)),
             *execs.routes(settings, containers, self._execs),
-            *images.routes(events, self._images, distribution, containers, manager),
+            *images.routes(events, self._images, distribution, containers, manager, image_access),
             *streams.routes(settings, events, runtime, containers),
             *port_forward.routes(self._networks, containers),
             *logs.routes(runtime, containers),
@@ -348,6 +351,7 @@ class WorkerDaemon:
             *system.SystemEndpoints(settings, events, self._images, containers, manager, membership).routes(),
             *diskusage.routes(self._images, self._volumes, containers, builder),
             *address.routes(settings, membership),
+            *file_stamp.routes(),
             *web_ca.routes(self._proxy),
             *networks.NetworkEndpoints(self._networks, containers, manager).routes(),
             *doctor.routes(self._networks, manager),

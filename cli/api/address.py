@@ -17,10 +17,11 @@ class _ValueObject:
 
 
 class TlsConfig(_ValueObject):
-    """Holds the paths of the client's TLS files, and whether to verify the server's certificate."""
+    """Holds the paths of the client's TLS files, whether to verify the server's certificate, and the user's token."""
 
-    def __init__(self, ca: str = "", cert: str = "", key: str = "", verify: bool = True) -> None:
+    def __init__(self, ca: str = "", cert: str = "", key: str = "", verify: bool = True, token: str = "") -> None:
         self.ca, self.cert, self.key, self.verify = ca, cert, key, verify
+        self.token = token  # kept here, so that it is never sent without TLS
 
 
 class Endpoint(_ValueObject):
@@ -41,6 +42,10 @@ class Endpoint(_ValueObject):
     ) -> None:
         self.url, self.path, self.host, self.port, self.tls = url, path, host, port, tls
         self.ssh, self.remote_path = ssh, remote_path
+
+    @property
+    def auth_headers(self) -> dict[str, str]:
+        return {"Authorization": f"Bearer {self.tls.token}"} if self.tls and self.tls.token else {}
 
     @property
     def authority(self) -> str:

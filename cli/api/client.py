@@ -40,11 +40,6 @@ class DaemonClient:
         self._prefix = f"/v{version.lstrip('v')}" if version else ""
 
     @property
-    def is_local(self) -> bool:
-        """Whether the daemon is reached over a UNIX socket, and therefore runs on this machine."""
-        return bool(self._endpoint.path)
-
-    @property
     def host(self) -> str:
         """The daemon's hostname, as seen from this machine."""
         if self._endpoint.ssh is not None:
@@ -124,7 +119,7 @@ class DaemonClient:
         extra: str = "Connection: close\r\n",
     ) -> bytes:
         lines = [f"{method} {self._prefix}{with_query(path, query)} HTTP/1.1", f"Host: {self._endpoint.authority}"]
-        lines += [f"User-Agent: {USER_AGENT}"]
+        lines += [f"User-Agent: {USER_AGENT}", *map(": ".join, self._endpoint.auth_headers.items())]
         if content_type:
             lines.append(f"Content-Type: {content_type}")
         if body is None or isinstance(body, bytes):

@@ -85,7 +85,7 @@ class IncrementalBuildContext:
     def start_build(
         self, client: DaemonClient, query: Mapping[str, Any], headers: Mapping[str, str]
     ) -> DaemonResponse | None:
-        """Start the build, or return None if the daemon does not support incremental contexts. Raises CliError."""
+        """Start the build, or return None if the daemon does not offer this user incremental contexts. Raises CliError."""
         name = f"{self._directory.root} on {gethostname()}"
         query = {**query, "folder": name.encode(errors="backslashreplace").decode()}
 
@@ -95,7 +95,7 @@ class IncrementalBuildContext:
         try:
             return send(())
         except ApiError as error:
-            if error.status == 404:
+            if error.status in (403, 404):
                 return None
             missing = _missing_indexes(error)
         try:

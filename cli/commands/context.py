@@ -8,7 +8,7 @@ from typing import Any
 from cli import contexts
 from cli.api.errors import CliError
 from cli.context_archive import unpack_cli_context
-from cli.endpoint import DEFAULT_HOST, context_name, parse_daemon_address
+from cli.endpoint import DEFAULT_HOST, parse_daemon_address
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import format_option, list_format_option, name_argument, names_argument
@@ -136,7 +136,7 @@ def _resolve_existing_file(path: str) -> str:
 @grammar.option("-q", "--quiet", is_flag=True, help="Only show context names")
 @grammar.pass_session
 def ls(session: CliSession, form: str, quiet: bool) -> None:
-    current = _active_context_name(session)
+    current = session.context_name
     by_name = contexts.load_docker_contexts() | {name: contexts.load_context(name) for name in contexts.list_contexts()}
     rows = [
         _context_row(context, current) for context in (_default_context(), *map(by_name.__getitem__, sorted(by_name)))
@@ -167,15 +167,10 @@ def _default_context() -> dict[str, Any]:
     return contexts.new_context(contexts.DEFAULT_CONTEXT, [host], "SHOAL_HOST, DOCKER_HOST or the local daemon")
 
 
-def _active_context_name(session: CliSession) -> str:
-    host = session.connection_options.host or os.environ.get("SHOAL_HOST") or os.environ.get("DOCKER_HOST") or ""
-    return context_name(session.connection_options.context, host)
-
-
 @command()
 @grammar.pass_session
 def show(session: CliSession) -> None:
-    print(_active_context_name(session))
+    print(session.context_name)
 
 
 @command(usage="CONTEXT")
@@ -184,7 +179,7 @@ def show(session: CliSession) -> None:
 def use(session: CliSession, name: str) -> None:
     contexts.set_current_context(name)
     print(f'{name}\nCurrent context is now "{name}"')
-    if _active_context_name(session) != name:
+    if session.context_name != name:
         grammar.echo(
             "Warning: SHOAL_HOST or DOCKER_HOST is set and overrides the context. Unset it to use the context.",
             err=True,
@@ -199,7 +194,7 @@ def inspect(session: CliSession, form: str, names: tuple[str, ...]) -> None:
     def fetch(name: str) -> dict[str, Any]:
         return _default_context() if name == contexts.DEFAULT_CONTEXT else contexts.load_context(name)
 
-    print_objects(names or (_active_context_name(session),), fetch, form)
+    print_objects(names or (session.context_name,), fetch, form)
 
 
 @command(usage="CONTEXT [CONTEXT...]")

@@ -50,6 +50,25 @@ class ComposeProjectOptions(NamedTuple):
     directory: str = ""
 
 
+class ProjectFiles(NamedTuple):
+    """Names a project's directory, and its compose and env files relative to that directory."""
+
+    directory: str = ""
+    names: tuple[str, ...] = ()
+
+    @classmethod
+    def from_paths(cls, directory: str, paths: Iterable[str]) -> ProjectFiles:
+        names = (_as_valid_unicode(_relative_file_name(path, directory)) for path in paths)
+        return cls(_as_valid_unicode(directory), tuple(names))
+
+    def as_origin(self) -> dict[str, Any]:
+        """Return the JSON form of a ProjectOrigin."""
+        return {"Directory": self.directory, "Files": [*self.names]}
+
+    def __str__(self) -> str:
+        return f"{', '.join(self.names)} in {self.directory}"
+
+
 class ComposeProject(NamedTuple):
     """Represents a loaded compose project.
 
@@ -62,11 +81,7 @@ class ComposeProject(NamedTuple):
     only: Sequence[str] = ()
     inactive: Sequence[str] = ()
     keep_orphans: bool = False
-
-    @property
-    def directory(self) -> str:
-        """The project directory as the stack records it."""
-        return _as_valid_unicode(self.compose.directory)
+    files: ProjectFiles = ProjectFiles()
 
 
 @reporting_compose_errors()
@@ -88,7 +103,17 @@ def load_compose_project(options: ComposeProjectOptions, shell: Mapping[str, str
         ignore_orphans = as_bool(env.get("COMPOSE_IGNORE_ORPHANS"), "COMPOSE_IGNORE_ORPHANS")
         only = with_dependencies(compose, options.services or (compose["services"] if ignore_orphans else ()))
     keep_orphans = not options.name and _is_named_after(compose.name, compose.directory)
-    return ComposeProject(_validate_project_name(compose.name), compose, only, inactive, keep_orphans)
+    files = find_project_files(options, shell)
+    return ComposeProject(_validate_project_name(compose.name), compose, only, inactive, keep_orphans, files)
+
+
+@reporting_compose_errors()
+def find_project_files(options: ComposeProjectOptions, shell: Mapping[str, str] = os.environ) -> ProjectFiles:
+    """Return the files that define the project, without parsing the compose files. Raises CliError."""
+    paths = _find_compose_files(options, shell)
+    directory = project_directory(paths, options.directory)
+    env_files = _explicit_env_files(options, shell) or _default_env_files(directory, shell)
+    return ProjectFiles.from_paths(directory, [*paths, *env_files])
 
 
 @reporting_compose_errors()
@@ -115,6 +140,13 @@ def directory_scope(options: ComposeProjectOptions, name: str) -> dict[str, str]
         "directory": _as_valid_unicode(directory),
         "services": ",".join(sorted(map(str, read_service_names(paths)))),
     }
+
+
+def _relative_file_name(path: str, directory: str) -> str:
+    try:
+        return "standard input" if path == "-" else os.path.relpath(path, directory)
+    except ValueError:  # another drive on Windows
+        return path
 
 
 def _as_valid_unicode(path: str) -> str:
@@ -162,11 +194,10 @@ def _load_environment(
     options: ComposeProjectOptions, paths: Sequence[str], shell: Mapping[str, str], unset: UnsetCallback
 ) -> dict[str, str]:
     """Return the variables for interpolation. Shell variables override those from env files."""
-    files = options.env_files or [path.strip() for path in shell.get("COMPOSE_ENV_FILES", "").split(",")]
-    if not any(files):
+    if not (files := _explicit_env_files(options, shell)):
         return {**_read_dotenv(project_directory(paths, options.directory), shell, unset), **shell}
     env: dict[str, str] = {}
-    for path in filter(None, files):
+    for path in files:
         env = read_dotenv(path, shell, env, unset)
     return {**env, **shell}
 
@@ -174,10 +205,18 @@ def _load_environment(
 def _read_dotenv(
     directory: str, shell: Mapping[str, str], unset: UnsetCallback = ignore_unset_variable
 ) -> dict[str, str]:
-    if as_bool(shell.get("COMPOSE_DISABLE_ENV_FILE"), "COMPOSE_DISABLE_ENV_FILE"):
-        return {}
+    paths = _default_env_files(directory, shell)
+    return read_dotenv(paths[0], shell, on_unset=unset) if paths else {}
+
+
+def _explicit_env_files(options: ComposeProjectOptions, shell: Mapping[str, str]) -> list[str]:
+    return [*filter(None, options.env_files or map(str.strip, shell.get("COMPOSE_ENV_FILES", "").split(",")))]
+
+
+def _default_env_files(directory: str, shell: Mapping[str, str]) -> list[str]:
     path = os.path.join(directory, ".env")
-    return read_dotenv(path, shell, on_unset=unset) if os.path.isfile(path) else {}
+    is_disabled = as_bool(shell.get("COMPOSE_DISABLE_ENV_FILE"), "COMPOSE_DISABLE_ENV_FILE")
+    return [path] if os.path.isfile(path) and not is_disabled else []
 
 
 def stack_name(name: str, source: str) -> str:

@@ -44,7 +44,7 @@ class DaemonProxy:
                 request.method,
                 self._upstream_url(request),
                 data=data,
-                headers=_forwarded_headers(request) | headers,
+                headers=_forwarded_headers(request) | headers | self._endpoint.auth_headers,
                 allow_redirects=False,
             ) as response:
                 return await relay_response(request, response)
@@ -54,7 +54,10 @@ class DaemonProxy:
     async def _forward_websocket(self, request: web.Request) -> web.StreamResponse:
         try:
             upstream = await self._session.ws_connect(
-                self._upstream_url(request), max_msg_size=0, compress=0 if self._endpoint.path else 15
+                self._upstream_url(request),
+                headers=self._endpoint.auth_headers,
+                max_msg_size=0,
+                compress=0 if self._endpoint.path else 15,
             )
         except aiohttp.WSServerHandshakeError as error:
             # Status 200 means that this path is not a WebSocket endpoint.

@@ -51,7 +51,7 @@ def _wait_for_routes(client: DaemonClient) -> None:
 def service_addresses(node: DeployTargetNode, service: Service) -> Iterator[str]:
     """Yield a service's URLs, then its published ports in numerical order."""
     for url in service.get("URLs") or ():
-        if node.client.is_local or not _LOCALHOST_URL.match(url):
+        if not _LOCALHOST_URL.match(url) or node.client.host == "localhost":
             yield url
     ports = [port for port in (service.get("Endpoint") or {}).get("Ports") or () if port.get("PublishedPort")]
     for port in sorted(ports, key=lambda port: int(port["PublishedPort"])):

@@ -25,9 +25,9 @@ def list_project_images(client: DaemonClient, options: ComposeProjectOptions, *,
 
     With `only_unnamed`, include only the services that have `build` but no `image`.
     """
-    project, registry = load_compose_project(options), DeployTargetNode(client).registry
+    project, node = load_compose_project(options), DeployTargetNode(client)
     tags = {
-        name: target_image_name(project, name, registry) if service.get("build") else str(service["image"])
+        name: target_image_name(node, project, name) if service.get("build") else str(service["image"])
         for name, service in project.compose["services"].items()
         if (not only_unnamed if service.get("image") else service.get("build"))
     }

@@ -22,6 +22,7 @@ from cli.stack.node import DeployTargetNode
 from cli.stack.request import build_deployment, send_deployment, stack_api_path
 from cli.stack.shared_images import built_image_name, find_image_building_services
 from common.compose.errors import ComposeError
+from common.compose.names import is_stack_repository
 from common.notation.references import split_image_reference
 from common.text.image_reference import DEFAULT_DOMAIN, parse_reference
 
@@ -42,26 +43,25 @@ def build_project_images(
     results: dict[str, tuple[str, str]] = {}
     images = {name: str(service.get("image") or "") for name, service in project.compose["services"].items()}
     unbuilt = {
-        name: (target_image_name(project, name, registry) if name in builds else images[name], "") for name in images
+        name: (target_image_name(node, project, name) if name in builds else images[name], "") for name in images
     }
     send_deployment(node, project, build_deployment(node, project, unbuilt), dry_run=True)
-    built: list[tuple[ServiceImageBuild, str]] = []
+    built: list[tuple[ServiceImageBuild, str, str]] = []  # each distinct build, its image ID and its first service
+    published: dict[tuple[str, str], tuple[str, str]] = {}  # by image name and ID
     for name, build in builds.items():
-        image, build = target_image_name(project, name, registry), build.with_context_images(images)
-        images[name] = id = next((id for other, id in built if other == build), "")
+        image, build = target_image_name(node, project, name), build.with_context_images(images)
+        id, first = next(((id, first) for other, id, first in built if other == build), ("", ""))
         if id:  # services may share one `build`
-            _tag_image(client, id, image)
+            _tag_image(client, images[first], image)
         else:
             with _reporting_build_errors(project, name):
-                images[name] = id = _build_image(client, build, image, _OneLineBuildDisplay(lines, name))
-            built.append((build, id))
-        twin = next(
-            (other for other in results if (target_image_name(project, other, registry), images[other]) == (image, id)),
-            "",
-        )
-        results[name] = results.get(twin) or (
+                id = _build_image(client, build, image, _OneLineBuildDisplay(lines, name))
+            built.append((build, id, name))
+        results[name] = published[image, id] = published.get((image, id)) or (
             _push_image(client, image, name, lines) if registry else _tag_with_image_id(client, image, id)
         )
+        # The deploy role cannot refer to an image by its ID.
+        images[name] = f"{split_image_reference(image)[0]}@{results[name][1]}" if node.confines_images else id
         lines.set_status(name, f"{'pushed' if registry else 'built'} {image}")
     lines.finish()
     return results
@@ -75,7 +75,7 @@ def find_built_images(node: DeployTargetNode, project: ComposeProject) -> dict[s
     results = {}
     for name in dict.fromkeys([*(project.only or builds), *find_image_building_services(project).values()]):
         if name in builds:
-            image = target_image_name(project, name, registry)
+            image = target_image_name(node, project, name)
             if (result := _find_built_image(node.client, image, in_registry=bool(registry))) is None:
                 raise CliError(
                     f"service {name} has no image: {image} has not been built. Run again without --no-build",
@@ -121,18 +121,20 @@ def deployed_images(node: DeployTargetNode, project: ComposeProject) -> dict[str
     pins = last.get("Images") or {}
     return {
         name: (
-            services.get(name, {}).get("image") or target_image_name(project, name, node.registry),
+            services.get(name, {}).get("image") or target_image_name(node, project, name),
             pins.get(name, {}).get("Digest", ""),
         )
         for name in builds
     }
 
 
-def target_image_name(project: ComposeProject, service: str, registry: str) -> str:
+def target_image_name(node: DeployTargetNode, project: ComposeProject, service: str) -> str:
     """Return the name of a service's image, with any registry from the compose file replaced by the cluster's."""
     ref = parse_reference(built_image_name(project, service)).with_default_tag()
     path = ref.path.removeprefix("library/") if ref.domain == DEFAULT_DOMAIN else ref.path
-    return f"{registry}/{path}:{ref.tag}" if registry else f"{path}:{ref.tag}"
+    if node.confines_images and not is_stack_repository(path, project.name):
+        path = f"{project.name.lower()}/{path}"
+    return f"{node.registry}/{path}:{ref.tag}" if node.registry else f"{path}:{ref.tag}"
 
 
 @contextmanager
@@ -186,9 +188,9 @@ def _push_image(client: DaemonClient, image: str, service: str, lines: StatusLin
 _ANONYMOUS_AUTH = {"X-Registry-Auth": encode_auth_header({})}
 
 
-def _tag_image(client: DaemonClient, id: str, image: str) -> None:
+def _tag_image(client: DaemonClient, source: str, image: str) -> None:
     repository, tag = split_image_reference(image)
-    client.post(image_path(id, "tag"), repo=repository, tag=tag)
+    client.post(image_path(source, "tag"), repo=repository, tag=tag)
 
 
 def _tag_with_image_id(client: DaemonClient, image: str, id: str) -> tuple[str, str]:

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import os
+from _socket import gethostname
 from functools import cached_property
 from typing import Any
 
 from cli.api.client import DaemonClient
+from cli.api.errors import ApiError
+from common.composefile.bind_mounts import first_relative_bind_source
+from common.composefile.load import MergedComposeFiles
 from common.composefile.normalize import LocalNode
+from common.fs.file_stamp import FILE_STAMP_PATH, read_file_stamp
 
 
 class DeployTargetNode:
@@ -14,6 +20,7 @@ class DeployTargetNode:
 
     def __init__(self, client: DaemonClient) -> None:
         self.client = client
+        self._visible_paths: dict[str, bool] = {}
 
     @cached_property
     def _info(self) -> dict[str, Any]:
@@ -31,6 +38,11 @@ class DeployTargetNode:
         return bool((self._info.get("RegistryConfig") or {}).get("Asks"))
 
     @property
+    def confines_images(self) -> bool:
+        """Whether this user is allowed to build only images that are named after one of the user's stacks."""
+        return bool((self._info.get("RegistryConfig") or {}).get("Confined"))
+
+    @property
     def is_only_node(self) -> bool:
         return ((self._info.get("Swarm") or {}).get("Nodes") or 1) <= 1
 
@@ -40,7 +52,28 @@ class DeployTargetNode:
         cluster = (self._info.get("Swarm") or {}).get("Cluster")
         return cluster is not None and not (cluster.get("TLSInfo") or {}).get("TrustRoot")
 
-    @property
-    def local_node(self) -> LocalNode | None:
-        """The node's ID and name if it runs on this machine, otherwise None."""
-        return LocalNode(self._info["Swarm"]["NodeID"], self._info["Name"]) if self.client.is_local else None
+    def find_local_node(self, compose: MergedComposeFiles) -> LocalNode | None:
+        """Return the node's ID and name if the project mounts relative paths and the node has them. Raises ComposeError."""
+        has_relative_mounts = any(first_relative_bind_source(name, compose) for name in compose["services"])
+        if has_relative_mounts and self.sees_project_files(compose):
+            return LocalNode(self._info["Swarm"]["NodeID"], self._info["Name"])
+        return None
+
+    def sees_project_files(self, compose: MergedComposeFiles) -> bool:
+        """Return whether the daemon finds this very project at the same path.
+
+        The address cannot show that: a UNIX socket may be forwarded from a server, and a VM may share this machine's files.
+        """
+        directory = os.path.realpath(compose.directory)
+        files = (path for path in compose.files if os.path.dirname(path) == directory and os.path.isfile(path))
+        path = os.path.join(compose.directory, os.path.basename(min(files, default="")))
+        if path not in self._visible_paths:
+            self._visible_paths[path] = self._sees_path(path)
+        return self._visible_paths[path]
+
+    def _sees_path(self, path: str) -> bool:
+        before = read_file_stamp(path)
+        try:
+            return self.client.get(FILE_STAMP_PATH, file=path)["Stamp"] in {before, read_file_stamp(path)} - {""}
+        except ApiError as error:  # a restricted user, or the previous release, for which the hostname must do
+            return error.status == 404 and self._info["Name"] == gethostname()

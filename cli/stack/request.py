@@ -16,6 +16,7 @@ from cli.compose.find import ComposeProject
 from cli.credentials import image_auth_headers, stack_auth_headers
 from cli.service.pinning import resolve_image_digest
 from cli.stack.backup_notes import find_backup_notes
+from cli.stack.client_mounts import find_client_mount_notes
 from cli.stack.node import DeployTargetNode
 from cli.stack.shared_images import find_image_building_services
 from common.compose.errors import ComposeError
@@ -45,7 +46,8 @@ def build_deployment(
 ) -> DeploymentBody:
     """Build the request body. `built` holds (image, digest) for the services whose images were built here. Raises CliError."""
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
-        sections = normalize_project(project.compose, node.local_node)
+        local_node = node.find_local_node(project.compose)
+        sections = normalize_project(project.compose, local_node)
         files = read_secrets_and_configs(project.compose, project.only)
     selected = project.only or sections["services"]
     shared = {
@@ -60,9 +62,13 @@ def build_deployment(
         }
 
     images = {name: {"Digest": digest} for name, (_, digest) in built.items()}
-    legacy = prepare_services(legacy_normalized_services(project.compose, sections, node.local_node))
+    legacy = prepare_services(legacy_normalized_services(project.compose, sections, local_node))
     prepared = {**sections, "services": prepare_services(sections["services"])}
-    origin = {"Directory": project.directory, "KeepOrphans": project.keep_orphans}
+    origin = {
+        "Directory": project.files.directory,
+        "KeepOrphans": project.keep_orphans,
+        "Origin": project.files.as_origin(),
+    }
     only, inactive = [*project.only], [*project.inactive]
     return encode_deployment(prepared, files, Images=images, Only=only, Before=legacy, Inactive=inactive, **origin)
 
@@ -126,7 +132,7 @@ def send_deployment(
     """
     body, headers = add_user_and_registry_auth(node, project.name, body)
     volumes = (body.get("Project") or {}).get("volumes") or {}
-    backup_notes = find_backup_notes(node, project.name, volumes) if one_off is None else []
+    notes = find_backup_notes(node, project.name, volumes) if one_off is None else []
     path = stack_api_path(project.name, "" if one_off is None else "run")
     try:
         plan: DeploymentBody = node.client.post(
@@ -142,7 +148,8 @@ def send_deployment(
             raise
         raise_compose_errors([_parse_compose_error(entry) for entry in errors], project.compose, exit_code)
         raise
-    return {**plan, "Notes": [*(plan.get("Notes") or ()), *backup_notes]} if backup_notes else plan
+    notes = [*notes, *find_client_mount_notes(node, project)]
+    return {**plan, "Notes": [*(plan.get("Notes") or ()), *notes]} if notes else plan
 
 
 def _parse_compose_error(entry: dict[str, str]) -> ComposeError:

@@ -5,6 +5,7 @@ and the metrics role. They are followed by the path prefixes for that kind (/v2 
 
     change  read, create, update and remove
     use     read as part of services, and reference in them
+    build   build, tag and push
     see     read, with potentially secret values redacted
     shared  read and use if an admin has shared it with all stacks, otherwise no access
     -       no access; the API responds as if the object did not exist
@@ -14,7 +15,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-CHANGE, USE, SEE, SHARED, NO_ACCESS = ACCESS_LEVELS = ("change", "use", "see", "shared", "-")
+CHANGE, USE, BUILD, SEE, SHARED, NO_ACCESS = ACCESS_LEVELS = ("change", "use", "build", "see", "shared", "-")
 _TABLE = """
 services                      change  -       see  -    /services /shoal/v1/cluster/services /shoal/v1/cluster/usage
 tasks                         see     -       see  -    /tasks
@@ -35,14 +36,15 @@ nodes                         see     see     see  -    /nodes /info
 session and versions          see     see     see  see  /_ping /version /auth /dashboard/session
 metrics                       -       -       see  see  /metrics
 events and state of a node    -       -       see  -    /events /system /shoal/v1/checkup /shoal/v1/cluster/nodes
-images on nodes, and builds   -       -       see  -    /images /commit /build /grpc /session /shoal/v1/build /shoal/v1/repository
+images on nodes, and builds   build   -       see  -    /images /build /shoal/v1/build
+BuildKit, commits, Git sync   -       -       -    -    /commit /grpc /session /shoal/v1/repository
 plugins                       -       -       see  -    /plugins
 the swarm                     -       -       -    -    /swarm
 audit log and cluster backup  -       -       -    -    /shoal/v1/cluster/audit /shoal/v1/cluster/backup
 cluster state                 -       -       -    -    /shoal/v1/cluster/migrate /shoal/v1/cluster/restore /shoal/v1/cluster/store
 disaster recovery             -       -       -    -    /shoal/v1/cluster/recover
 downgrade preparation         -       -       -    -    /shoal/v1/cluster/forget
-node administration           -       -       -    -    /shoal/v1/address /shoal/v1/doctor /shoal/v1/usage
+node administration           -       -       -    -    /shoal/v1/address /shoal/v1/doctor /shoal/v1/file-stamp /shoal/v1/usage
 data held by a node           -       -       -    -    /shoal/v1/cluster/node-data /shoal/v1/node-data
 users                         -       -       -    -    /shoal/v1/cluster/users
 task rebalancing              -       -       -    -    /shoal/v1/cluster/balance

@@ -15,6 +15,7 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/commit": "commit containers",
     "/distribution": "inspect images in registries",
     "/doctor": "repair the nodes",
+    "/file-stamp": "inspect the node's files",
     "/forget": "prepare the cluster for a downgrade",
     "/grpc": "build images",
     "/images/create": "pull and import images",

@@ -1,8 +1,8 @@
 """Lists every Engine API endpoint with the roles that may call it and its routing flags.
 
 Admins can call everything, and unlisted endpoints are admin-only. Access to individual objects is checked separately for the
-deploy role, by managers (manager/validation/confinement.py) and nodes (worker/api/deploy_access.py). docs/reference/roles.md is
-generated from this table. The flags are:
+deploy role, by managers (manager/validation/confinement.py) and nodes (worker/api/deploy_access.py and deploy_images.py).
+docs/reference/roles.md is generated from this table. The flags are:
 
     tunnel    manager nodes forward it to other nodes, for task containers and service volumes (worker/api/tunnel)
     enters    it gives the caller all of the container's privileges
@@ -84,10 +84,10 @@ GET    /images/{name}/attestations                          view
 GET    /images/{name}/get
 GET    /images/{name}/history                               view
 GET    /images/{name}/json                                  view
-POST   /images/{name}/push
-POST   /images/{name}/tag
+POST   /images/{name}/push                           deploy
+POST   /images/{name}/tag                            deploy
 
-POST   /build
+POST   /build                                        deploy
 POST   /build/cancel
 POST   /build/prune
 POST   /grpc
@@ -223,10 +223,11 @@ GET    /shoal/v1/cluster/watch                       deploy view         manager
 
 GET    /shoal/v1/address
 POST   /shoal/v1/build
-POST   /shoal/v1/build/agent
+POST   /shoal/v1/build/agent                         deploy
 POST   /shoal/v1/checkup                                    view
 GET    /shoal/v1/containers                          deploy view         lists
 POST   /shoal/v1/doctor
+GET    /shoal/v1/file-stamp
 GET    /shoal/v1/node-data
 POST   /shoal/v1/registry/collect
 POST   /shoal/v1/registry/configure

@@ -86,3 +86,9 @@ def is_external_resource(entry: dict[str, Any], where: str) -> bool:
 def external_resource_name(entry: dict[str, Any], name: str) -> str:
     external = entry.get("external")
     return str((external.get("name") if isinstance(external, dict) else None) or entry.get("name") or name)
+
+
+def is_stack_repository(repository: str, stack: str) -> bool:
+    """Return whether an image repository is named STACK, STACK/NAME, STACK-NAME or STACK_NAME. Several stacks can match."""
+    first, prefix = repository.partition("/")[0], stack.lower()
+    return first == prefix or first.startswith((f"{prefix}-", f"{prefix}_"))

@@ -34,6 +34,13 @@ def first_relative_bind_source(name: str, compose: MergedComposeFiles) -> str:
     return next((source for source in _host_directories(name, compose) if source and not source.startswith("/")), "")
 
 
+def project_bind_sources(name: str, compose: MergedComposeFiles) -> list[str]:
+    """Return the paths that the service mounts from the client's machine: relative ones, and absolute ones inside the project."""
+    inside = f"{compose.directory}/"
+    sources = filter(None, _host_directories(name, compose))
+    return [source for source in sources if not source.startswith("/") or f"{source}/".startswith(inside)]
+
+
 def _mount_entries(name: str, compose: MergedComposeFiles) -> list[Any]:
     return as_list(compose["services"][name].get("volumes"), f"services.{name}.volumes")
 

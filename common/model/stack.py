@@ -24,6 +24,13 @@ class PinnedImage(Spec, frozen=True, kw_only=True):
     platforms: list[Platform] = []
 
 
+class ProjectOrigin(Spec, frozen=True, kw_only=True):
+    """Records the client's project directory, and the compose and env files that it read, relative to that directory."""
+
+    directory: str = ""
+    files: list[str] = []
+
+
 class Deployment(Spec, frozen=True, kw_only=True):
     """Holds the body of POST /shoal/v1/cluster/stacks/{name}.
 
@@ -41,6 +48,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `stale_tasks`: the IDs of that node's tasks whose image tag now refers to another image there.
     - `directory`: the project directory on the client.
     - `keep_orphans`: keep services that were deployed from another directory, because they may belong to another project.
+    - `origin`: the files that the project was read from, which clients compare before the next deploy.
     """
 
     project: Project = {}
@@ -59,6 +67,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     stale_tasks: list[str] = []
     directory: str = ""
     keep_orphans: bool = False
+    origin: ProjectOrigin | None = None
 
 
 class Revision(Spec, frozen=True, kw_only=True):
@@ -79,6 +88,7 @@ class Revision(Spec, frozen=True, kw_only=True):
     status: str = ""
     error: str = ""
     hostnames: list[str] = []
+    origin: ProjectOrigin | None = None
 
 
 class GitOpsSource(Spec, frozen=True, kw_only=True):
@@ -121,3 +131,8 @@ class Stack(Object, frozen=True, kw_only=True):
     @property
     def current_revision(self) -> Revision:
         return self.revisions[-1] if self.revisions else Revision(number=0)
+
+    @property
+    def origin(self) -> ProjectOrigin | None:
+        """The files of the latest revision that was deployed from a client's files."""
+        return next((revision.origin for revision in reversed(self.revisions) if revision.origin), None)

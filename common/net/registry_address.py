@@ -49,6 +49,12 @@ def parse_registry_mirrors(settings: Iterable[str]) -> Iterator[tuple[str, str]]
         yield registry or DEFAULT_DOMAIN, url.rstrip("/")
 
 
+def local_registry_domain(settings: list[str]) -> str:
+    """Return the domain of this node's own registry in image names, such as localhost:5000, or "" if it is disabled."""
+    addresses = registry_listen_addresses(settings)
+    return next((f"localhost:{address.port}" for address in addresses if address.is_loopback), "")
+
+
 def is_local_registry(host: str, settings: list[str]) -> bool:
     """Return whether `host`, such as localhost:5000, is this node's own registry on loopback."""
     name, _, port = host.rpartition(":")

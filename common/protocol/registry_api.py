@@ -12,6 +12,7 @@ import msgspec
 from common.model import RegistryConfig
 from common.protocol.wire import BlobSourceReply
 
+REPOSITORY_OWNER_PATH = "/shoal/v1/repository-owner"  # on the manager's UNIX socket
 PREFIX = "/shoal/v1/registry/"
 FIND_MANIFEST, FIND_BLOB, PUT_MANIFEST, PUT_BLOB, MOUNT = (
     PREFIX + name for name in ("manifest", "blob", "put-manifest", "put-blob", "mount")

@@ -23,6 +23,7 @@ from manager.api.nodes import NodesApi
 from manager.api.ok_to_stop import NodeOkToStopApi
 from manager.api.references import PruneCheckApi, ReferencesApi
 from manager.api.registry import RegistryApi
+from manager.api.repository_owner import RepositoryOwnerApi
 from manager.api.secrets_configs import ConfigsApi, SecretsApi
 from manager.api.service_plan import ServicePlanApi
 from manager.api.services import ServicesApi
@@ -68,6 +69,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         NodeOkToStopApi,
         DowngradeApi,
         ContainerLocatorApi,
+        RepositoryOwnerApi,
         ClusterWatchApi,
         AuditApi,
         UsersApi,

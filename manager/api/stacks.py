@@ -75,19 +75,22 @@ class StacksApi(Endpoints):
     async def inspect(self, request: web.Request) -> web.Response:
         """Return a stack with its retained revisions, excluding the contents of secrets and configs.
 
-        `projects=0` also excludes the revisions' projects.
+        `projects=0` also excludes the revisions' projects, and `summary=1` the whole history.
         """
         view, name = self._context.view, request.match_info["name"]
         stack, services = find_stack(view, name), len(view.find(Service, "stack", name))
         if stack is None and not services:
             raise NotFound(f"nothing found in stack: {name}", ("stack", name))
+        origins = {"Directories": stack.directories if stack else {}, "Origin": stack.origin if stack else None}
+        if http.query_bool(request, "summary"):
+            return http.json_response({**_stack_json(stack, name, services), **origins})
         with_projects = http.query_bool(request, "projects", default=True)
         revisions = await build_stack_history(view, stack, with_projects=with_projects) if stack else []
         return http.json_response(
             {
                 **_stack_json(stack, name, services),
                 "Revisions": revisions,
-                "Directories": stack.directories if stack else {},
+                **origins,
                 **_gitops_json(stack),
             }
         )

@@ -18,6 +18,7 @@ from manager.state.lookup import summarize_names
 from manager.store.base import StoreView
 
 MAX_DIRECTORY_LENGTH = 4096  # PATH_MAX
+MAX_ORIGIN_LENGTH = 16 << 10  # characters in the names of a project's directory and files
 
 
 def find_foreign_services(view: StoreView, name: str, directory: str, own: Collection[str]) -> dict[str, str]:
@@ -50,6 +51,10 @@ def keep_foreign_services(view: StoreView, prepared: PreparedDeployment) -> Prep
     name, deployment = prepared.name, prepared.deployment
     if len(deployment.directory) > MAX_DIRECTORY_LENGTH:
         raise InvalidArgument(f"the project directory is longer than {MAX_DIRECTORY_LENGTH} characters")
+    if (origin := deployment.origin) and len(" ".join([origin.directory, *origin.files])) > MAX_ORIGIN_LENGTH:
+        raise InvalidArgument(
+            f"the names of the project's files are longer than {MAX_ORIGIN_LENGTH} characters in total"
+        )
     if not deployment.keep_orphans:
         return prepared
     foreign = find_foreign_services(view, name, deployment.directory, deployment.inactive)
@@ -65,7 +70,10 @@ def keep_foreign_services(view: StoreView, prepared: PreparedDeployment) -> Prep
 
 
 def record_project_directory(stack: Stack, deployment: Deployment) -> Stack:
-    """Return `stack` with the origin of the deployed services, or `stack` itself if that is unchanged."""
+    """Return `stack` with the origin of the deployed services and revision, or `stack` itself if that is unchanged."""
+    if deployment.origin and stack.revisions and deployment.origin != stack.current_revision.origin:
+        revision = replace(stack.current_revision, origin=deployment.origin)  # other files may yield the same revision
+        stack = replace(stack, revisions=[*stack.revisions[:-1], revision])
     deployed = dict.fromkeys(deployment.project["services"], deployment.directory) if deployment.directory else {}
     current = stack.current_revision.project.get("services", {})
     directories = {key: origin for key, origin in (stack.directories | deployed).items() if key in current}

@@ -78,7 +78,12 @@ def get_stack_revision(stack: Stack, number: int) -> Revision:
 def deployment_from_revision(stack: Stack, revision: Revision, vault: Vault, by: str) -> Deployment:
     contents = {path: _unseal_content(stack, key, vault) for path, key in revision.contents.items()}
     return Deployment(
-        project=revision.project, images=revision.images, contents=contents, author=by, keep_networks=True
+        project=revision.project,
+        images=revision.images,
+        contents=contents,
+        author=by,
+        keep_networks=True,
+        origin=revision.origin,
     )
 
 

@@ -7,7 +7,7 @@ from datetime import datetime
 from functools import cached_property
 
 from common.auth.caller import DEPLOY, Caller
-from common.compose.names import STACK_LABEL
+from common.compose.names import STACK_LABEL, is_stack_repository
 from common.model import (
     Cluster,
     Config,
@@ -78,10 +78,7 @@ class StackOwnership:
     def owner_of_repository(self, repository: str) -> str:
         """Return the owner of a repository named STACK, STACK/NAME, STACK_NAME or STACK-NAME, which `shoal up` uses for built images."""
         if repository not in self._repositories:
-            first = repository.partition("/")[0]
-            matches = (
-                s for s in self.stacks if first == s.lower() or first.startswith((f"{s.lower()}-", f"{s.lower()}_"))
-            )
+            matches = (stack for stack in self.stacks if is_stack_repository(repository, stack))
             self._repositories[repository] = max(matches, key=len, default="")
         return self._repositories[repository]
 

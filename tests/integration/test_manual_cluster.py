@@ -63,7 +63,7 @@ def test_ci_guide_deploys_as_a_restricted_user_and_from_git(shared_directory: Pa
         prerequisites.run_block("shoal swarm init")
         prerequisites.run_block("systemctl restart shoald")
         with Reader(hosts, "docs/guides/ci.md") as reader:
-            assert "+ service shop_web" in reader.run_through("shoal --context ci up")
+            assert "+ service shop_web" in reader.run_through("shoal up --wait")
             assert WELCOME_PAGE in reader.run("curl http://localhost:8080/")
             assert "ci@10.77.0.11" in reader.run_through("stack history")
         assert hosts.managers[0].docker("service", "ls", "-q") == ""

@@ -4,12 +4,9 @@ The node has no TLS files: the cluster's CA issues its certificate.
 """
 
 import json
-import os
 import re
-import subprocess
 import sys
 from collections.abc import Iterable, Iterator
-from pathlib import Path
 from typing import Any
 from unittest.mock import MagicMock
 
@@ -26,9 +23,10 @@ from manager.controllers.registry_credentials.endpoints import RegistryCredentia
 from manager.recovery.backup.endpoints import ClusterBackupEndpoints
 from manager.recovery.migration.endpoints import StoreMigrationEndpoints
 from tests.harness.certificates import CertificateAuthority
-from tests.harness.daemon import REPO, Daemon, daemon
+from tests.harness.daemon import daemon
 from tests.harness.existence_leaks import nonexistent_name, normalize_response
 from tests.harness.images import busybox_archive
+from tests.harness.user_clients import NodeWithUsers
 from tests.harness.wait import until
 from worker.api.versions.negotiation import MAX_API_VERSION, MIN_API_VERSION
 from worker.daemon import WorkerDaemon
@@ -44,58 +42,6 @@ services:
 volumes: {data: {}}
 secrets: {key: {file: ./key}}
 """
-
-
-class NodeWithUsers:
-    """A node and its users' CLI configurations, which are stored in `directory`."""
-
-    def __init__(self, host: Daemon, folder: Path) -> None:
-        self.host = host
-        self.directory = folder
-        self.env = {
-            **os.environ,
-            "DOCKER_CONFIG": str(folder / "docker"),
-            "SHOAL_CONFIG": str(folder / "shoal"),
-            "PYTHONPATH": str(REPO),
-        }
-
-    def run(self, *command: str, stdin: str | None = None) -> subprocess.CompletedProcess[str]:
-        """Run a command in the node's network namespace."""
-        return subprocess.run(
-            self.host.inside(*command),
-            capture_output=True,
-            text=True,
-            input=stdin,
-            timeout=120,
-            check=False,
-            cwd=self.directory,
-            env=self.env,
-        )
-
-    def shoal(self, *arguments: str) -> str:
-        """Run the Shoal CLI as root."""
-        result = self.run(sys.executable, "-m", "shoal", "-H", self.host.url, *arguments)
-        assert result.returncode == 0, result.stderr
-        return result.stdout
-
-    def create_user(self, name: str, role: str, *stacks: str) -> None:
-        """Create a user, and import a context of the same name into both CLIs."""
-        self.shoal("user", "create", name, "--role", role, *(word for stack in stacks for word in ("--stack", stack)))
-        for command in (("docker",), (sys.executable, "-m", "shoal")):
-            result = self.run(*command, "context", "import", name, f"{name}.dockercontext")
-            assert result.returncode == 0, result.stderr
-
-    def docker(self, user: str, *arguments: str) -> str:
-        result = self.run("docker", "--context", user, *arguments)
-        assert result.returncode == 0, result.stderr
-        return result.stdout
-
-    def docker_error(self, user: str, *arguments: str) -> str:
-        """Run a Docker command that must fail, and return its error output."""
-        result = self.run("docker", "--context", user, *arguments)
-        assert result.returncode != 0, result.stdout
-        assert "Traceback" not in result.stderr
-        return result.stderr
 
 
 @pytest.fixture(scope="module")

@@ -89,7 +89,7 @@ class ApiAuthenticator:
         if ticket := tickets.ticket_key_from_request(request):
             return await self._users.redeem_ticket(ticket)
         raise Unauthorized(
-            "a client certificate or token is required: create one with `shoal user create` on a manager"
+            "a client certificate or token is required: create one with `shoal user create` on a manager, and pass a token in SHOAL_TOKEN"
         )
 
 

@@ -18,6 +18,8 @@ from aiohttp import web
 from common.api import http
 from common.api.filters import QueryFilters
 from common.api.parse import parse_json
+from common.auth import caller
+from common.auth.caller import ADMIN
 from common.errors import InvalidArgument, ShoalError, Unsupported
 from common.fs.gitsource import parse_git_url
 from common.model.container import Resources
@@ -25,12 +27,14 @@ from common.model.shared import Ulimit
 from common.protocol import context_transfer
 from worker.api.buildids import UPLOAD_REQUEST, BuildTracker
 from worker.api.buildkit import BuildKitEndpoints
+from worker.api.deploy_images import DeployRoleImageAccess
 from worker.api.registries import json_line, stream_with_json_error
 from worker.api.ssh_agents import AGENT_PATH as AGENT
 from worker.api.ssh_agents import SshAgentBroker
 from worker.api.uploads import stream_request_body
 from worker.builder.base import BuildClient, BuildContext, BuildFailed, BuildRequest, StaticBuildClient
 from worker.builder.builder import LocalImageBuilder
+from worker.builder.confinement import BuildConfinement
 from worker.engine.containers import ContainerManager
 from worker.host.events import EventBus
 from worker.images.distribution.credentials import credentials_from_headers
@@ -85,10 +89,14 @@ ContextLoader = Callable[[web.Request, BuildRequest, _LoadResources], Awaitable[
 
 
 def routes(
-    events: EventBus, images: LocalImageStore, containers: ContainerManager, builder: LocalImageBuilder
+    events: EventBus,
+    images: LocalImageStore,
+    containers: ContainerManager,
+    builder: LocalImageBuilder,
+    access: DeployRoleImageAccess,
 ) -> list[web.RouteDef]:
     buildkit = BuildKitEndpoints(builder)
-    handlers = _BuildEndpoints(events, images, containers, builder, buildkit)
+    handlers = _BuildEndpoints(events, images, containers, builder, buildkit, access)
     return [
         web.post("/build", handlers.build),
         web.post(context_transfer.BUILD_PATH, handlers.build_from_listing),
@@ -106,6 +114,7 @@ class _BuildEndpoints:
     containers: ContainerManager
     builder: LocalImageBuilder
     buildkit: BuildKitEndpoints
+    access: DeployRoleImageAccess
 
     def __post_init__(self) -> None:
         self._tracker = BuildTracker()
@@ -114,7 +123,7 @@ class _BuildEndpoints:
     async def build(self, request: web.Request) -> web.StreamResponse:
         """Stream the build as JSON lines. Failures are HTTP errors before the first line, and JSON messages after it."""
         kind, _, id = request.query.get("buildid", "").rpartition(":")
-        if kind == UPLOAD_REQUEST:
+        if kind == UPLOAD_REQUEST and caller.current_caller().role == ADMIN:
             await self._tracker.offer_context(id, request)
             return http.empty_response(200)
         return await self._stream_build(request, self._load_context)
@@ -130,8 +139,9 @@ class _BuildEndpoints:
 
     async def _stream_build(self, request: web.Request, load: ContextLoader) -> web.StreamResponse:
         spec = _parse_build_request(request)
+        confinement = await self.access.confine_build(spec, request.query, _parse_named_contexts(request))
         client = await self._build_client(request)
-        lines = self._run_build(request, spec, client, load)
+        lines = self._run_build(request, spec, client, load, confinement)
         async with aclosing(lines):
             async with http.interrupt_on_disconnect(request):
                 first = await anext(lines, b"")
@@ -155,7 +165,12 @@ class _BuildEndpoints:
         return _HeaderClient(request, _parse_secrets(request), self.agents)
 
     async def _run_build(
-        self, request: web.Request, spec: BuildRequest, client: BuildClient, load: ContextLoader
+        self,
+        request: web.Request,
+        spec: BuildRequest,
+        client: BuildClient,
+        load: ContextLoader,
+        confinement: BuildConfinement | None,
     ) -> AsyncGenerator[bytes, None]:
 
         async with AsyncExitStack() as stack:
@@ -163,7 +178,7 @@ class _BuildEndpoints:
             workspace = await stack.enter_async_context(self.builder.workspace())
             trace = _create_trace_state(request)
             spec, context = await load(request, spec, _LoadResources(client, workspace, trace, helpers, stack))
-            if named := _parse_optional_json(request.query.get("contexts"), dict[str, str], {}):
+            if named := _parse_named_contexts(request):
                 # never move files out of a cached directory
                 source_dir = workspace if context.identity else context.directory
                 spec = await self._add_named_contexts(named, spec, source_dir, client, helpers, stack)
@@ -172,12 +187,14 @@ class _BuildEndpoints:
                 spec = msgspec.structs.replace(spec, tags=())
             quiet = http.query_bool(request, "q")
 
-            intermediates = self._intermediate_containers(request)
+            intermediates = self._intermediate_containers(request, confinement)
 
             async def run_and_export(progress: TransferProgressReporter) -> None:
                 formatter = _create_formatter(request, progress, trace, intermediates, quiet=quiet)
                 async with self._tracker.track(request.query.get("buildid", "")):
-                    image = await self.builder.build(spec, context, formatter, client, helpers, intermediates)
+                    image = await self.builder.build(
+                        spec, context, formatter, client, helpers, intermediates, confinement
+                    )
                 for export in files:
                     await self.buildkit.send_files(client, trace, export, image)
                 formatter.report_result(image, spec.tags)
@@ -188,13 +205,17 @@ class _BuildEndpoints:
             async for message in messages:
                 yield json_line(**message)
 
-    def _intermediate_containers(self, request: web.Request) -> IntermediateContainers | None:
+    def _intermediate_containers(
+        self, request: web.Request, confinement: BuildConfinement | None
+    ) -> IntermediateContainers | None:
         """Return the tracker for intermediate containers, which only classic builder clients expect."""
         if not _is_classic(request):
             return None
         from worker.builder.intermediate import IntermediateContainers
 
-        force = http.query_bool(request, "forcerm")
+        force = (
+            http.query_bool(request, "forcerm") or confinement is not None
+        )  # deploy users have no standalone containers
         succeeded = not (force or http.query_bool(request, "rm", default=True))
         return IntermediateContainers(self.containers, keep_succeeded=succeeded, keep_failed=not force)
 
@@ -299,6 +320,10 @@ def _wants_buildkit_trace(request: web.Request) -> bool:
 
 def _is_classic(request: web.Request) -> bool:
     return not (_wants_buildkit_trace(request) or EVENTS_HEADER in request.headers)
+
+
+def _parse_named_contexts(request: web.Request) -> dict[str, str]:
+    return _parse_optional_json(request.query.get("contexts"), dict[str, str], {})
 
 
 def _parse_exports(request: web.Request) -> Sequence[BuildExport]:
@@ -419,6 +444,7 @@ class _HeaderClient(StaticBuildClient):
         super().__init__(secrets)
         self._request = request
         self._agents = agents
+        self._user = caller.current_caller().name
 
     async def get_credentials(self, registry: str) -> Any:
 
@@ -428,4 +454,4 @@ class _HeaderClient(StaticBuildClient):
         return id in self._request.query.getall("ssh", [])
 
     async def forward_ssh_agent(self, id: str, reader: StreamReader, writer: StreamWriter) -> None:
-        await self._agents.forward(self._request.query.get("buildid", ""), id, reader, writer)
+        await self._agents.forward(self._user, self._request.query.get("buildid", ""), id, reader, writer)

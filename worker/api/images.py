@@ -15,6 +15,7 @@ from common.model.container import ContainerConfig
 from common.net.url_fetch import fetch_url
 from common.protocol.references import PruneCandidate, ReferenceQuery
 from common.text.image_reference import ImageReference, parse_reference
+from worker.api.deploy_images import DeployRoleImageAccess
 from worker.api.references import fetch_referenced_names
 from worker.api.registries import check_platform, json_line, pull_image, requested_platforms, stream_with_json_error
 from worker.api.uploads import stream_request_body
@@ -41,8 +42,9 @@ def routes(
     distribution: RegistryOperations,
     containers: ContainerManager,
     manager: LocalManagerClient,
+    access: DeployRoleImageAccess,
 ) -> list[web.RouteDef]:
-    handlers = _ImageEndpoints(events, images, containers, manager)
+    handlers = _ImageEndpoints(events, images, containers, manager, access)
     transfer = _TransferEndpoints(images, distribution)
     return [
         web.get("/images/json", handlers.list),
@@ -61,8 +63,14 @@ def routes(
 
 class _ImageEndpoints:
     def __init__(
-        self, events: EventBus, images: LocalImageStore, containers: ContainerManager, manager: LocalManagerClient
+        self,
+        events: EventBus,
+        images: LocalImageStore,
+        containers: ContainerManager,
+        manager: LocalManagerClient,
+        access: DeployRoleImageAccess,
     ) -> None:
+        self._access = access
         self._manager = manager
         self._events = events
         self._containers = containers
@@ -104,10 +112,12 @@ class _ImageEndpoints:
         return http.json_response(self._images.views.history(self._find_image(request)))
 
     async def tag(self, request: web.Request) -> web.Response:
+        await self._access.check_image_name(request.match_info["name"])
         stored = self._images.find(request.match_info["name"])
         reference = _parse_new_reference(request.query.get("repo", ""), request.query.get("tag", ""))
         if reference is None:
             raise InvalidArgument("missing required parameter 'repo'")
+        await self._access.check_image_name(str(reference))
         self._images.tag(stored, reference)
         return http.empty_response(201)
 

@@ -16,6 +16,7 @@ from common.api.parse import parse_json
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.text.image_reference import ImageReference, parse_reference
+from worker.api.deploy_images import DeployRoleImageAccess
 from worker.images.catalog import StoredImage
 from worker.images.distribution.credentials import AUTH_HEADER, credentials_from_headers, try_credentials
 from worker.images.distribution.distribution import RegistryOperations
@@ -25,9 +26,11 @@ from worker.images.layout import translate_disk_full
 from worker.membership.manager_api import LocalManagerClient
 
 
-def routes(distribution: RegistryOperations, manager: LocalManagerClient) -> list[web.RouteDef]:
+def routes(
+    distribution: RegistryOperations, manager: LocalManagerClient, access: DeployRoleImageAccess
+) -> list[web.RouteDef]:
     """Return the routes. Register them before the image routes, whose patterns match almost anything."""
-    endpoints = _DistributionEndpoints(distribution, manager)
+    endpoints = _DistributionEndpoints(distribution, manager, access)
     return [
         web.get("/images/search", endpoints.search),
         web.post("/images/{name:.+}/push", endpoints.push),
@@ -39,11 +42,13 @@ def routes(distribution: RegistryOperations, manager: LocalManagerClient) -> lis
 class _DistributionEndpoints:
     distribution: RegistryOperations
     manager: LocalManagerClient
+    access: DeployRoleImageAccess
 
     async def push(self, request: web.Request) -> web.StreamResponse:
         """Push one tag, or all tags of the repository if none is given."""
 
         reference = _parse_name_and_tag(request.match_info["name"], request.query.get("tag", ""))
+        await self.access.check_image_name(str(reference))
         credentials = credentials_from_headers(request.headers, reference.domain)
         platform = next(iter(requested_platforms(request)), None)
         return await stream_json_messages(request, self.distribution.push(reference, credentials, platform))

@@ -9,6 +9,7 @@ from contextlib import suppress
 from aiohttp import web
 
 from common.aio.rendezvous import Rendezvous
+from common.auth import caller
 from common.errors import InvalidArgument
 from worker.api.http import RAW_STREAM_TYPE, HijackedConnection, hijack
 
@@ -20,7 +21,7 @@ _AgentConnection = tuple[StreamReader, StreamWriter, asyncio.Event]
 
 class SshAgentBroker:
     def __init__(self) -> None:
-        self._offers: Rendezvous[asyncio.Future[_AgentConnection]] = Rendezvous()  # keyed by (build id, agent id)
+        self._offers: Rendezvous[asyncio.Future[_AgentConnection]] = Rendezvous()  # keyed by (user, build id, agent id)
 
     async def accept_agent_connection(self, request: web.Request) -> web.StreamResponse:
         """Accept a single-use agent connection. The client opens another as soon as the build uses it."""
@@ -33,7 +34,7 @@ class SshAgentBroker:
         # an agent never writes first, so this completes only on disconnect
         disconnect: asyncio.Future[bytes] = asyncio.create_task(connection.read())
         try:
-            with self._offers.offer((build, id), taken):
+            with self._offers.offer((caller.current_caller().name, build, id), taken):
                 await asyncio.wait((taken, disconnect), return_when=asyncio.FIRST_COMPLETED)
         finally:
             disconnect.cancel()
@@ -45,10 +46,10 @@ class SshAgentBroker:
                 closed.set()
         return connection
 
-    async def forward(self, build: str, id: str, reader: StreamReader, writer: StreamWriter) -> None:
+    async def forward(self, user: str, build: str, id: str, reader: StreamReader, writer: StreamWriter) -> None:
         """Relay a build's connection to the agent until either side closes. Return silently if the client offers no connection."""
         with suppress(TimeoutError):
-            taken = await self._offers.get((build, id), take=True)
+            taken = await self._offers.get((user, build, id), take=True)
             closed = asyncio.Event()
             taken.set_result((reader, writer, closed))
             await closed.wait()

@@ -11,6 +11,8 @@ from typing import Any
 from aiohttp import web
 
 from common.api import http
+from common.auth import caller
+from common.auth.caller import DEPLOY
 from common.settings import DaemonSettings
 from common.version import ENGINE_VERSION, VERSION
 from worker.api.events import EventEndpoints
@@ -112,6 +114,8 @@ class SystemEndpoints:
             "Swarm": await self._swarm_info(),
             "SystemTime": datetime.now(UTC).isoformat().replace("+00:00", "Z"),
         }
+        if caller.current_caller().role == DEPLOY:  # clients then name the images that they build after their stack
+            info["RegistryConfig"] = {**info["RegistryConfig"], "Confined": True}
         return http.json_response(info)
 
     async def _swarm_info(self) -> dict[str, Any]:

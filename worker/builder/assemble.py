@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from worker.builder.build_state import BuildStageResult, RunningBuild, build_step_cache_key
+from worker.builder.build_state import BuildStageResult, RunningBuild
 from worker.builder.snapshot import BuildSnapshot, LayerStack, sync_filesystem
 from worker.host.gather import gather_all, gather_pair
 from worker.images.catalog import StoredImage
@@ -89,7 +89,7 @@ async def _pack_snapshots(
 
 async def squash_stage(build: RunningBuild, result: BuildStageResult) -> BuildStageResult:
     """Merge the build's snapshots into one. The history keeps its entries and gains one for the merged layer."""
-    snapshots, key = build.components.snapshots, build_step_cache_key("squash", result.identity)
+    snapshots, key = build.components.snapshots, build.cache_key("squash", result.identity)
     async with build.components.step_locks[key]:
         cached = None if build.request.no_cache else snapshots.find(key)
         snapshot = build.pin_snapshot(

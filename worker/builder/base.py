@@ -19,6 +19,7 @@ from common.model.container import Resources
 from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials
 
 if TYPE_CHECKING:
+    from worker.builder.confinement import BuildConfinement
     from worker.builder.file_workers import HelperProcessPool
     from worker.builder.intermediate import IntermediateContainers
 
@@ -253,8 +254,10 @@ class ImageBuilder(Protocol):
         client: BuildClient | None = None,
         helpers: HelperProcessPool | None = None,
         leftovers: IntermediateContainers | None = None,
+        confinement: BuildConfinement | None = None,
     ) -> str:
         """Build and tag an image and return its id. A canceled build leaves only cache entries behind.
-        `helpers` is a pool that the caller already uses. `leftovers` keeps the containers of RUN commands. Raises ShoalError:
+        `helpers` is a pool that the caller already uses. `leftovers` keeps the containers of RUN commands. `confinement`
+        restricts the build of a deploy user. Raises ShoalError: Forbidden for what the confinement rejects,
         InvalidArgument with the Dockerfile line, NotFound for a base image or file, BuildFailed for a failed command.
         """

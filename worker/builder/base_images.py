@@ -7,8 +7,9 @@ from contextlib import aclosing
 from dataclasses import dataclass
 
 from common.errors import InvalidArgument, NotFound, ShoalError
-from common.text.image_reference import parse_reference
+from common.text.image_reference import ImageReference, parse_reference
 from worker.builder.base import BuildClient, BuildRequest
+from worker.builder.confinement import BuildConfinement
 from worker.builder.reporter import BuildStepReporter
 from worker.host.locks import KeyedLocks
 from worker.images.catalog import StoredImage
@@ -28,15 +29,21 @@ class BaseImageResolver:
     request: BuildRequest
     client: BuildClient
     layer_pins: GcPinSet
+    confinement: BuildConfinement | None = None
 
     def __post_init__(self) -> None:
         self._locks = KeyedLocks()
+        self._resolved: set[str] = set()
         self._pulled: set[tuple[str, str]] = set()
 
     async def resolve(self, name: str, platform: str, reporter: BuildStepReporter) -> StoredImage:
         """Return the image, pulling it if it is missing, has the wrong platform, or --pull is set. Raises NotFound and pull errors."""
         requested = platforms.parse_platform(platform) if platform else None
+        if self.confinement:
+            name = str(_parse_image_name(name))  # a complete reference never matches an image ID
         async with self._locks[name]:
+            if self.confinement and name not in self._resolved:
+                await self._authorize(_parse_image_name(name), self.confinement)
             image = self._find_local(name, requested)
             if image is None or (self.request.pull and (name, platform) not in self._pulled and not _is_image_id(name)):
                 await self._pull(name, platform, reporter)
@@ -44,8 +51,30 @@ class BaseImageResolver:
                 image = self._find_local(name, requested)
             if image is None:
                 raise NotFound(f"{name}: no matching image for {platform or 'this machine'}", ("image", name))
+            self._resolved.add(name)
             self.layer_pins.add(*image.chains)
             return image
+
+    async def _authorize(self, reference: ImageReference, confinement: BuildConfinement) -> None:
+        """Check that a confined build may read the image. The node may hold a copy that another user pulled or built.
+
+        Raises Forbidden, or the registry's error.
+        """
+        if self.distribution.is_cluster_registry(reference.domain):
+            await confinement.check_repository(reference)
+            return
+        image, components = self._find_local(str(reference), None), self.images.components
+        if image is None:
+            return  # the registry authorizes the pull
+        sources = [other for other in components.catalog.references(image.id) if other.digest]
+        # Nodes pull from the cluster registry without credentials, which marks its images as public.
+        is_public = components.blobs.is_public(image.id) and not any(
+            self.distribution.is_cluster_registry(source.domain) for source in sources
+        )
+        if all(source.name != reference.name for source in sources):
+            await confinement.check_repository(reference)  # built or loaded on this node
+        elif not is_public:
+            await self.distribution.describe(reference, await self.client.get_credentials(reference.domain))
 
     def _find_local(self, name: str, platform: Platform | None) -> StoredImage | None:
         try:
@@ -58,10 +87,7 @@ class BaseImageResolver:
         return image if matches else None
 
     async def _pull(self, name: str, platform: str, reporter: BuildStepReporter) -> None:
-        try:
-            reference = parse_reference(name).with_default_tag()
-        except InvalidArgument as error:
-            raise InvalidArgument(f"failed to parse stage name {name!r}: {error.message}") from None
+        reference = _parse_image_name(name)
         credentials = await self.client.get_credentials(reference.domain)
         async with aclosing(self.distribution.pull(reference, credentials, platform=platform)) as messages:
             async for message in messages:
@@ -74,6 +100,13 @@ class BaseImageResolver:
                 return await self.resolve(name, "", reporter)
         except (ShoalError, TimeoutError):
             return None
+
+
+def _parse_image_name(name: str) -> ImageReference:
+    try:
+        return parse_reference(name).with_default_tag()
+    except InvalidArgument as error:
+        raise InvalidArgument(f"failed to parse stage name {name!r}: {error.message}") from None
 
 
 def _is_image_id(name: str) -> bool:

@@ -14,6 +14,7 @@ from common.settings import DaemonSettings
 from worker.builder.base import BuildClient, BuildContext, BuildRequest
 from worker.builder.base_images import BaseImageResolver
 from worker.builder.cachemounts import BuildCacheMounts
+from worker.builder.confinement import BuildConfinement
 from worker.builder.container import BuildCommandRunner
 from worker.builder.file_workers import HelperProcessPool, WarmHelperProcess
 from worker.builder.intermediate import IntermediateContainers
@@ -98,6 +99,7 @@ class RunningBuild:
     bases: BaseImageResolver
     layer_pins: GcPinSet
     intermediates: IntermediateContainers | None = None
+    confinement: BuildConfinement | None = None
     pinned_snapshots: list[str] = field(default_factory=list)
     stages: dict[int, asyncio.Task[BuildStageResult]] = field(default_factory=dict)
 
@@ -110,6 +112,13 @@ class RunningBuild:
         if task.cancelled() or task.exception():
             await asyncio.get_running_loop().create_future()
         return task.result()
+
+    def cache_key(self, kind: str, parent: str, *parts: object) -> str:
+        """Return the key of a step in the part of the build cache that this build may use."""
+        return build_step_cache_key(self.scope_cache_name(kind), parent, *parts)
+
+    def scope_cache_name(self, name: str) -> str:
+        return self.confinement.scope_cache_name(name) if self.confinement else name
 
     def pin_snapshot(self, snapshot: BuildSnapshot) -> BuildSnapshot:
         """Pin a snapshot until the build ends."""

@@ -10,15 +10,16 @@ from pathlib import Path
 
 import msgspec
 
-from common.errors import InvalidArgument
+from common.errors import InvalidArgument, NotFound
 from common.settings import DaemonSettings
 from common.text.image_reference import ImageReference, parse_reference
 from worker.builder.assemble import assemble_image, squash_stage
 from worker.builder.base import BuildClient, BuildContext, BuildProgressCallback, BuildRequest, StaticBuildClient
 from worker.builder.base_images import BaseImageResolver
-from worker.builder.build_state import BuilderComponents, BuildStageResult, RunningBuild, build_step_cache_key
+from worker.builder.build_state import BuilderComponents, BuildStageResult, RunningBuild
 from worker.builder.builtin_args import EPOCH_ARG, PROXY_ARGS, parse_source_date_epoch, platform_build_args
 from worker.builder.cachemounts import LOCAL_SOURCE_KIND, BuildCacheMounts
+from worker.builder.confinement import ISOLATED_NETWORK, BuildConfinement, confine_request
 from worker.builder.container import BuildCommandRunner, build_host_config
 from worker.builder.dockerfile import instructions as ins
 from worker.builder.dockerfile.parse import parse_dockerfile
@@ -70,6 +71,7 @@ class LocalImageBuilder:
             containers=BuildCommandRunner(settings, runtime),
         )
         self.cache = BuildCache(self._components)
+        self._network_lock = asyncio.Lock()
         self._active_builds: set[asyncio.Task[object]] = set()  # tasks that hold a workspace
 
     def load_build_cache(self) -> None:
@@ -135,7 +137,11 @@ class LocalImageBuilder:
         client: BuildClient | None = None,
         helpers: HelperProcessPool | None = None,
         leftovers: IntermediateContainers | None = None,
+        confinement: BuildConfinement | None = None,
     ) -> str:
+        if confinement:
+            request = confine_request(request)
+            await self._ensure_isolated_network()
         request, names = _normalize_request(request), [_parse_tag(text) for text in request.tags]
         max_time = parse_source_date_epoch(request.args)
         args, plan = _plan_build(request)
@@ -156,8 +162,8 @@ class LocalImageBuilder:
                 platform=request.platform, reporter=reporter, layer_pins=pins,
                 helpers=helpers,
                 sandboxes=await stack.enter_async_context(sandboxes),
-                bases=BaseImageResolver(self._images, self._components.distribution, request, client, pins),
-                intermediates=leftovers,
+                bases=BaseImageResolver(self._images, self._components.distribution, request, client, pins, confinement),
+                intermediates=leftovers, confinement=confinement,
             )  # fmt: skip
             stack.callback(self._components.snapshots.unpin, build.pinned_snapshots)
             await _apply_dockerignore(build)
@@ -167,6 +173,13 @@ class LocalImageBuilder:
             finally:
                 self.cache.schedule_maintenance()
         return stored.id
+
+    async def _ensure_isolated_network(self) -> None:
+        async with self._network_lock:
+            try:
+                self._components.networks.lookup(ISOLATED_NETWORK.name)
+            except NotFound:
+                await self._components.networks.create(ISOLATED_NETWORK)
 
     async def _save_stage_image(self, build: RunningBuild, stage: BuildStage, max_time: datetime | None) -> None:
         stored = await self._create_image(build, await build.wait_for_stage(stage.number), max_time)
@@ -197,7 +210,7 @@ class LocalImageBuilder:
     def _creation_record(self, build: RunningBuild, result: BuildStageResult) -> BuildSnapshot:
         """Return the cache record that holds the image's creation time, so that an identical build gets the same image id."""
         lines = [text for text, _ in result.history]
-        key = build_step_cache_key("image", result.identity, msgspec.to_builtins(result.image), lines)
+        key = build.cache_key("image", result.identity, msgspec.to_builtins(result.image), lines)
         cached = None if build.request.no_cache else self._components.snapshots.find(key)
         return build.pin_snapshot(cached or self._components.snapshots.commit(None, key, result.stack, "image"))
 

@@ -11,7 +11,8 @@ from common.errors import InvalidArgument, ShoalError
 from common.fs.gitsource import GitSource, parse_git_url
 from common.text.suggest import closest_match
 from worker.builder.base import BuildContext
-from worker.builder.build_state import RunningBuild, RunningStage, build_step_cache_key
+from worker.builder.build_state import RunningBuild, RunningStage
+from worker.builder.confinement import forbidden_in_build
 from worker.builder.dockerfile import instructions as ins
 from worker.builder.dockerfile.expansion import expand_heredoc
 from worker.builder.download import download, is_url
@@ -67,7 +68,7 @@ class _CopyStep:
                 await overlay.unmount()
                 return commit(overlay.upper if any(overlay.upper.iterdir()) else None)
 
-        key = build_step_cache_key("copy", self._stage.identity, inputs)
+        key = self._stage.build.cache_key("copy", self._stage.identity, inputs)
         await self._stage.run_with_cache(self._reporter, key, self._history_line(summary), execute)
 
     async def _digest(self) -> dict[str, Any]:
@@ -83,7 +84,7 @@ class _CopyStep:
             and not is_remote
             and (identity := await copy_from_content_id(self._stage, instr.origin, self._reporter))
         ):
-            key = build_step_cache_key(
+            key = self._stage.build.cache_key(
                 "digest", identity, patterns, self._exclude, instr.parents, self._owner, bool(instr.origin)
             )
             if key in cache:
@@ -116,7 +117,7 @@ class _CopyStep:
 async def run_workdir_instruction(stage: RunningStage, reporter: BuildStepReporter, instr: ins.Workdir) -> None:
     text = stage.state.apply(instr)
     target, user = stage.state.config.working_dir, stage.state.config.user
-    key = build_step_cache_key("workdir", stage.identity, target, user)
+    key = stage.build.cache_key("workdir", stage.identity, target, user)
 
     async def execute(commit: CommitChanges) -> BuildSnapshot:
         async with stage.build.components.overlays.mount_overlay(stage.stack) as overlay:
@@ -138,6 +139,8 @@ async def _prepare_sources(
         heredoc = instr.find_heredoc(word)
         text = word if heredoc else state.expand(word)
         if heredoc:
+            if "/" in heredoc.name or "\0" in heredoc.name or heredoc.name in (".", ".."):
+                raise InvalidArgument(f"invalid heredoc name {heredoc.name!r}: it must be a file name, not a path")
             temp_dir, name = await stack.enter_async_context(stage.build.components.overlays.temp_dir()), heredoc.name
             data = heredoc.content
             if heredoc.expand:
@@ -148,13 +151,13 @@ async def _prepare_sources(
         elif instr.adds and (
             repository := _parse_git_source(text, state.expand(instr.checksum), keep_git=instr.keep_git)
         ):
-            temp_dir = await stack.enter_async_context(stage.build.components.overlays.temp_dir())
+            temp_dir = await _create_download_dir(stage.build, stack)
             checkout = await clone_git_source(repository, temp_dir, stage.build.client)
             sources.append({"root": str(checkout), "pattern": "."})
         elif is_url(text):
             if not instr.adds:
                 raise InvalidArgument(f"source can't be a URL for COPY: {text}")
-            temp_dir = await stack.enter_async_context(stage.build.components.overlays.temp_dir())
+            temp_dir = await _create_download_dir(stage.build, stack)
             name = await download(text, temp_dir, state.expand(instr.checksum), reporter)
             sources.append({"root": str(temp_dir), "pattern": name})
         else:
@@ -163,6 +166,13 @@ async def _prepare_sources(
             origin = origin or await stack.enter_async_context(open_copy_from_source(stage, instr.origin, reporter))
             sources.append({"root": str(origin), "pattern": text})
     return sources
+
+
+async def _create_download_dir(build: RunningBuild, stack: AsyncExitStack) -> Path:
+    """Raises Forbidden for a confined build, because the daemon would download from inside the host's network."""
+    if build.confinement:
+        raise forbidden_in_build("add a URL or a Git repository", "download it with a RUN command instead")
+    return await stack.enter_async_context(build.components.overlays.temp_dir())
 
 
 def _parse_git_source(address: str, checksum: str, *, keep_git: bool) -> GitSource | None:

@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from common.errors import InvalidArgument, NotFound
-from worker.builder.build_state import RunningStage, build_step_cache_key
+from worker.builder.build_state import RunningStage
 from worker.builder.copystep import copy_from_content_id, copy_from_context, open_copy_from_source
 from worker.builder.dockerfile.instructions import RunMount
 from worker.builder.reporter import BuildStepReporter
@@ -60,7 +60,7 @@ class RunStepMounts:
             return await self._digest(spec, reporter)
         if not spec.source.strip("/") and copy_from_context(self._stage, spec.origin) is None:
             return identity  # contexts use a digest instead, because their identity also changes with mtimes
-        cache, key = self._stage.build.components.digests, build_step_cache_key("mounted", identity, spec.source)
+        cache, key = self._stage.build.components.digests, self._stage.build.cache_key("mounted", identity, spec.source)
         if key not in cache:
             cache[key] = {"digest": await self._digest(spec, reporter)}
         return str(cache[key]["digest"])
@@ -113,7 +113,8 @@ class RunStepMounts:
     ) -> None:
         build, owner = self._stage.build, (int(spec.uid or 0), int(spec.gid or 0))
         caches = build.components.caches
-        acquisition = caches.acquire(spec.id or spec.target, spec.sharing, owner, int(spec.mode or "755", 8))
+        id = build.scope_cache_name(spec.id or spec.target)
+        acquisition = caches.acquire(id, spec.sharing, owner, int(spec.mode or "755", 8))
         root, is_new = await stack.enter_async_context(acquisition)
         if is_new and spec.origin:
             async with open_copy_from_source(self._stage, spec.origin, reporter) as seed:

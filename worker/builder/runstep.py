@@ -10,7 +10,8 @@ from pathlib import Path
 import msgspec
 
 from worker.builder.base import BuildFailed
-from worker.builder.build_state import RunningStage, build_step_cache_key
+from worker.builder.build_state import RunningStage
+from worker.builder.confinement import confine_network
 from worker.builder.container import RunStepCommand, build_host_config
 from worker.builder.dockerfile import instructions as ins
 from worker.builder.dockerfile.lines import parse_heredoc_marker, split_words
@@ -37,6 +38,8 @@ async def execute_run_instruction(stage: RunningStage, reporter: BuildStepReport
     script = _make_script(stage, instr)
     mounts = RunStepMounts(stage, instr.mounts)
     network = instr.network or build.request.network
+    if build.confinement:
+        network = confine_network(network)
     env = [*state.config.env, *state.build_args()]
     inputs = [
         script.argv, script.body.decode("utf-8", "surrogateescape"), env, state.config.working_dir, state.config.user,
@@ -56,7 +59,7 @@ async def execute_run_instruction(stage: RunningStage, reporter: BuildStepReport
                     raise BuildFailed(f"The command '{command}' returned a non-zero code: {code}", code)
                 return commit(overlay.upper if any(overlay.upper.iterdir()) else None)
 
-        await stage.run_with_cache(reporter, build_step_cache_key("run", stage.identity, inputs), text, execute)
+        await stage.run_with_cache(reporter, build.cache_key("run", stage.identity, inputs), text, execute)
         await recorder.keep_container(0)
 
 

@@ -144,7 +144,7 @@ class BuildStageRunner:
         """Report a config-only step as cached if it ran before. Nothing is reused, but users expect the CACHED label."""
         cache, key = (
             self.build.components.digests,
-            build_step_cache_key("config", self.identity, text, self._config_digest()),
+            self.build.cache_key("config", self.identity, text, self._config_digest()),
         )
         chain = self._cache_from.match_step(text)
         if self._can_use_cache(chain) and (key in cache or chain is not None):

@@ -13,7 +13,7 @@ import msgspec
 
 from common.errors import Unavailable
 from common.masking import mask_credentials
-from common.net.registry_address import parse_registry_mirrors, registry_listen_addresses
+from common.net.registry_address import local_registry_domain, parse_registry_mirrors
 from common.settings import DaemonSettings
 from common.specs.node_resources import parse_node_resources
 from common.text.image_reference import DEFAULT_DOMAIN
@@ -189,19 +189,11 @@ def _registry_config(settings: DaemonSettings) -> dict[str, Any]:
         for name in [*mirrors, *settings.insecure_registries]
         if name not in networks
     }
-    local_registry = next(
-        (
-            f"localhost:{address.port}"
-            for address in registry_listen_addresses(settings.registry)
-            if address.is_loopback
-        ),
-        "",
-    )
     return {
         "InsecureRegistryCIDRs": [*networks, "::1/128", "127.0.0.0/8"],
         "IndexConfigs": indexes,
         "Mirrors": mirrors[DEFAULT_DOMAIN] or None,
-        "Own": local_registry,  # the cluster's registry; Docker clients ignore this key
+        "Own": local_registry_domain(settings.registry),  # the cluster's registry; Docker clients ignore this key
         "Asks": True,  # this daemon resolves stack images; the previous release left that to clients
     }
 

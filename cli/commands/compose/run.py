@@ -17,13 +17,14 @@ from cli.flags.grammar import as_usage_error, command, trailing_args
 from cli.flags.shared import name_argument
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
+from cli.stack.client_mounts import find_client_mount_notes
 from cli.stack.current import load_current_project
 from cli.stack.images import EXIT_BUILD_FAILED, build_project_images, find_built_images
 from cli.stack.node import DeployTargetNode
 from cli.stack.one_off import run_attached_one_off, wait_for_one_off_task
 from cli.stack.plan import print_plan_notes
 from cli.stack.request import build_deployment, send_deployment
-from cli.stack.takeover import confirm_service_takeover
+from cli.stack.target import confirm_project_origin
 from cli.terminal.attached import AttachOptions
 from common.compose.values import as_key_value_map, as_labels
 from common.notation.pairs import collect_environment
@@ -77,6 +78,7 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
         _deploy_dependencies(node, project._replace(only=dependencies), built)
     options = {"detach": params["detach"], "use-aliases": params["use_aliases"], "name": params["container_name"]}
     plan = send_deployment(node, one_off, build_deployment(node, one_off, built), one_off=options)
+    print_plan_notes({"Notes": find_client_mount_notes(node, one_off)})
     job = next(step["Name"] for step in plan["Steps"] if step["Kind"] == "service")
     if not params["detach"]:
         raise SilentExit(run_attached_one_off(session.client, job, streams))
@@ -139,6 +141,5 @@ def _find_or_build_images(node: DeployTargetNode, project: ComposeProject, *, re
 
 def _deploy_dependencies(node: DeployTargetNode, project: ComposeProject, built: BuiltImages) -> None:
     """Deploy the selected services without waiting. The managers hold the command back until they are ready."""
-    if project.keep_orphans:
-        confirm_service_takeover(node.client, project.name, project.directory, project.only, "replaces")
+    confirm_project_origin(node.client, project)
     print_plan_notes(send_deployment(node, project, build_deployment(node, project, built)))

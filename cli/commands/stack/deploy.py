@@ -7,7 +7,7 @@ from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.compose.diagnostics import print_compose_warnings, reporting_compose_errors
-from cli.compose.find import ComposeProject
+from cli.compose.find import ComposeProject, ProjectFiles
 from cli.compose.render import render_compose_sections
 from cli.flags import grammar
 from cli.flags.grammar import command
@@ -92,6 +92,7 @@ def deploy(
         Accounts={} if with_registry_auth else dict.fromkeys(images, ""),
         Only=[] if prune else [*images],
         KeepNetworks=True,
+        Origin=ProjectFiles.from_paths(compose.directory, _compose_paths(files)).as_origin(),
     )
     plan = deploy_stack(DeployTargetNode(client), ComposeProject(name, compose), body, exit_code=1)
     print_plan_notes(plan)

@@ -8,7 +8,7 @@ from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_INTERRUPTED, ApiError, CliError, SilentExit
-from cli.compose.find import ComposeProject, directory_scope, load_compose_project, project_name
+from cli.compose.find import ComposeProject, directory_scope, find_project_files, project_name
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import stop_timeout_option
@@ -23,7 +23,7 @@ from cli.stack.node import DeployTargetNode
 from cli.stack.options import project_options, project_options_from, service_options
 from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
 from cli.stack.request import build_deployment, send_deployment
-from cli.stack.takeover import confirm_service_takeover
+from cli.stack.target import announce_target, confirm_origin, confirm_project_origin, load_and_announce_project
 from cli.stack.teardown import remove_stack
 from cli.stack.up_flags import (
     PULL_POLICIES,
@@ -38,6 +38,9 @@ if TYPE_CHECKING:
     from cli.develop.session import FileWatchSession
 
 EXIT_CHANGES_PENDING = 2  # returned by `shoal plan` if anything would change
+_yes_option = grammar.option(
+    "-y", "--yes", is_flag=True, help="Do not prompt if the stack was deployed from other files"
+)
 _remove_orphans_option = grammar.option(
     "--remove-orphans",
     is_flag=True,
@@ -91,6 +94,7 @@ _remove_orphans_option = grammar.option(
 @grammar.option(
     "-w", "--watch", "develop", is_flag=True, help="Watch files and apply the develop.watch rules when they change"
 )
+@_yes_option
 @grammar.pass_session
 def up(
     session: CliSession,
@@ -110,6 +114,7 @@ def up(
     dry_run: bool,
     as_json: bool,
     develop: bool,
+    yes: bool,
     **given: Any,
 ) -> None:
     """Builds the images, pushes them to the cluster's registry, deploys the stack and follows its logs.
@@ -128,6 +133,7 @@ def up(
         raise CliError(
             "--abort-on-container-exit and --exit-code-from cannot be combined with --detach, --wait, --json or --watch"
         )
+    project, client = load_and_announce_project(session, project_options_from(session, given)), session.client
     if abort:
         grammar.warn_ignored({"--wait-timeout": wait_timeout}, "while waiting for a service to exit")
     if dry_run:
@@ -136,7 +142,6 @@ def up(
         grammar.warn_ignored({"--rm": rm, "--wait-timeout": wait_timeout}, "with --detach unless you also pass --wait")
     if develop:
         grammar.warn_ignored({"--wait-timeout": wait_timeout}, "with --watch")
-    project, client = load_compose_project(project_options_from(session, given)), session.client
     project = project._replace(keep_orphans=project.keep_orphans and not remove_orphans)
     if no_deps and given["names"]:
         project = select_without_dependencies(client, project, given["names"])
@@ -145,15 +150,13 @@ def up(
     changed = project.only or [*project.compose["services"]]
     if exit_code_from and exit_code_from not in changed:
         raise CliError(f"--exit-code-from: no such service: {exit_code_from} (available: {', '.join(changed)})")
+    confirm_project_origin(client, project, prompt=not (yes or dry_run))
     node = DeployTargetNode(client)
     if dry_run:
         _print_plan(
             _compute_plan(node, project, find_built_images(node, project) if no_build else None), as_json=as_json
         )
         return
-    if project.keep_orphans:
-        services = project.only or project.compose["services"]
-        confirm_service_takeover(client, project.name, project.directory, services, "replaces")
     watcher = _create_watch_session(client, project, builds=not no_build) if develop else None
     lines, started_at = StatusLines(project.only or project.compose["services"], quiet=as_json), time.time()
     built = find_built_images(node, project) if no_build else build_project_images(node, project, lines)
@@ -197,7 +200,7 @@ def up(
 def _removal_scope(project: ComposeProject) -> dict[str, str]:
     """Limit `up --rm` to the services that were deployed from this directory."""
     services = ",".join(project.compose["services"])
-    return {"directory": project.directory, "services": services} if project.keep_orphans else {}
+    return {"directory": project.files.directory, "services": services} if project.keep_orphans else {}
 
 
 def _create_watch_session(client: DaemonClient, project: ComposeProject, *, builds: bool) -> FileWatchSession:
@@ -233,7 +236,9 @@ def wait_for_stack(
 @grammar.pass_session
 def plan(session: CliSession, as_json: bool, **given: Any) -> None:
     """Does not build or change anything. Exits with 2 if there are pending changes."""
-    result = _compute_plan(DeployTargetNode(session.client), load_compose_project(project_options_from(session, given)))
+    project = load_and_announce_project(session, project_options_from(session, given))
+    confirm_project_origin(session.client, project, prompt=False)
+    result = _compute_plan(DeployTargetNode(session.client), project)
     _print_plan(result, as_json=as_json)
     if result["Changed"]:
         raise SilentExit(EXIT_CHANGES_PENDING)
@@ -249,9 +254,16 @@ def plan(session: CliSession, as_json: bool, **given: Any) -> None:
 )
 @stop_timeout_option
 @_remove_orphans_option
+@_yes_option
 @grammar.pass_session
 def down(
-    session: CliSession, volumes: bool, rmi: str | None, timeout: int | None, remove_orphans: bool, **given: Any
+    session: CliSession,
+    volumes: bool,
+    rmi: str | None,
+    timeout: int | None,
+    remove_orphans: bool,
+    yes: bool,
+    **given: Any,
 ) -> None:
     """Removes the stack's services, and its networks, secrets and configs once nothing else uses them.
 
@@ -259,9 +271,12 @@ def down(
     """
     options = project_options_from(session, given)
     name = project_name(options)
+    files = find_project_files(options) if options.files or not options.name else None
+    announce_target(session, name, files)
     scope = {} if remove_orphans else directory_scope(options, name)
-    if scope:
-        confirm_service_takeover(session.client, name, scope["directory"], scope["services"].split(","), "removes")
+    if files:
+        services = scope["services"].split(",") if scope else []
+        confirm_origin(session.client, name, files, services, "removes", prompt=not yes)
     images = list_project_images(session.client, options, only_unnamed=rmi == "local") if rmi else []
     try:
         remove_stack(session.client, name, volumes=volumes, scope=scope, timeout=timeout)

@@ -16,6 +16,7 @@ from cli.stack.node import DeployTargetNode
 from cli.stack.options import project_options, project_options_from, service_options
 from cli.stack.plan import print_plan_notes
 from cli.stack.request import build_deployment, send_deployment
+from cli.stack.target import confirm_project_origin
 
 
 @command(usage="[SERVICE...]", examples=["shoal watch", "shoal watch --no-up web"])
@@ -31,6 +32,7 @@ def watch(session: CliSession, no_up: bool, prune: bool, quiet: bool, **given: A
     Ctrl-C leaves the stack running.
     """
     project, client = load_compose_project(project_options_from(session, given)), session.client
+    confirm_project_origin(client, project)
     with FileWatchSession(client, project, quiet=quiet, prune=prune) as watcher:
         plan = None
         if not no_up:

@@ -12,9 +12,10 @@ from cli.show.status_area import StatusLines
 from cli.stack import images
 from cli.stack.request import build_deployment
 from common.composefile.load import MergedComposeFiles
-from common.composefile.normalize import LocalNode
 
-NODE: Any = SimpleNamespace(client=None, registry="r:5000", is_only_node=True, local_node=LocalNode("n1", "one"))
+NODE: Any = SimpleNamespace(
+    client=None, registry="r:5000", is_only_node=True, confines_images=False, find_local_node=lambda _: None
+)
 DIGEST = "sha256:" + "1" * 64
 BUILT_IMAGE = ("r:5000/app:latest", DIGEST)
 

@@ -22,7 +22,6 @@ from cli.stack.plan import format_deploy_plan
 from cli.stack.request import build_deployment, send_deployment
 from common.composefile.dotenv import read_dotenv
 from common.composefile.load import MergedComposeFiles
-from common.composefile.normalize import LocalNode
 from common.errors import InvalidArgument
 from common.text.update_failure import format_update_failure
 from tests.unit.cli.fake import fake_daemon, json_response
@@ -275,7 +274,7 @@ def test_service_addresses_include_routes_and_published_ports() -> None:
     host_port = port(3000, 3000, PublishMode="host", HostIP="127.0.0.1")
     urls = ["https://web.shop.localhost", "https://shop.example.com/api"]
     service = {"Endpoint": {"Ports": [*ports, host_port]}, "URLs": urls}
-    single_node: Any = SimpleNamespace(is_only_node=True, client=SimpleNamespace(host="localhost", is_local=True))
+    single_node: Any = SimpleNamespace(is_only_node=True, client=SimpleNamespace(host="localhost"))
     assert [*service_addresses(single_node, service)] == [
         *urls,
         *(
@@ -286,7 +285,7 @@ def test_service_addresses_include_routes_and_published_ports() -> None:
             "http://localhost:8080",
         ),
     ]
-    cluster_node: Any = SimpleNamespace(is_only_node=False, client=SimpleNamespace(host="10.0.0.1", is_local=False))
+    cluster_node: Any = SimpleNamespace(is_only_node=False, client=SimpleNamespace(host="10.0.0.1"))
     addresses = [*service_addresses(cluster_node, service)]
     assert (addresses[0], *addresses[2:4]) == (
         urls[1],
@@ -325,7 +324,7 @@ def test_services_that_share_a_build_are_built_once(tmp_path: Path, monkeypatch:
     monkeypatch.setattr(
         images, "_push_image", lambda _, image, *__: calls.append(("push", image)) or (image, "sha256:1")
     )
-    node: Any = SimpleNamespace(client=client, registry="r:5000", is_only_node=True)
+    node: Any = SimpleNamespace(confines_images=False, client=client, registry="r:5000", is_only_node=True)
     project = ComposeProject("s", MergedComposeFiles({"services": services, "secrets": {}, "configs": {}}, ""), [])
     built = images.build_project_images(node, project, StatusLines(()))
     assert {name: image for name, (image, _) in built.items()} == {
@@ -356,7 +355,7 @@ def test_client_resolves_images_and_registry_for_older_daemon(tmp_path: Path) ->
     with fake_daemon(tmp_path, {f"GET {path}": json_response(body) for path, body in responses.items()}) as daemon:
         node = DeployTargetNode(DaemonClient(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://"))))
         assert daemon.lines == []
-        assert (node.registry, node.is_only_node, node.local_node) == ("localhost:5000", False, LocalNode("n1", "one"))
+        assert (node.registry, node.is_only_node) == ("localhost:5000", False)
         project = ComposeProject("shop", compose, ["web"])
         with pytest.raises(CliError, match="this command is not supported: the daemon is not a Shoal daemon"):
             send_deployment(node, project, build_deployment(node, project, {}))

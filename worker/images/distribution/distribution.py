@@ -51,6 +51,9 @@ class RegistryOperations:
         )
         self._pusher = ImagePusher(images, self._transport, cluster_registry)
 
+    def is_cluster_registry(self, domain: str) -> bool:
+        return self._cluster_registry is not None and self._cluster_registry.serves_domain(domain)
+
     def pull(
         self,
         reference: ImageReference,
@@ -106,9 +109,7 @@ class RegistryOperations:
         """
         reference = reference.with_default_tag()
         domain = reference.domain
-        if (
-            self._cluster_registry is not None and self._cluster_registry.serves_domain(domain)
-        ) or not self._exists_locally(reference):
+        if self.is_cluster_registry(domain) or not self._exists_locally(reference):
             return await self._describe(reference, credentials)
         until, backoff = self._unresponsive.get(domain) or (0.0, Backoff(*_UNRESPONSIVE_BACKOFF))
         if time.monotonic() < until:

@@ -15,6 +15,7 @@ from common.text.image_reference import ImageReference
 from worker.host.registry_errors import RegistryError, translate_registry_error
 from worker.images.catalog import StoredImage
 from worker.images.config import Descriptor
+from worker.images.distribution.confined import is_caller_confined
 from worker.images.distribution.credentials import RegistryCredentials
 from worker.images.distribution.layerpull import short_digest
 from worker.images.distribution.media import OCTET_STREAM
@@ -151,6 +152,8 @@ class _ImagePush:
 
     def _mount_sources(self, digest: str) -> list[ImageReference]:
         """Return up to three other repositories on this registry that had this blob in an earlier pull or push."""
+        if is_caller_confined():  # the progress messages would name other stacks' repositories
+            return []
         target, sources = self.repository.reference, dict[str, ImageReference]()
         for stored in self._components.catalog:
             if any(layer.digest == digest for layer in stored.manifest.layers):

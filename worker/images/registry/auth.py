@@ -13,7 +13,6 @@ import hashlib
 import hmac
 import os
 import time
-from collections.abc import Collection
 from functools import cache
 from pathlib import Path
 
@@ -21,6 +20,7 @@ from aiohttp import web
 
 from common.api import http
 from common.auth.caller import ADMIN, DEPLOY, VIEW, Caller
+from common.compose.names import is_stack_repository
 from common.errors import Unauthorized, Unavailable
 from common.fs.textfiles import non_comment_lines, read_text
 from common.protocol.users_api import is_user_token
@@ -150,7 +150,9 @@ def check_repository_access(caller: Caller, request: web.Request) -> None:
     repository = request.match_info.get("name", "")
     if caller.role == ADMIN or (caller.role == VIEW and request.method in ("GET", "HEAD")):
         return
-    if caller.role == DEPLOY and (not repository or belongs_to_stacks(repository, caller.stacks)):
+    if caller.role == DEPLOY and (
+        not repository or any(is_stack_repository(repository, stack) for stack in caller.stacks)
+    ):
         return
     permissions = {
         DEPLOY: f"only allows access to the repositories STACK, STACK/NAME and STACK-NAME of these stacks: {', '.join(caller.stacks)}",
@@ -158,8 +160,3 @@ def check_repository_access(caller: Caller, request: web.Request) -> None:
     }
     allowed = permissions.get(caller.role, "does not allow registry access")
     raise RegistryError("DENIED", f"user {caller.name} has the role {caller.role}, which {allowed}")
-
-
-def belongs_to_stacks(repository: str, stacks: Collection[str]) -> bool:
-    first = repository.partition("/")[0]
-    return any(first == name or first.startswith((f"{name}-", f"{name}_")) for name in map(str.lower, stacks))

@@ -151,6 +151,23 @@ async def test_project_in_a_directory_of_the_same_name_leaves_the_other_one_alon
     assert (service_names(manager), "shop_rows" in deleted_volumes(manager)) == (set(), True)
 
 
+async def test_stack_reports_the_files_of_its_last_deploy(manager: Api) -> None:
+    production, development = ({"Directory": "/shop", "Files": [name]} for name in ("production.yaml", "compose.yaml"))
+
+    async def origin() -> Any:
+        return (await manager.get(SHOP, summary="1"))["Origin"]
+
+    await deploy(manager, {"web": {}}, Origin=development)
+    await deploy(manager, {"web": {}}, Origin=production)  # this adds no revision
+    assert await origin() == production
+    await deploy(manager, {"web": {}, "debug": {}}, Origin=development)
+    assert await origin() == development
+    await manager.call("POST", f"{SHOP}/rollback")
+    assert await origin() == production
+    await deploy(manager, {"web": {}, "edited": {}})  # as the dashboard does
+    assert await origin() == production
+
+
 async def test_down_from_another_directory_keeps_an_unmounted_volume_of_the_first_project(manager: Api) -> None:
     await deploy(manager, {"db": {}}, volumes={"archive": {}}, Directory="/a/shop", KeepOrphans=True)
     await manager.call("DELETE", SHOP, volumes="1", directory="/b/shop", services="blog")

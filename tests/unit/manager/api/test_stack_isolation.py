@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from common.auth import caller
 from common.auth.caller import DEPLOY, FORWARDED_HEADER, METRICS, VIEW, Caller
-from common.auth.role_permissions import ACCESS_LEVELS, CHANGE, KIND_PERMISSIONS, SEE, permissions_for_path
+from common.auth.role_permissions import ACCESS_LEVELS, BUILD, CHANGE, KIND_PERMISSIONS, SEE, permissions_for_path
 from common.auth.route_policy import ROUTE_POLICY
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.model import (
@@ -81,7 +81,7 @@ def test_every_route_maps_to_a_kind_and_matches_its_role_permissions() -> None:
         routes = [route for route, route_kind in kinds.items() if route_kind is kind]
         for role, access in ((DEPLOY, kind.own), (VIEW, kind.view), (METRICS, kind.metrics)):
             allowed_routes = [route for route in routes if role in ROUTE_POLICY[route]]
-            assert (access in (CHANGE, SEE)) is bool(allowed_routes), (kind.name, role)
+            assert (access in (CHANGE, BUILD, SEE)) is bool(allowed_routes), (kind.name, role)
 
 
 def deployment(stack: str, port: int, replicas: int = 2) -> dict[str, Any]:

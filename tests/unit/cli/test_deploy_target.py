@@ -1,0 +1,107 @@
+"""Tests that `up`, `plan` and `down` name their target, notice other files, and warn about mounts that the daemon cannot see."""
+
+import json
+import os
+from collections.abc import Callable
+from pathlib import Path
+from tempfile import mkdtemp
+from typing import Any
+
+import pytest
+
+from cli.api.errors import CliError
+from cli.endpoint import ConnectionOptions, resolve_daemon_endpoint
+from cli.main import run_command_line
+from cli.stack import target
+from common.fs.file_stamp import FILE_STAMP_PATH, read_file_stamp
+from tests.unit.cli.fake import fake_daemon, json_response
+
+STACK_PATH = "/shoal/v1/cluster/stacks/shop"
+PLAN = {"Name": "shop", "Steps": [], "Changed": False}
+INFO = {"Name": "server", "Swarm": {"NodeID": "n1"}, "RegistryConfig": {"Asks": True}}
+Run = Callable[..., tuple[int, str, str, list[str]]]
+
+
+@pytest.fixture
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    (directory := tmp_path / "project").mkdir()
+    (directory / "compose.yaml").write_text("name: shop\nservices: {web: {image: 'app${UNSET}'}}")
+    (directory / ".env").touch()
+    monkeypatch.chdir(directory)
+    return directory
+
+
+@pytest.fixture
+def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Run:
+    """Provide a function that runs a command, and returns its exit code, stdout, stderr and requests."""
+
+    def run(command: str, origin: Any = None, stamp: str = "") -> tuple[int, str, str, list[str]]:
+        bodies = {"GET /info": INFO, "GET /services": [], f"GET {FILE_STAMP_PATH}": {"Stamp": stamp}}
+        bodies |= {f"GET {STACK_PATH}": {"Origin": origin}, f"POST {STACK_PATH}": PLAN, f"DELETE {STACK_PATH}": PLAN}
+        with fake_daemon(
+            Path(mkdtemp(dir=tmp_path)), {key: json_response(body) for key, body in bodies.items()}
+        ) as daemon:
+            monkeypatch.setenv("SHOAL_HOST", daemon.url)
+            code = run_command_line(command.split())
+        output = capsys.readouterr()
+        return code, output.out, output.err, daemon.lines
+
+    return run
+
+
+@pytest.mark.parametrize("command", ["up --dry-run --json", "plan --json", "down"])
+def test_first_line_names_context_stack_and_files(project: Path, run: Run, command: str) -> None:
+    code, out, err, _ = run(command, {"Directory": str(project), "Files": ["compose.yaml", ".env"]})
+    host = os.environ["SHOAL_HOST"]
+    assert err.splitlines()[0] == f"Stack shop on context default ({host}), from compose.yaml, .env in {project}"
+    assert "last deployed" not in err
+    assert (code, json.loads(out) if out else PLAN) == (0, PLAN)
+
+
+@pytest.mark.parametrize("command", ["up -d", "down"])
+@pytest.mark.parametrize("difference", [{"Directory": "/elsewhere"}, {"Files": ["compose.yaml", "production.yaml"]}])
+def test_other_files_prompt_a_terminal_and_warn_a_script(
+    project: Path, run: Run, monkeypatch: pytest.MonkeyPatch, command: str, difference: dict[str, Any]
+) -> None:
+    origin = {"Directory": str(project), "Files": ["compose.yaml", ".env"], **difference}
+
+    def changes_stack(command: str) -> bool:
+        _, _, err, requests = run(command, origin)
+        changed = any(line.startswith(("POST", "DELETE")) for line in requests)
+        assert ("WARNING: Stack shop was last deployed from" if changed else "Nothing was changed") in err
+        return changed
+
+    assert changes_stack(command)
+    monkeypatch.setattr(target, "is_interactive", lambda: True)
+    monkeypatch.setattr("builtins.input", lambda _: "n")
+    assert not changes_stack(command)
+    assert changes_stack(f"{command} --yes")
+
+
+@pytest.mark.parametrize("source", ["./app.conf", "{project}/app.conf"])
+def test_mount_is_reported_unless_the_daemon_sees_the_same_files(project: Path, run: Run, source: str) -> None:
+    """The daemon is reached over a UNIX socket in both cases."""
+    source, file = source.format(project=project), project / "compose.yaml"
+    (project / "app.conf").touch()
+    file.write_text(f"name: shop\nservices: {{web: {{image: app, volumes: ['{source}:/a', '/etc/hosts:/b']}}}}")
+    assert "mounts" not in run("plan", stamp=read_file_stamp(str(file)))[2]
+    for stamp in ("", read_file_stamp(str(project / "app.conf"))):
+        (warning,) = (line for line in run("plan", stamp=stamp)[2].splitlines() if "mounts" in line)
+        assert f"service web mounts {source}," in warning
+        assert "configs:" in warning
+
+
+def test_token_implies_verified_tls(tmp_path: Path) -> None:
+    env = {"SHOAL_HOST": "tcp://manager", "SHOAL_TOKEN": "abc\n", "SHOAL_CERT_PATH": str(tmp_path)}
+    endpoint = resolve_daemon_endpoint(ConnectionOptions(), env)
+    assert endpoint.tls is not None
+    assert (endpoint.port, endpoint.tls.verify, endpoint.auth_headers) == (2376, True, {"Authorization": "Bearer abc"})
+
+
+@pytest.mark.parametrize(
+    ("host", "token", "message"),
+    [("unix:///run/x.sock", "abc", "not a TLS address"), ("tcp://manager", "a\r\nHeader:b", "invalid SHOAL_TOKEN")],
+)
+def test_unusable_token_is_rejected(host: str, token: str, message: str) -> None:
+    with pytest.raises(CliError, match=message):
+        resolve_daemon_endpoint(ConnectionOptions(host), {"SHOAL_TOKEN": token})

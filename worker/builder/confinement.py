@@ -1,0 +1,60 @@
+"""Restricts the builds of users with the deploy role to what a task of their stack could do.
+
+A confined build has its own part of the build cache, runs its commands on a network that isolates them from all containers, and never
+makes the daemon fetch a URL. worker/builder/base_images.py checks the images that it reads.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+
+import msgspec
+
+from common.auth.caller import DEPLOY
+from common.errors import Forbidden
+from common.model import NetworkSpec
+from common.model.container import Resources
+from common.text.image_reference import ImageReference
+from worker.builder.base import BuildRequest
+from worker.network.model.options import ICC
+
+ISOLATED_NETWORK = NetworkSpec(name="shoal-builds", driver="bridge", scope="local", options={ICC: "false"})
+MAX_PROCESSES = 4096  # per RUN command
+# These can only lower what a command gets. Every other resource setting is rejected, including any that is added later.
+_ALLOWED_RESOURCES = ("memory", "memory_swap", "cpu_period", "cpu_quota", "cpuset_cpus", "cpuset_mems")
+
+
+@dataclass(frozen=True)
+class BuildConfinement:
+    """Ties a build to `stack`. `check_repository` raises Forbidden if an image's repository belongs to another user's stack."""
+
+    stack: str
+    check_repository: Callable[[ImageReference], Awaitable[object]]
+
+    def scope_cache_name(self, name: str) -> str:
+        """Return a cache key or cache mount ID that no other stack can produce, because stack names contain no colon."""
+        return f"stack {self.stack}: {name}"
+
+
+def forbidden_in_build(action: str, alternative: str) -> Forbidden:
+    return Forbidden(f"role {DEPLOY} is not allowed to {action} in a build: {alternative}")
+
+
+def confine_request(request: BuildRequest) -> BuildRequest:
+    """Return the request with a process limit. Raises Forbidden for a setting that requires the admin role."""
+    confine_network(request.network)
+    defaults = Resources()
+    for name in Resources.__struct_fields__:
+        if name not in _ALLOWED_RESOURCES and getattr(request.resources, name) != getattr(defaults, name):
+            raise forbidden_in_build(f"set {name.replace('_', ' ')}", "omit this option")
+    return msgspec.structs.replace(
+        request, resources=msgspec.structs.replace(request.resources, pids_limit=MAX_PROCESSES)
+    )
+
+
+def confine_network(mode: str) -> str:
+    """Return the network for a RUN command that requests `mode`. Raises Forbidden."""
+    if mode not in ("default", "none"):
+        raise forbidden_in_build(f"use network {mode}", "use the network default or none")
+    return ISOLATED_NETWORK.name if mode == "default" else mode
