@@ -201,6 +201,11 @@ CLUSTER_BACKUP_SCHEDULE = {
 }
 
 CLUSTER = {
+    "create": CommandEntry("cli.commands.cluster.hosts:create", "Install Shoal on servers over SSH and form a cluster"),
+    "add": CommandEntry(
+        "cli.commands.cluster.hosts:add", "Install Shoal on servers over SSH and add them to the cluster"
+    ),
+    "remove": CommandEntry("cli.commands.cluster.remove:remove", "Drain servers and remove them from the cluster"),
     "backup": CommandEntry("cli.commands.cluster.backup:backup", "Back up the cluster's state and keys to a file"),
     "backup-schedule": CommandEntry(CLUSTER_BACKUP_SCHEDULE, "Manage scheduled backups of the cluster"),
     "recover": CommandEntry(
@@ -349,7 +354,7 @@ ROOT = {
     "network": CommandEntry(_with_aliases(NETWORK, list="ls", remove="rm"), "Manage networks", MANAGEMENT),
     "system": CommandEntry(SYSTEM, "Manage the daemon", MANAGEMENT),
     "volume": CommandEntry(_with_aliases(VOLUME, list="ls", remove="rm"), "Manage volumes", MANAGEMENT),
-    "cluster": CommandEntry(CLUSTER, "Back up, restore and migrate the cluster's state", SWARM),
+    "cluster": CommandEntry(CLUSTER, "Create, extend, back up and restore the cluster", SWARM),
     "config": CommandEntry(_with_aliases(CONFIG, list="ls", remove="rm"), "Manage configs", SWARM),
     "node": CommandEntry(_with_aliases(NODE, list="ls", remove="rm"), "Manage nodes", SWARM),
     "notify": CommandEntry(

@@ -1,0 +1,177 @@
+"""Implements `shoal cluster create` and `add`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from cli.api.client import DaemonClient
+from cli.api.errors import CliError, SilentExit
+from cli.api.ssh import SshDestination, parse_ssh_destination
+from cli.flags import grammar
+from cli.flags.field import option_group
+from cli.flags.grammar import command
+from cli.flags.types import UINT
+from cli.provision import saved_context
+from cli.provision.addresses import parse_address_selectors
+from cli.provision.bundle import ReleaseBundle, build_bundle
+from cli.provision.facts import parse_daemon_info
+from cli.provision.findings import WARNING, raise_errors
+from cli.provision.formation import ClusterFormation
+from cli.provision.install import install_python
+from cli.provision.nodes import list_nodes
+from cli.provision.plan import describe_steps
+from cli.provision.progress import RESUME_HINT, HostProgress
+from cli.provision.prompt import confirm_plan, print_warnings, show_plan
+from cli.provision.survey import JoinRequest, Survey, survey_hosts
+from cli.session import CliSession
+from common.version import VERSION
+
+HOSTS_USAGE = "[USER@]HOST[:PORT]..."
+hosts_argument = grammar.argument("hosts", nargs=-1, required=True, metavar=HOSTS_USAGE)
+plan_options = option_group(
+    grammar.option("--dry-run", is_flag=True, help="Check the hosts and show the plan, but change nothing"),
+    grammar.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation"),
+)
+wheels_option = grammar.option(
+    "--wheels",
+    default="",
+    metavar="DIRECTORY",
+    help="Upload Shoal's Python dependencies from this directory, instead of using each host's package index",
+)
+_join_options = option_group(
+    grammar.option(
+        "--advertise-addr",
+        "selectors",
+        multiple=True,
+        metavar="[HOST=]NETWORK",
+        help="Interface, subnet or address for traffic between nodes (default: one that all hosts reach, preferably private)",
+    ),
+    grammar.option(
+        "--managers", type=UINT, help="Total number of managers in the cluster (default: 3 if there are enough hosts)"
+    ),
+    wheels_option,
+    plan_options,
+    hosts_argument,
+)
+
+
+@command(
+    usage=HOSTS_USAGE,
+    examples=[
+        "shoal cluster create root@203.0.113.1 root@203.0.113.2 root@203.0.113.3",
+        "shoal cluster create --name staging --advertise-addr eth1 admin@node1 admin@node2",
+    ],
+)
+@grammar.option("--name", default="cluster", help="Name of the context to save (default cluster)")
+@_join_options
+def create(
+    name: str,
+    selectors: Sequence[str],
+    managers: int | None,
+    wheels: str,
+    dry_run: bool,
+    yes: bool,
+    hosts: Sequence[str],
+) -> None:
+    """Log in as root, or as a user who can use sudo without a password. All hosts are checked before any is changed.
+
+    The hosts get this client's version of Shoal. The new context becomes the current one. If the command is interrupted, run it again.
+    """
+    bundle = build_bundle(wheels)
+    request = replace(_build_request(hosts, selectors, managers, bundle), cluster_name=name)
+    saved_context.check_context_is_free(name, [destination.url for destination in request.destinations])
+    survey = _prepare(request, dry_run=dry_run, yes=yes)
+    manager = survey.hosts[survey.plans[0].facts.name].daemon
+    with HostProgress(survey.hosts) as progress:
+        formation = ClusterFormation(survey, bundle, manager, progress)
+        formation.form(name)
+        nodes = sorted(list_nodes(manager), key=lambda node: node.ssh_address != survey.plans[0].facts.name)
+        urls = [f"ssh://{node.ssh_address}" for node in nodes if node.role == "manager" and node.ssh_address]
+        saved_context.save_and_use_context(name, urls)
+        findings = formation.verify_overlay()
+    print_warnings(finding for finding in findings if finding.severity == WARNING)
+    raise_errors(
+        findings, f'The cluster exists as context "{name}", but its overlay network does not work. {RESUME_HINT}'
+    )
+    print(f'\nThe cluster is ready, and "{name}" is now the current context. Deploy a compose file with `shoal up`.')
+
+
+@command(usage=HOSTS_USAGE, examples=["shoal cluster add root@203.0.113.4"])
+@_join_options
+@grammar.pass_session
+def add(
+    session: CliSession,
+    selectors: Sequence[str],
+    managers: int | None,
+    wheels: str,
+    dry_run: bool,
+    yes: bool,
+    hosts: Sequence[str],
+) -> None:
+    """Works like `shoal cluster create`, for the cluster of the current context. New managers are added to the context."""
+    bundle = build_bundle(wheels)
+    request = _build_request(hosts, selectors, managers, bundle)
+    manager = require_cluster_manager(session)
+    survey = _prepare(replace(request, manager=manager, manager_login=session.endpoint.ssh), dry_run=dry_run, yes=yes)
+    with HostProgress(survey.hosts) as progress:
+        formation = ClusterFormation(survey, bundle, manager, progress)
+        formation.form()
+        urls = [survey.hosts[plan.facts.name].destination.url for plan in survey.plans if plan.is_manager]
+        saved_context.update_active_context(session.connection_options, add=urls)
+        findings = formation.verify_overlay()
+    print_warnings(finding for finding in findings if finding.severity == WARNING)
+    raise_errors(findings, f"The hosts have joined, but the overlay network does not work. {RESUME_HINT}")
+    print("\nThe nodes are ready. To move running tasks to them, use `shoal node rebalance`.")
+
+
+def require_cluster_manager(session: CliSession) -> DaemonClient:
+    if not parse_daemon_info(session.client.get("/info")).address:
+        raise CliError(
+            f"{session.endpoint.url} is not in a cluster: select one with --context, or run `shoal cluster create` first"
+        )
+    return session.client
+
+
+def parse_hosts(hosts: Sequence[str]) -> list[SshDestination]:
+    destinations = [parse_ssh_destination(host) for host in hosts]
+    if repeated := next((d for d in destinations if destinations.count(d) > 1), None):
+        raise grammar.UsageError(f"{repeated} is listed twice")
+    return destinations
+
+
+def _build_request(
+    hosts: Sequence[str], selectors: Sequence[str], managers: int | None, bundle: ReleaseBundle
+) -> JoinRequest:
+    destinations = parse_hosts(hosts)
+    with grammar.as_usage_error():
+        by_host = parse_address_selectors(selectors, destinations)
+    return JoinRequest(
+        destinations=destinations, release=bundle.name, manager_count=managers, address_selectors=by_host
+    )
+
+
+def _prepare(request: JoinRequest, *, dry_run: bool, yes: bool) -> Survey:
+    """Check the hosts and have the plan approved. Hosts without any Python get one, so that their network can be checked too."""
+    grammar.echo(f"Checking {', '.join(map(str, request.destinations))} for Shoal {VERSION}\n", err=True)
+    survey = survey_hosts(request)
+    _show_plan(survey)
+    if dry_run:
+        raise SilentExit(0)
+    if any(plan.steps for plan in survey.plans):
+        confirm_plan(yes=yes)
+    if without_python := {plan.facts.name: plan.facts for plan in survey.plans if not plan.facts.probe_python}:
+        with HostProgress(without_python) as progress:
+            progress.run_on_each(without_python, lambda f, report: install_python(survey.hosts[f.name], f, report))
+        survey = survey_hosts(request, outcome="Only Python was installed.")
+        _show_plan(survey)
+    return survey
+
+
+def _show_plan(survey: Survey) -> None:
+    rows = [("HOST", "HOSTNAME", "SYSTEM", "ADDRESS", "ROLE", "CHANGES")]
+    for plan in survey.plans:
+        facts, role = plan.facts, "manager" if plan.is_manager else "worker"
+        system = f"{facts.os_id} {facts.os_version} {facts.architecture}"
+        rows.append((facts.name, facts.hostname, system, plan.address, role, describe_steps(plan)))
+    show_plan(rows, survey.warnings)

@@ -1,0 +1,120 @@
+"""Checks whether hosts can become nodes. All functions are pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Sequence
+
+from cli.provision.facts import HostFacts, Port
+from cli.provision.findings import ERROR, WARNING, Finding
+from common.protocol import checkup
+
+_ARCHITECTURES = ("x86_64", "aarch64")  # all dependencies have wheels for these
+_MIN_FREE_BYTES = 500_000_000
+_MIN_PYTHON_VERSION = (3, 11)
+_MIN_CRUN_VERSION = (1, 0)  # 0.17 cannot load the default seccomp profile
+# The first releases whose own packages of Python and crun are new enough.
+_MIN_OS_VERSIONS = {"debian": (12,), "ubuntu": (23, 4)}
+_SUPPORTED_SYSTEMS = "Debian 12, Ubuntu 24.04, RHEL 9 or newer"
+_DNF_PYTHON_PACKAGE = "python3.12"  # for RHEL 9, whose python3 is 3.9
+_OPTIONAL_PORTS = {
+    Port(80, "tcp"): "serve HTTP routes",
+    Port(443, "tcp"): "serve HTTPS routes",
+    Port(5000, "tcp"): "use the built-in registry",
+}
+
+
+def check_system(facts: HostFacts) -> Iterator[Finding]:
+    """Check that Shoal can be installed on the host."""
+    if facts.kernel != "Linux":
+        yield Finding(facts.name, f"runs {facts.kernel}, but nodes require Linux")
+        return
+    if facts.architecture not in _ARCHITECTURES:
+        yield Finding(facts.name, f"architecture {facts.architecture} is not supported: use x86_64 or aarch64")
+    if not facts.package_manager:
+        yield Finding(facts.name, f"{facts.os_name} has neither apt-get nor dnf: use {_SUPPORTED_SYSTEMS}")
+    if not facts.has_systemd:
+        yield Finding(
+            facts.name, "systemd is not running: install Shoal manually, and join with `shoal swarm join` instead"
+        )
+    elif facts.daemon and not facts.shoald:
+        yield Finding(facts.name, "runs a shoald that `shoald setup` did not install: stop it first")
+    if facts.free_bytes < _MIN_FREE_BYTES:
+        free, needed = facts.free_bytes // 10**6, _MIN_FREE_BYTES // 10**6
+        yield Finding(facts.name, f"/opt has {free} MB free, but the installation needs {needed} MB: free some space")
+    yield from _check_python(facts)
+    yield from _check_crun(facts)
+
+
+def _check_python(facts: HostFacts) -> Iterator[Finding]:
+    is_too_old = () < _parse_version(facts.default_python_version) < _MIN_PYTHON_VERSION or _has_outdated_packages(
+        facts
+    )
+    if not facts.python and facts.package_manager == "apt-get" and is_too_old:
+        found = f"Python {facts.default_python_version}" if facts.default_python_version else "no suitable Python"
+        yield Finding(
+            facts.name,
+            f"{facts.os_name} has {found}, but Shoal requires 3.11 or newer: use {_SUPPORTED_SYSTEMS}, or install "
+            "python3.11 and python3.11-venv from another source",
+        )
+
+
+def _check_crun(facts: HostFacts) -> Iterator[Finding]:
+    version = _parse_version(facts.crun_version)
+    if version < _MIN_CRUN_VERSION if version else _has_outdated_packages(facts):
+        found = f"has crun {facts.crun_version}" if version else "provides only crun 0.17 or older"
+        yield Finding(
+            facts.name,
+            f"{facts.os_name} {found}, which cannot start containers with a seccomp filter: use {_SUPPORTED_SYSTEMS}, "
+            "or install crun 1.8 or newer in /usr/local/bin",
+        )
+
+
+def _has_outdated_packages(facts: HostFacts) -> bool:
+    version = _parse_version(facts.os_version)  # Debian testing has none
+    return bool(version) and version < _MIN_OS_VERSIONS.get(facts.os_id, ())
+
+
+def _parse_version(text: str) -> tuple[int, ...]:
+    return tuple(int(number) for number in re.findall(r"[0-9]+", text)[:2])
+
+
+def python_packages(facts: HostFacts) -> list[str]:
+    """Return the distribution packages that the host needs before it can create a virtual environment for Shoal."""
+    if facts.has_venv:
+        return []
+    name = facts.python.rpartition("/")[2]
+    if facts.package_manager == "apt-get":
+        return [f"{name or 'python3'}-venv", "ca-certificates"]
+    return [name or _DNF_PYTHON_PACKAGE]
+
+
+def check_ports(facts: HostFacts, required: Collection[Port]) -> Iterator[Finding]:
+    """Check that no other process uses a port of Shoal. A running shoald may itself use the ports that are not for clusters."""
+    for port in required:
+        if port in facts.used_ports and not (facts.daemon and port.protocol == "udp"):
+            command = f"ss -{port.protocol[0]}lpn sport = {port.number}"
+            yield Finding(facts.name, f"port {port} is in use: stop the process that `{command}` shows")
+    for port, purpose in _OPTIONAL_PORTS.items():
+        if port in facts.used_ports and not facts.shoald:
+            yield Finding(facts.name, f"port {port} is in use, so this node cannot {purpose}", WARNING)
+
+
+def check_duplicates(hosts: Sequence[HostFacts]) -> Iterator[Finding]:
+    for index, facts in enumerate(hosts):
+        if same := next((other for other in hosts[:index] if other.machine_id == facts.machine_id), None):
+            yield Finding(facts.name, f"is the same host as {same.name}: list each host once")
+        elif same := next((other for other in hosts[:index] if other.hostname == facts.hostname), None):
+            text = f"has the hostname {facts.hostname}, like {same.name}: change it to be able to select nodes by name"
+            yield Finding(facts.name, text, WARNING)
+
+
+def check_clocks(hosts: Sequence[HostFacts], cluster_offset: tuple[float, float] | None = None) -> Iterator[Finding]:
+    """Compare each clock with the cluster's, or with the median of the hosts. The client's own clock does not matter."""
+    median = sorted(hosts, key=lambda facts: facts.clock_offset)[(len(hosts) - 1) // 2]
+    earliest, latest = cluster_offset or median.clock_offset
+    reference = "the cluster's" if cluster_offset else f"that of {median.name}"
+    for facts in hosts:
+        low, high = facts.clock_offset
+        for skew in checkup.clock_skew_findings(low - latest, earliest - high, reference):
+            yield Finding(facts.name, f"{skew.text}: {skew.next}", ERROR if skew.level == checkup.ERROR else WARNING)

@@ -1,0 +1,140 @@
+"""Gathers what the checks and the plan need to know about a host."""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from dataclasses import dataclass, field, replace
+from typing import Any, NamedTuple
+
+from cli.provision.remote import RemoteHost
+
+
+class Port(NamedTuple):
+    number: int
+    protocol: str
+
+    def __str__(self) -> str:
+        return f"{self.number}/{self.protocol}"
+
+
+@dataclass(frozen=True)
+class DaemonFacts:
+    """Describes a running shoald."""
+
+    node_id: str
+    address: str = ""  # advertised to other nodes; empty on a standalone node
+    is_manager: bool = False
+    is_locked: bool = False
+    cluster_labels: dict[str, str] = field(default_factory=dict)  # known only to managers
+    object_kinds: tuple[str, ...] = ()  # what joining would delete from a standalone node, such as "services"
+
+
+@dataclass(frozen=True, kw_only=True)
+class HostFacts:
+    """Describes a host. Strings are empty if the host lacks the item."""
+
+    name: str  # the SSH address
+    hostname: str
+    machine_id: str  # equal if two SSH addresses reach the same host
+    kernel: str
+    architecture: str
+    os_id: str  # ID, VERSION_ID and PRETTY_NAME of os-release(5)
+    os_version: str
+    os_name: str
+    has_systemd: bool
+    package_manager: str
+    default_python_version: str
+    python: str  # the path of a Python that is new enough for Shoal
+    has_venv: bool
+    crun_version: str
+    free_bytes: int
+    used_ports: frozenset[Port]
+    interface_addresses: tuple[tuple[str, str], ...]  # interface and address
+    server_address: str = ""  # see RemoteHost
+    dialed_addresses: tuple[str, ...] = ()
+    clock_offset: tuple[float, float] = (0.0, 0.0)  # see RemoteHost.measure_clock
+    can_use_socket: bool  # the login user is root or in the group shoal
+    releases: frozenset[str]  # those that are completely staged
+    current_release: str
+    shoald: str  # the executable in the systemd unit
+    has_cluster_identity: bool
+    daemon: DaemonFacts | None  # None if shoald does not respond
+
+    @property
+    def is_in_cluster(self) -> bool:
+        return bool(self.daemon.address) if self.daemon else self.has_cluster_identity
+
+    @property
+    def probe_python(self) -> str:
+        """A Python that can run the network probe, which does not need a new one."""
+        return self.python or ("python3" if self.default_python_version else "")
+
+    @property
+    def node_id(self) -> str:
+        return self.daemon.node_id if self.daemon else ""
+
+
+def gather_facts(host: RemoteHost) -> HostFacts:
+    """Inspect a host without changing it. Raises CliError."""
+    facts = parse_facts(host.name, host.run("facts", host.user))
+    return replace(
+        facts,
+        server_address=host.server_address,
+        dialed_addresses=tuple(host.resolve_dialed_addresses()),
+        clock_offset=host.measure_clock(),
+        can_use_socket=host.is_root or facts.can_use_socket,
+    )
+
+
+def parse_facts(name: str, output: str) -> HostFacts:
+    """Parse the output of `facts` in host.sh."""
+    values: defaultdict[str, list[str]] = defaultdict(list)
+    for line in output.splitlines():
+        key, _, value = line.partition("=")
+        values[key].append(value.strip())
+
+    def first(key: str) -> str:
+        return next(iter(values[key]), "")
+
+    def pairs(key: str) -> list[tuple[str, str]]:
+        return [value.partition(" ")[::2] for value in values[key]]
+
+    return HostFacts(
+        name=name,
+        hostname=first("hostname"),
+        machine_id=first("machine"),
+        kernel=first("kernel"),
+        architecture=first("architecture"),
+        os_id=first("os_id"),
+        os_version=first("os_version"),
+        os_name=first("os_name") or first("kernel"),
+        has_systemd=bool(first("systemd")),
+        package_manager=first("package_manager"),
+        default_python_version=first("default_python"),
+        python=first("python"),
+        has_venv=bool(first("venv")),
+        crun_version=first("crun"),
+        free_bytes=int(first("free_kib") or 0) * 1024,
+        used_ports=frozenset(Port(int(number, 16), protocol) for protocol, number in pairs("port")),
+        interface_addresses=tuple(pairs("address")),
+        can_use_socket="shoal" in first("groups").split(),
+        releases=frozenset(values["release"]),
+        current_release=first("current_release"),
+        shoald=first("shoald"),
+        has_cluster_identity=bool(first("cluster_identity")),
+        daemon=parse_daemon_info(json.loads(first("info")), tuple(values["objects"])) if first("info") else None,
+    )
+
+
+def parse_daemon_info(info: dict[str, Any], object_kinds: tuple[str, ...] = ()) -> DaemonFacts:
+    """Parse the response of GET /info."""
+    swarm = info.get("Swarm") or {}
+    return DaemonFacts(
+        node_id=swarm.get("NodeID", ""),
+        address=swarm.get("NodeAddr", ""),
+        is_manager=bool(swarm.get("ControlAvailable")),
+        is_locked=swarm.get("LocalNodeState") == "locked",
+        cluster_labels=((swarm.get("Cluster") or {}).get("Spec") or {}).get("Labels") or {},
+        object_kinds=object_kinds,
+    )

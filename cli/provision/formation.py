@@ -1,0 +1,152 @@
+"""Applies a plan in phases: install, create the cluster, join, promote, and verify the overlay.
+
+All hosts join as workers, and managers are then promoted one at a time. An interrupted join therefore never affects the quorum.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Any
+
+from cli.api.client import DaemonClient
+from cli.api.errors import ApiError, CliError
+from cli.api.urls import object_path
+from cli.provision import install
+from cli.provision.bundle import ReleaseBundle
+from cli.provision.facts import parse_daemon_info
+from cli.provision.findings import ERROR, WARNING, Finding
+from cli.provision.nodes import SSH_ADDRESS_LABEL, fetch_node, list_nodes, update_node
+from cli.provision.plan import CLUSTER_NAME_LABEL, HostPlan, Step
+from cli.provision.progress import HostProgress, Report, wait_until
+from cli.provision.survey import Survey
+from common.protocol import checkup
+
+_MAX_OVERLAY_TESTS = 3  # a node that was just promoted may still be reconnecting
+
+
+class ClusterFormation:
+    """Makes the surveyed hosts nodes of the cluster of `manager`, which is the first host's daemon for a new cluster."""
+
+    def __init__(self, survey: Survey, bundle: ReleaseBundle, manager: DaemonClient, progress: HostProgress) -> None:
+        self._hosts = survey.hosts
+        self._plans = {plan.facts.name: plan for plan in survey.plans}
+        self._bundle = bundle
+        self._manager = manager
+        self._progress = progress
+        self._node_ids: dict[str, str] = {}  # by host name
+
+    def form(self, cluster_name: str = "") -> None:
+        """Run all steps of the plan. Raises CliError."""
+        run = self._progress.run_on_each
+        run(self._plans, self._install)
+        run(self._plans_with(Step.INIT), partial(self._init, cluster_name))
+        self._node_ids = dict(zip(self._plans, run(self._plans, self._join), strict=True))
+        for name, plan in self._plans.items():
+            if plan.is_manager:
+                run({name: plan}, self._promote)
+
+    def verify_overlay(self) -> list[Finding]:
+        """Send packets through the overlay between the nodes, and return the problems. Raises CliError."""
+        for name in self._plans:
+            self._progress.report(name, "testing the overlay network")
+        for _ in range(_MAX_OVERLAY_TESTS):
+            report = self._manager.post(checkup.CHECKUP_PATH, {"DataPathNodes": [*self._node_ids.values()]})
+            findings = self._overlay_findings(report)
+            if all(finding.severity == WARNING for finding in findings):
+                break
+        failed = {finding.host for finding in findings if finding.severity == ERROR}
+        for name, plan in self._plans.items():
+            if plan.facts.hostname in failed:
+                self._progress.report(name, "failed the overlay test", "red")
+            else:
+                self._progress.report(name, f"ready ({'manager' if plan.is_manager else 'worker'})", "green")
+        return findings
+
+    def _overlay_findings(self, report: dict[str, Any]) -> list[Finding]:
+        hostnames = [plan.facts.hostname for plan in self._plans.values()]
+        findings = [
+            Finding(
+                f["node"],
+                f"{f['text']}: {f['next']}" if f["next"] else f["text"],
+                ERROR if f["level"] == checkup.ERROR else WARNING,
+            )
+            for f in report["findings"]
+        ]
+        return findings + [
+            Finding(name, "was not tested: run `shoal doctor`") for name in hostnames if name not in report["nodes"]
+        ]
+
+    def _plans_with(self, step: Step) -> Mapping[str, HostPlan]:
+        return {name: plan for name, plan in self._plans.items() if step in plan.steps}
+
+    def _install(self, plan: HostPlan, report: Report) -> None:
+        host = self._hosts[plan.facts.name]
+        if Step.INSTALL_PYTHON in plan.steps:
+            install.install_python(host, plan.facts, report)
+        if Step.STAGE in plan.steps:
+            install.stage_release(host, self._bundle, report)
+        if Step.ACTIVATE in plan.steps:
+            install.activate_release(host, self._bundle.name, report)
+        install.grant_socket_access(host, plan.facts, report)
+        install.wait_for_daemon(host, report)
+        report("Shoal is running")
+
+    def _init(self, cluster_name: str, plan: HostPlan, report: Report) -> None:
+        wait_until(lambda: list_nodes(self._manager), "the manager to start", report)
+        report("creating the cluster")
+        spec = {"Labels": {CLUSTER_NAME_LABEL: cluster_name}}
+        _enter_cluster(self._manager, "/swarm/init", {"AdvertiseAddr": _bracketed(plan.address), "Spec": spec})
+        wait_until(lambda: list_nodes(self._manager)[0].is_reachable_manager, "the manager to restart", report)
+
+    def _join(self, plan: HostPlan, report: Report) -> str:
+        """Make the host a ready node, and return its ID."""
+        daemon = self._hosts[plan.facts.name].daemon
+        if Step.JOIN in plan.steps:
+            report("joining the cluster")
+            request = {
+                "RemoteAddrs": [
+                    node.manager_address for node in list_nodes(self._manager) if node.is_reachable_manager
+                ],
+                "JoinToken": self._manager.get("/swarm")["JoinTokens"]["Worker"],
+                "AdvertiseAddr": _bracketed(plan.address),
+            }
+            _enter_cluster(daemon, "/swarm/join", request)
+        node_id = parse_daemon_info(daemon.get("/info")).node_id
+        wait_until(lambda: fetch_node(self._manager, node_id).is_ready, "the node to become ready", report)
+        update_node(self._manager, node_id, labels={SSH_ADDRESS_LABEL: plan.facts.name})
+        self._remove_abandoned_nodes(plan.facts.hostname, node_id)
+        report("joined")
+        return node_id
+
+    def _remove_abandoned_nodes(self, hostname: str, node_id: str) -> None:
+        """Remove the entries of joins during which the host crashed. With duplicate hostnames, an entry may be another host's."""
+        if sum(plan.facts.hostname == hostname for plan in self._plans.values()) == 1:
+            for node in list_nodes(self._manager):
+                if node.hostname == hostname and node.id != node_id and node.role == "worker" and not node.version:
+                    self._manager.delete(object_path("nodes", node.id))
+
+    def _promote(self, plan: HostPlan, report: Report) -> None:
+        node_id, daemon = self._node_ids[plan.facts.name], self._hosts[plan.facts.name].daemon
+        if Step.PROMOTE in plan.steps:
+            report("promoting to manager")
+            update_node(self._manager, node_id, Role="manager")
+        wait_until(
+            lambda: fetch_node(self._manager, node_id).is_reachable_manager and list_nodes(daemon),
+            "the manager to join the quorum",
+            report,
+        )
+        report("joined")
+
+
+def _enter_cluster(daemon: DaemonClient, path: str, request: dict[str, Any]) -> None:
+    """Initialize or join. An error does not count if the node has entered a cluster: it was slow, or an interrupted run got there first."""
+    try:
+        daemon.post(path, request)
+    except ApiError as error:
+        if not parse_daemon_info(daemon.get("/info")).address:
+            raise CliError(error.reason) from None
+
+
+def _bracketed(address: str) -> str:
+    return f"[{address}]" if ":" in address else address

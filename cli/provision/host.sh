@@ -1,0 +1,190 @@
+# Defines the operations that the client runs on a host as root. The client sends this file to `sh -s`, followed by one call.
+# It needs only a POSIX shell and the base system, because a bare host may not have Python.
+#
+#   /opt/shoal/releases/NAME   a virtual environment with one release of Shoal
+#   /opt/shoal/current         a link to the active release
+#   /usr/local/bin/shoal[d]    links to the executables of the active release
+
+set -u
+umask 022
+export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C DEBIAN_FRONTEND=noninteractive
+cd /
+
+BASE=/opt/shoal
+LOG=/var/log/shoal-install.log
+UNIT=/etc/systemd/system/shoald.service
+
+# Prints KEY=VALUE lines, which facts.py parses, and changes nothing. A key that describes a list is repeated.
+facts() {
+    login_user=$1
+    echo "kernel=$(uname -s)"
+    echo "hostname=$(uname -n)"
+    echo "architecture=$(uname -m)"
+    echo "machine=$(cat /proc/sys/kernel/random/boot_id) $(readlink /proc/self/ns/net)"
+    [ ! -r /etc/os-release ] || (
+        . /etc/os-release
+        echo "os_id=${ID:-}"
+        echo "os_version=${VERSION_ID:-}"
+        echo "os_name=${PRETTY_NAME:-}"
+    )
+    [ ! -d /run/systemd/system ] || echo "systemd=yes"
+    for manager in apt-get dnf; do
+        ! has "$manager" || echo "package_manager=$manager"
+    done
+    ! has python3 || echo "default_python=$(python3 --version | cut -d ' ' -f 2)"
+    if python=$(find_python); then
+        echo "python=$python"
+        ! "$python" -I -c 'import ensurepip, venv' || echo "venv=yes"
+    fi
+    ! has crun || echo "crun=$(crun --version | sed -n '1s/^crun version //p')"
+    for directory in "$BASE" /opt /; do
+        [ ! -d "$directory" ] || break
+    done
+    echo "free_kib=$(df -Pk "$directory" | sed -n '2s/  */ /gp' | cut -d ' ' -f 4)"
+    ip -o address show scope global up | while read -r _ interface _ address _; do
+        echo "address=$interface ${address%/*}"
+    done
+    list_ports tcp 0A
+    list_ports udp 07
+    echo "groups=$(id -Gn "$login_user")"
+    shoal_facts
+}
+
+# Prints the local ports of a protocol's sockets that are in the given state, in hexadecimal.
+list_ports() {
+    cat "/proc/net/$1" "/proc/net/${1}6" | sed -n "s/^ *[0-9]*: [0-9A-F]*:\([0-9A-F]*\) [0-9A-F:]* $2 .*/port=$1 \1/p"
+}
+
+shoal_facts() {
+    for marker in "$BASE"/releases/*/.complete; do
+        [ ! -e "$marker" ] || echo "release=$(basename "$(dirname "$marker")")"
+    done
+    [ ! -e "$BASE/current" ] || echo "current_release=$(basename "$(readlink "$BASE/current")")"
+    [ ! -e "$UNIT" ] || echo "shoald=$(unit_executable)"
+    ! has_cluster_identity || echo "cluster_identity=yes"
+    info=$(local_shoal info --format '{{json .}}') || return 0
+    printf 'info=%s\n' "$info"
+    ! has_cluster_identity || return 0
+    for kind in service config secret; do
+        [ -z "$(local_shoal "$kind" ls --quiet)" ] || echo "objects=${kind}s"
+    done
+    ! local_shoal network ls --filter scope=swarm --format '{{.Name}}' | grep -qvx ingress || echo "objects=networks"
+}
+
+# Runs an operation to its end even if the connection is lost, because an interrupted package manager needs manual repair.
+# A repeated command waits for it. Its output goes to the log, whose end is printed if it fails.
+run_step() {
+    exec 3>&1 9>/run/shoal-install.lock
+    if ! flock --nonblock 9; then
+        report "waiting for an earlier installation to finish"
+        flock 9
+    fi
+    echo "== $(date -u '+%F %T') $*" >>"$LOG"
+    first_line=$(($(wc -l <"$LOG") + 1))
+    (set -e; "$@") >>"$LOG" 2>&1 9>&-
+    status=$?
+    [ "$status" = 0 ] || tail -n "+$first_line" "$LOG" | tail -n 10 >&2
+    return "$status"
+}
+
+# Shows a status on the client. The subshell absorbs the SIGPIPE of a lost connection.
+report() {
+    (echo "status=$*" >&3) 2>/dev/null || true
+}
+
+install_packages() {
+    report "installing $*"
+    if has apt-get; then
+        repair_dpkg
+        apt-get update
+        apt-get -o DPkg::Lock::Timeout=600 install --yes --no-install-recommends "$@"
+    else
+        dnf install --assumeyes "$@"
+    fi
+}
+
+# Finishes a package installation that a power failure interrupted.
+repair_dpkg() {
+    [ -z "$(ls /var/lib/dpkg/updates 2>/dev/null)" ] || dpkg --configure --pending || true
+}
+
+# Installs the uploaded bundle of a release without activating it. Any further arguments are passed to pip.
+stage() {
+    release=$BASE/releases/$1
+    shift
+    if [ ! -e "$release/.complete" ]; then
+        python=$(find_python)
+        report "creating a Python environment"
+        rm -rf "$release"
+        "$python" -I -m venv "$release"
+        "$python" -I -m zipfile --extract "$release.zip" "$release/wheels"
+        report "installing Shoal and its Python dependencies"
+        "$release/bin/python" -I -m pip install --disable-pip-version-check --no-input --no-cache-dir --progress-bar off \
+            --only-binary :all: --find-links "$release/wheels" "$@" "$release"/wheels/shoal-*.whl
+        rm -r "$release/wheels"
+        "$release/bin/shoald" --version
+        sync --file-system "$release"
+        touch "$release/.complete"
+    fi
+    rm -f "$release.zip"
+}
+
+# Starts a staged release. The link `current` changes last, so it proves that the setup has finished.
+activate() {
+    report "installing packages and starting shoald"
+    repair_dpkg
+    "$BASE/releases/$1/bin/shoald" setup --yes
+    mkdir -p /usr/local/bin
+    replace_link "$BASE/current/bin/shoal" /usr/local/bin/shoal
+    replace_link "$BASE/current/bin/shoald" /usr/local/bin/shoald
+    sync --file-system /etc /usr/local/bin
+    replace_link "releases/$1" "$BASE/current"
+}
+
+grant_access() {
+    usermod --append --groups shoal "$1"
+}
+
+daemon_log() {
+    journalctl --unit shoald --lines 10 --output cat --no-pager
+}
+
+leave() {
+    local_shoal swarm leave --force
+}
+
+# Prints the path of a Python that can run shoald. Portable builds lack system calls that it needs.
+find_python() {
+    is_suitable='import os, sys; sys.exit(sys.version_info < (3, 11) or not {"memfd_create", "pidfd_open"} <= set(dir(os)))'
+    for name in /usr/bin/python3 python3 python3.14 python3.13 python3.12 python3.11; do
+        if has "$name" && "$name" -I -c "$is_suitable"; then
+            command -v "$name"
+            return 0
+        fi
+    done
+    return 1
+}
+
+# Runs the client that belongs to this host's daemon, regardless of root's contexts.
+local_shoal() {
+    client=$(dirname "$(unit_executable)")/shoal
+    [ -x "$client" ] || client=shoal
+    timeout 120 "$client" -H unix:///run/shoal/shoal.sock "$@"
+}
+
+has_cluster_identity() {
+    grep -qs '"cluster_id": *"[^"]' /var/lib/shoal/swarm/identity.json
+}
+
+unit_executable() {
+    sed -n 's/^ExecStart="\{0,1\}\([^"]*shoald\).*/\1/p' "$UNIT" 2>/dev/null
+}
+
+replace_link() {
+    ln -sfn "$1" "$2.new"
+    mv -T "$2.new" "$2"
+}
+
+has() {
+    command -v "$1" >/dev/null
+}

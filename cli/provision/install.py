@@ -1,0 +1,62 @@
+"""Installs a release on one host. host.sh describes the directory layout. Every function is safe to repeat, and raises CliError."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from cli.api.errors import CliError
+from cli.api.ssh import close_shared_login
+from cli.provision.bundle import ReleaseBundle
+from cli.provision.checks import python_packages
+from cli.provision.facts import HostFacts
+from cli.provision.progress import Report, wait_until
+from cli.provision.remote import RemoteCommandError, RemoteHost
+
+RELEASES_DIR = "/opt/shoal/releases"
+_PIP_RESOLUTION_ERROR = "No matching distribution"
+
+
+def install_python(host: RemoteHost, facts: HostFacts, report: Report) -> None:
+    if packages := python_packages(facts):
+        host.run_step("install_packages", *packages, report=report)
+
+
+def stage_release(host: RemoteHost, bundle: ReleaseBundle, report: Report) -> None:
+    """Install a release next to the active one, which keeps running."""
+    report(f"uploading Shoal ({len(bundle.data) / 1e6:.0f} MB)")
+    host.upload(bundle.data, f"{RELEASES_DIR}/{bundle.name}.zip")
+    try:
+        host.run_step("stage", bundle.name, *(["--no-index"] if bundle.has_dependencies else []), report=report)
+    except RemoteCommandError as error:
+        if _PIP_RESOLUTION_ERROR not in error.message:
+            raise
+        remedy = (
+            "Add the missing wheel for this host's Python version and architecture to the --wheels directory."
+            if bundle.has_dependencies
+            else "If the host cannot reach a Python package index, configure one in /etc/pip.conf, or pass --wheels."
+        )
+        raise CliError(f"{error.message}\n  {remedy}") from None
+
+
+def activate_release(host: RemoteHost, name: str, report: Report) -> None:
+    """Set the host up with a staged release, and restart shoald. This does not wait for the daemon to respond."""
+    host.run_step("activate", name, report=report)
+
+
+def grant_socket_access(host: RemoteHost, facts: HostFacts, report: Report) -> None:
+    """Let the login user use the daemon without sudo, as an `ssh://` address requires."""
+    if not facts.can_use_socket:
+        host.run_step("grant_access", host.user, report=report)
+    if not host.is_root:
+        close_shared_login(host.destination)  # it may predate the group membership, even if an earlier run added that
+
+
+def wait_for_daemon(host: RemoteHost, report: Report) -> None:
+    """Wait until the daemon responds to the login user. On timeout, the error includes the end of its log."""
+    try:
+        wait_until(lambda: host.daemon.get("/info"), "shoald to respond", report)
+    except CliError as error:
+        log = ""
+        with suppress(CliError):
+            log = "".join(f"\n    {line}" for line in host.run("daemon_log").splitlines())
+        raise CliError(error.message + (log and f"\n  `journalctl -u shoald` ends with:{log}")) from None

@@ -1,0 +1,82 @@
+"""Runs probe.py on all hosts at the same time, to find out at which addresses they reach each other."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import subprocess
+import tempfile
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from cli.api.errors import CliError
+from cli.api.ssh import SshDestination, build_ssh_command
+from cli.provision import probe
+from cli.provision.addresses import ProbeResult, ProbeTarget
+from cli.provision.facts import Port
+
+_LOADER = "import json, sys; exec(json.loads(sys.stdin.readline()))"
+
+
+class Prober(NamedTuple):
+    """Describes a host that runs the probe, and the ports on which it listens in place of shoald."""
+
+    destination: SshDestination
+    python: str
+    ports: Sequence[Port] = ()
+
+
+def probe_reachability(probers: Mapping[str, Prober], targets: Sequence[ProbeTarget]) -> list[ProbeResult]:
+    """Try each target from every other host. Targets at which neither shoald nor a probe listens are skipped. Raises CliError."""
+    source = Path(probe.__file__).read_text(encoding="utf-8")
+    tokens = {name: secrets.token_hex(8) for name in probers}
+    with ExitStack() as stack:
+        sessions = {name: stack.enter_context(_ProbeSession(prober)) for name, prober in probers.items()}
+        for name, session in sessions.items():
+            session.send(source)
+            session.send({"token": tokens[name], "ports": probers[name].ports})
+        listening = {(name, Port(*port)) for name, session in sessions.items() for port in session.receive()}
+        testable = [target for target in targets if target.is_served or (target.host, target.port) in listening]
+        attempts = {name: [target for target in testable if target.host != name] for name in sessions}
+        for name, session in sessions.items():
+            session.send([(t.address, *t.port, "" if t.is_served else tokens[t.host]) for t in attempts[name]])
+        return [
+            ProbeResult(name, target, "" if outcome == probe.REACHED else outcome)
+            for name, session in sessions.items()
+            for target, outcome in zip(attempts[name], session.receive(), strict=True)
+        ]
+
+
+class _ProbeSession:
+    """Exchanges JSON lines with the probe on one host."""
+
+    def __init__(self, prober: Prober) -> None:
+        self._destination = prober.destination
+        self._errors = tempfile.TemporaryFile()  # noqa: SIM115 (closed on exit)
+        command = build_ssh_command(prober.destination, [prober.python, "-I", "-c", _LOADER])
+        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._errors)
+
+    def __enter__(self) -> _ProbeSession:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """End the probe and wait for it, so that its ports are free for shoald."""
+        self._process.communicate()
+        self._errors.close()
+
+    def send(self, message: object) -> None:
+        assert self._process.stdin is not None
+        with suppress(OSError):  # `receive` reports why the probe exited
+            self._process.stdin.write(json.dumps(message).encode() + b"\n")
+            self._process.stdin.flush()
+
+    def receive(self) -> Any:
+        for line in self._process.stdout or ():
+            if line.startswith(prefix := probe.RESPONSE_PREFIX.encode()):
+                return json.loads(line.removeprefix(prefix))
+        self._process.wait()
+        self._errors.seek(0)
+        reason = self._errors.read().decode(errors="replace").strip().rpartition("\n")[2] or "the connection was lost"
+        raise CliError(f"cannot test the network from {self._destination}: {reason}")
