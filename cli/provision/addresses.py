@@ -35,7 +35,7 @@ class ProbeResult(NamedTuple):
 
 def parse_address_selectors(options: Sequence[str], destinations: Sequence[SshDestination]) -> dict[str, str]:
     """Parse the values of --advertise-addr into a selector for each host. HOST=VALUE overrides a plain VALUE. Raises ValueError."""
-    selectors = {}
+    selectors: dict[str, str] = {}
     for option in sorted(options, key=lambda option: "=" in option):
         host, _, selector = option.rpartition("=")
         matches = [str(destination) for destination in destinations if host in ("", destination.host, str(destination))]

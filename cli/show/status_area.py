@@ -6,7 +6,7 @@ import os
 import re
 import sys
 from collections.abc import Iterable
-from typing import TextIO
+from typing import Self, TextIO
 from unicodedata import category, east_asian_width
 
 from cli.escape import escape_control_chars
@@ -32,7 +32,7 @@ class TerminalStatusArea:
         self._lines: list[str] = []
         self._drawn: list[str] = []  # currently on screen, above the cursor
 
-    def __enter__(self) -> TerminalStatusArea:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
