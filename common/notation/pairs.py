@@ -17,6 +17,14 @@ def parse_key_value(text: str) -> tuple[str, str]:
     return key, value
 
 
+def parse_driver_option(text: str) -> tuple[str, str]:
+    """Split key[=value]. As in Docker, an option such as `encrypted` needs no value."""
+    key, _, value = text.partition("=")
+    if not key:
+        raise ValueError(f"invalid option {text!r}: expected key or key=value")
+    return key, value
+
+
 def parse_label(text: str) -> tuple[str, str]:
     """Split key[=value]."""
     key, _, value = text.partition("=")

@@ -14,7 +14,7 @@ from cli.flags.field import (
 )
 from cli.flags.grammar import as_usage_error, command
 from cli.flags.shared import name_argument
-from cli.flags.types import LABEL, PAIR
+from cli.flags.types import DRIVER_OPTION, LABEL, PAIR
 from cli.session import CliSession
 
 
@@ -36,11 +36,13 @@ from cli.session import CliSession
 @request_field_option(
     "IPAM.Driver", "--ipam-driver", default="default", help='IP address management driver (default "default")'
 )
-@request_field_list_option("IPAM.Options", "--ipam-opt", type=PAIR, shape=pairs_to_dict, help="IPAM driver option")
+@request_field_list_option(
+    "IPAM.Options", "--ipam-opt", type=DRIVER_OPTION, shape=pairs_to_dict, help="IPAM driver option"
+)
 @request_field_flag("EnableIPv4", "--ipv4", help="Enable IPv4 address assignment (default true)")
 @request_field_flag("EnableIPv6", "--ipv6", help="Enable IPv6 address assignment")
 @request_field_list_option("Labels", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
-@request_field_list_option("Options", "-o", "--opt", type=PAIR, shape=pairs_to_dict, help="Driver option")
+@request_field_list_option("Options", "-o", "--opt", type=DRIVER_OPTION, shape=pairs_to_dict, help="Driver option")
 @request_field_option("Scope", "--scope", help="Scope: local or swarm")
 @grammar.option("--subnet", "subnets", multiple=True, help="Subnet in CIDR format (e.g. 10.5.0.0/16)")
 @name_argument("NETWORK")

@@ -10,7 +10,7 @@ from cli.flags import grammar
 from cli.flags.field import build_request_body, pairs_to_dict, request_field_list_option, request_field_option
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, force_option, format_option, list_format_option, names_argument
-from cli.flags.types import LABEL, PAIR
+from cli.flags.types import DRIVER_OPTION, LABEL
 from cli.session import CliSession
 from cli.show.listing import Columns, format_labels, print_list
 from cli.show.objects import print_objects, remove_each
@@ -33,7 +33,7 @@ CLUSTER_VOLUMES_PATH = "shoal/v1/cluster/volumes"
 @request_field_option("Driver", "-d", "--driver", default="local", help="Driver (default local)")
 @request_field_list_option("Labels", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
 @request_field_list_option(
-    "DriverOpts", "-o", "--opt", type=PAIR, shape=pairs_to_dict, help="Driver option: type, device or o"
+    "DriverOpts", "-o", "--opt", type=DRIVER_OPTION, shape=pairs_to_dict, help="Driver option: type, device or o"
 )
 @grammar.argument("name", required=False, default="", metavar="[VOLUME]")
 @grammar.pass_session
