@@ -50,6 +50,7 @@ from worker.network.doctor.interfaces import SandboxInterfaceChecks
 from worker.network.doctor.rules import NftRuleChecks
 from worker.network.firewall.antispoofing import AntiSpoofing
 from worker.network.firewall.firewall import Firewall
+from worker.network.firewall.port_listeners import ListenerKeeper
 from worker.network.firewall.port_mapping import PortPublisher
 from worker.network.firewall.ports import HostPortReservations
 from worker.network.kernel import namespaces
@@ -95,7 +96,8 @@ class LocalNetworkManager:
         self._prober = DataPathProber(self._threads, overlays, self._wireguard, plane.local_node)
         self._firewall = Firewall(settings.nft_table)
         self._anti_spoofing = AntiSpoofing(settings.nft_table)
-        self._ports = HostPortReservations(self._describe_port_owner, self._yield_proxy_port)
+        keeper = ListenerKeeper(settings.state / "network" / "port-listeners.pid")
+        self._ports = HostPortReservations(self._describe_port_owner, self._yield_proxy_port, keeper)
         self._publisher = PortPublisher(self._firewall, self._ports, self._threads)
         etc = ContainerEtcFiles(settings, self._records)
         self._vips = VipBalancer(self._threads)
@@ -204,6 +206,7 @@ class LocalNetworkManager:
             for model in self._records.load_networks(cluster=cluster):
                 self._catalog.add(LiveNetwork(model, cluster=cluster))
         self._add_predefined_networks()
+        self._ports.inherit_listeners()
         self._sandboxes.load()
         for record in self._sandboxes.all():
             assigned = {attachment.network for attachment in record.spec.attachments} if record.spec.assigned else set()

@@ -1,7 +1,7 @@
 """Reserves host ports. The firewall does the forwarding.
 
-A port is reserved by a bound socket that does not listen, so other processes cannot bind the port. As users expect, publishing fails
-if another process already listens on the port. The sockets close when the daemon exits, but forwarding continues.
+A port is reserved by a bound socket that accepts no connections, so other processes cannot bind the port. As users expect, publishing
+fails if another process already listens on the port. Forwarding continues after the daemon exits.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from contextlib import suppress
 from common.errors import Forbidden, InvalidArgument, ShoalError, Unsupported
 from worker.network.base import PortMapping
 from worker.network.firewall.loopback import UdpLoopbackRelay
+from worker.network.firewall.port_listeners import ListenerKeeper, is_listening, listen_without_accepting
 
 _SOCKET_TYPES = {
     "tcp": (socket.SOCK_STREAM, 0),
@@ -33,12 +34,27 @@ class HostPortReservations:
     release a port and returns whether it did.
     """
 
-    def __init__(self, describe_owner: Callable[[str, int], str], yield_port: Callable[[str, int], bool]) -> None:
+    def __init__(
+        self, describe_owner: Callable[[str, int], str], yield_port: Callable[[str, int], bool], keeper: ListenerKeeper
+    ) -> None:
+        self._keeper = keeper
         self._describe_owner = describe_owner
         self._yield_port = yield_port
         self._reservations: dict[tuple[str, str, int], socket.socket | None] = {}
         self._loopbacks: dict[int, UdpLoopbackRelay] = {}  # by UDP port
         self._blocked: set[tuple[str, int]] = set()
+        self._inherited: dict[tuple[str, str, int], socket.socket] = {}  # from the previous daemon, not yet reserved
+
+    def inherit_listeners(self) -> None:
+        """Take over the previous daemon's listeners. Reserving one of their ports reuses the socket."""
+        for sock in self._keeper.take_over():
+            address, port = sock.getsockname()
+            self._inherited["tcp", address, port] = sock
+
+    def close_unclaimed_listeners(self) -> None:
+        """Close the inherited listeners of ports that are no longer published."""
+        while self._inherited:
+            self._inherited.popitem()[1].close()
 
     def reserve(self, protocol: str, addresses: Iterable[str], port: int, last: int = 0) -> int:
         """Reserve a port on all of the addresses or on none, and return it.
@@ -75,13 +91,16 @@ class HostPortReservations:
         if port and self._is_reserved(protocol, address, port):
             raise _port_in_use_error(address, port, _USED_BY_SHOAL_HINT)
         try:
-            holder = _bind(protocol, address, port)
+            holder = self._inherited.pop((protocol, address, port), None) or _bind(protocol, address, port)
         except _PortInUse:
             if not self._yield_port(protocol, port):
                 raise
             holder = _bind(protocol, address, port)
         if holder:
             port = holder.getsockname()[1]
+        # Not on IPv6: the laptop would then accept connections to [::1], which cannot reach a container, instead of using IPv4.
+        if holder and protocol == "tcp" and holder.family == socket.AF_INET:
+            listen_without_accepting(holder)
         self._reservations[protocol, address, port] = holder
         if holder and (protocol, address) == ("udp", WILDCARD_ADDRESSES[6]):
             with suppress(OSError):  # IPv6 is disabled on the loopback interface
@@ -134,10 +153,12 @@ class HostPortReservations:
         for loopback in self._loopbacks.values():
             loopback.close()
         self._loopbacks.clear()
-        for holder in self._reservations.values():
-            if holder:
-                holder.close()
+        holders = [*filter(None, self._reservations.values()), *self._inherited.values()]
+        self._keeper.keep([*filter(is_listening, holders)])
+        for holder in holders:
+            holder.close()
         self._reservations.clear()
+        self._inherited.clear()
 
     def _is_reserved(self, protocol: str, address: str, port: int) -> bool:
         """Return whether the port is reserved, including reservations without a socket, which the kernel cannot detect."""

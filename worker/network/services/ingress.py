@@ -91,6 +91,7 @@ class IngressPorts:
         for front in set(desired) - self._reserved:
             if self._ports.try_reserve(front.protocol, WILDCARD_ADDRESSES.values(), front.port):
                 self._reserved.add(front)
+        self._ports.close_unclaimed_listeners()  # containers reserved theirs at startup
         unreserved = set(desired) - self._reserved
         taken = {front for front in unreserved if self._ports.is_used_externally(front.protocol, front.port)}
         for front in taken - self._conflicting:
