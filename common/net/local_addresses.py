@@ -1,4 +1,4 @@
-"""Detects the host's directly connected subnets, and addresses that refer to the host itself.
+"""Detects the subnets to which the host has routes, and addresses that refer to the host itself.
 
 Cluster networks must avoid those subnets, or the machines in them would become unreachable.
 """
@@ -10,6 +10,8 @@ import sys
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, ip_address
 from pathlib import Path
 
+MAX_HOST_SUBNETS = 256
+_MIN_PREFIX_LENGTH = 8  # VPNs override the default route with shorter prefixes, such as 0.0.0.0/1
 _ROUTE_TABLE = Path("/proc/net/route")
 _CONTAINER_INTERFACES = re.compile(r"br-[0-9a-z]{12}|shoal[0-9a-f]{1,6}|docker\d+|wg-shoal[0-9a-f]{0,6}")
 
@@ -19,14 +21,19 @@ def is_container_interface(interface: str) -> bool:
     return bool(_CONTAINER_INTERFACES.fullmatch(interface))
 
 
-def connected_subnets(routes: Path = _ROUTE_TABLE) -> list[str]:
-    """Return the IPv4 subnets that the host reaches without a gateway, excluding container networks."""
-    subnets = set()
+def routed_host_subnets(routes: Path = _ROUTE_TABLE) -> list[str]:
+    """Return the IPv4 subnets in the host's main routing table, excluding container networks and default routes.
+
+    If there are too many, directly connected subnets take precedence, and then large ones.
+    """
+    entries = set()
     for line in routes.read_text().splitlines()[1:]:
         interface, destination, gateway, _, _, _, _, mask, *_ = line.split()
-        if int(gateway, 16) == 0 and int(mask, 16) and not is_container_interface(interface):
-            subnets.add(IPv4Network(f"{_parse_hex_address(destination)}/{_parse_hex_address(mask)}"))
-    return [str(subnet) for subnet in sorted(subnets)]
+        length = int(mask, 16).bit_count()
+        if length >= _MIN_PREFIX_LENGTH and not is_container_interface(interface):
+            entries.add((int(gateway, 16) != 0, length, destination))
+    selected = sorted(entries)[:MAX_HOST_SUBNETS]
+    return [*map(str, sorted({IPv4Network((_parse_hex_address(address), length)) for _, length, address in selected}))]
 
 
 def _parse_hex_address(text: str) -> IPv4Address:

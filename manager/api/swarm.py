@@ -242,7 +242,7 @@ def _cluster_json(cluster: Cluster) -> dict[str, Any]:
 
 
 def _outermost_pools(pools: Sequence[str]) -> list[str]:
-    """Drop pools nested in other pools. A nested pool only keeps the first networks of daemons on one host apart."""
+    """Drop pools nested in other pools. A nested pool only determines where allocation starts."""
     networks = {pool: ip_network(pool) for pool in pools}
     return [
         pool

@@ -14,7 +14,7 @@ from common.errors import Conflict
 from common.ids import random_object_id
 from common.model import Cluster, Network, NetworkSpec, Node, NodeDescription, NodeSpec, NodeStatus
 from common.model.node import ManagerStatus
-from common.net.local_addresses import connected_subnets
+from common.net.local_addresses import routed_host_subnets
 from manager.store.base import Change, PutObject, StoreView
 
 PREDEFINED_LABELS = {"com.docker.swarm.predefined": "true"}
@@ -22,7 +22,7 @@ PREDEFINED_LABELS = {"com.docker.swarm.predefined": "true"}
 
 def describe_local_node() -> NodeDescription:
     """Return a minimal description of this node, for use until its worker reports the rest."""
-    return NodeDescription(hostname=platform.node(), subnets=connected_subnets())
+    return NodeDescription(hostname=platform.node(), subnets=routed_host_subnets())
 
 
 def bootstrap_changes(

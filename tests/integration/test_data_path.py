@@ -10,7 +10,7 @@ import pytest
 from common.protocol.checkup import CHECKUP_PATH
 from examples.lab.host import Host
 from tests.harness import api
-from tests.harness.lab import ClusterLab, lab
+from tests.harness.lab import ClusterLab, call_host_api, lab
 from tests.integration.test_overlay import network, service
 
 
@@ -53,6 +53,12 @@ def test_healthy_cluster_has_no_findings_and_keeps_no_devices(cluster: ClusterLa
         cluster.cluster.until(lambda at=host: ":4789 " not in at.run("ss", "-lun"), "the VXLAN port is closed")
     with pytest.raises(AssertionError, match=r"404 .*node nowhere not found"):
         request_checkup(cluster, DataPathNodes=["nowhere"])
+
+
+def test_new_cluster_starts_at_a_rarely_used_subnet(cluster: ClusterLab) -> None:
+    manager = cluster.managers[0]
+    assert call_host_api(manager, "/networks/ingress")["IPAM"]["Config"][0]["Subnet"] == "10.83.0.0/24"
+    assert call_host_api(manager, "/swarm")["DefaultAddrPool"] == ["10.0.0.0/8"]
 
 
 def test_doctor_names_firewall_and_mtu(cluster: ClusterLab) -> None:

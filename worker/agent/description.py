@@ -8,7 +8,7 @@ from common.model import NodeDescription
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import EngineDescription, NodeResources, Plugin
 from common.model.shared import Platform
-from common.net.local_addresses import connected_subnets
+from common.net.local_addresses import routed_host_subnets
 from common.settings import DaemonSettings
 from common.specs.node_resources import parse_node_resources
 from common.version import NODE_VERSION
@@ -34,7 +34,7 @@ def describe_local_node(settings: DaemonSettings) -> NodeDescription:
             generic_resources=parse_node_resources(settings.node_generic_resources),
         ),
         devices=[*discover_cdi_devices(settings.cdi_spec_dirs).devices],
-        subnets=connected_subnets(),
+        subnets=routed_host_subnets(),
         engine=EngineDescription(engine_version=NODE_VERSION, labels=labels, plugins=plugins),
         features=SUPPORTED_FEATURES,
         exposes_all_containers=settings.managers_reach == "all",

@@ -16,6 +16,7 @@ from manager.store.base import StoreView
 
 FIRST_VNI = 4096
 _VNI_HASH_RANGE = 1 << 23  # half of the VNI space, so that the search can continue past it
+_LAN_PREFIX_LENGTH = 16
 IPV6_POOL = "fd5a:6f61:6c01::/48"
 VNI_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 
@@ -37,10 +38,10 @@ def allocate_networks(view: StoreView, networks: Sequence[Network]) -> Iterator[
     used = [subnet for other, subnet in subnets_with_networks(view) if other.id not in ids]
     used += [ip_network(pool.subnet) for network in networks for pool in _requested_pools(network) if pool.subnet]
     used += [*_lingering_subnets(view), *_node_addresses(view)]
-    ipv4 = chain(
-        _take_free_subnets(_default_pools(view), used, avoid=[*_node_local_subnets(view)]),
-        _take_free_subnets(_default_pools(view), used),
-    )
+    local = [*_node_local_subnets(view)]
+    # A VPN may route the whole pool. Smaller subnets, such as the nodes' LANs, are then still avoided if possible.
+    small = [subnet for subnet in local if subnet.prefixlen >= _LAN_PREFIX_LENGTH]
+    ipv4 = chain.from_iterable(_take_free_subnets(_default_pools(view), used, avoid) for avoid in (local, small, []))
     ipv6 = _take_free_subnets([(IPV6_POOL, 64)], used)
     vnis = {other.vni for other in view.all(Network)}
     for network in networks:
@@ -102,11 +103,8 @@ def _node_local_subnets(view: StoreView) -> Iterator[Subnet]:
     An overlay that overlaps a host's subnet would mistake the other machines there for containers. An overlay that overlaps a
     node-local network cannot coexist with it.
     """
-    return (
-        ip_network(subnet)
-        for node in view.all(Node)
-        for subnet in (*node.description.subnets, *node.description.local_network_subnets)
-    )
+    descriptions = (node.description for node in view.all(Node))
+    return map(ip_network, {subnet for node in descriptions for subnet in (*node.subnets, *node.local_network_subnets)})
 
 
 def _default_pools(view: StoreView) -> list[tuple[str, int]]:

@@ -238,6 +238,14 @@ async def test_subnet_allocation_avoids_host_networks(manager: Api) -> None:
     assert await subnet("two") == "10.0.4.0/24"
 
 
+async def test_subnet_allocation_avoids_the_lan_if_a_vpn_routes_the_whole_pool(manager: Api) -> None:
+    (node,) = manager.store.view().all(Node)
+    description = replace(node.description, subnets=["10.0.0.0/8", "10.0.0.0/22"])
+    await manager.store.commit([PutObject(replace(node, description=description))])
+    await manager.post("/networks/create", {"Name": "one", "Driver": "overlay"})
+    assert (await manager.get("/networks/one"))["IPAM"]["Config"][0]["Subnet"] == "10.0.4.0/24"
+
+
 async def test_subnet_allocation_avoids_node_local_networks(manager: Api) -> None:
     (node,) = manager.store.view().all(Node)
     description = replace(node.description, local_network_subnets=["10.0.1.0/24", "172.17.0.0/16"])
