@@ -92,14 +92,14 @@ class Reader:
     def finish(self) -> None:
         self._run_until(len(self._blocks))
 
-    def run_block(self, command: str, replacements: Mapping[str, str] | None = None) -> str:
+    def run_block(self, command: str, replacements: Mapping[str, str] | None = None, host: Host | None = None) -> str:
         """Run only the first block that contains `command`. `replacements` maps external addresses to ones in the lab."""
         block = self._blocks[self._find_block(("sh", "bash"), command)]
         script = block.text
         for old, new in (replacements or {}).items():
             assert old in script, f"{self._page}: {old!r} is not in the block:\n{script}"
             script = script.replace(old, new)
-        return self._run_commands(replace(block, text=script))
+        return self._run_commands(replace(block, text=script, argument=host.name if host else block.argument))
 
     def run(self, script: str, host: Host | None = None, stdin: str = "") -> str:
         """Run a script in the reader's directory, and return its output, including standard error."""

@@ -39,7 +39,7 @@ _LEVEL_WIDTH = max(map(len, _LEVEL_COLORS))
 @grammar.pass_session
 def doctor(session: CliSession, repair: bool, form: str) -> None:
     """Checks clocks, disks, memory, firewalls, ports, required programs, versions, certificates, managers, cgroups, kernels,
-    networks, services, routes and the registry.
+    networks, services, routes and the registry. Nodes send test packets to each other to find NAT, firewall and MTU problems.
 
     Findings are listed by severity, each with a suggested fix. Exits with 1 if there are errors; warnings and checks that could not
     run do not affect the exit code.
