@@ -20,6 +20,7 @@ from bench.static_membership import StaticMembership
 from common.errors import NotFound
 from common.model import Network, Task, WireGuard
 from common.net.tcp_sockets import TcpSocket
+from common.protocol.data_path import DataPathProbe, DataPathReport
 from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import Assignments, Complete, FromManager, Peer, ServiceEndpoint
 from common.settings import DaemonSettings
@@ -130,6 +131,9 @@ class HollowNetworks:
         self, networks: Sequence[str], *, repair: bool
     ) -> tuple[Sequence[str], Sequence[NetworkDifference]]:
         return (), ()
+
+    async def probe_data_path(self, probe: DataPathProbe) -> DataPathReport:
+        return DataPathReport()
 
 
 class HollowSession(BareSession):

@@ -26,7 +26,7 @@ COMMAND_LINES = [
     "rename a b",
     "service create --replicas 2 --update-max-failure-ratio 0.5 --entrypoint 'a b' --mode global img x",
     "service update --force --env-add A=1 --env-rm B web",
-    "network create -d overlay --attachable --subnet 10.0.0.0/24 --opt encrypted= n",
+    "network create -d overlay --attachable --subnet 10.0.0.0/24 --opt encrypted n",
     "stack deploy -c a.yml -c b.yml --detach=false --resolve-image never shop",
     "swarm init --advertise-addr 10.0.0.1 --autolock",
     "logs --tail 5 -f web",
