@@ -44,11 +44,10 @@ class RegistryTransport(SharedHttpSession):
     """
 
     def __init__(self, settings: DaemonSettings, *, trusted_endpoints: bool = False) -> None:
-        create_session = partial(create_outbound_session, decompress=False)  # digests cover the stored bytes
-        super().__init__(create_session)
+        super().__init__(_create_session)
         self.settings = settings
         self.trusted_endpoints = trusted_endpoints
-        self._confined_pool = SharedHttpSession(partial(create_session, block_local=True))
+        self._confined_pool = SharedHttpSession(partial(_create_session, block_local=True))
 
     @asynccontextmanager
     async def keep_open(self) -> AsyncIterator[None]:
@@ -70,6 +69,13 @@ class RegistryTransport(SharedHttpSession):
 def _host_and_port(target: URL) -> str:
     """Return the URL's host and port, without credentials."""
     return target.authority.rpartition("@")[2]
+
+
+def _create_session(*, block_local: bool = False) -> aiohttp.ClientSession:
+    # Each request passes its registry's TLS context, so a node that uses only the cluster registry never loads the system's CAs.
+    trust_nothing = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # Digests cover the stored bytes, so disable transfer compression.
+    return create_outbound_session(tls=trust_nothing, block_local=block_local, decompress=False)
 
 
 class RegistryEndpointClient:
