@@ -61,7 +61,7 @@ test-all: test test-remainder
 test-remainder: test-integration test-dashboard test-wheel test-vm-smoke
 
 # Run before a release, in addition to test-all.
-test-release: test-node test-ansible test-alerts test-debian test-haproxy test-databases test-s3 test-traefik test-vms
+test-release: test-platforms test-node test-ansible test-alerts test-debian test-haproxy test-databases test-s3 test-traefik test-vms
 
 # Compiles changed tests once, half of them on each processor. Otherwise every xdist worker would compile all of them.
 COMPILED := .venv/compiled
@@ -105,6 +105,10 @@ test-alerts: setup
 
 test-s3: setup
 	$(PYTEST) tests/s3
+
+# Finds functions in the client that macOS or Windows lack.
+test-platforms: setup
+	for platform in darwin win32; do .venv/bin/mypy --platform $$platform --no-warn-unreachable --cache-dir /dev/null -p cli || exit; done
 
 test-traefik: setup
 	$(PYTEST) tests/traefik

@@ -98,8 +98,9 @@ def _ssh_endpoint(address: str) -> Endpoint:
     from cli.api.ssh import parse_ssh_destination
 
     login, _, path = address.partition("/")
-    destination, remote_path = parse_ssh_destination(login), f"/{path}" if path else ""
-    return Endpoint(destination.url + remote_path, ssh=destination, remote_path=remote_path)
+    destination = parse_ssh_destination(login)
+    url, flags = (f"{destination.url}/{path}", ["--host", f"unix:///{path}"]) if path else (destination.url, [])
+    return Endpoint(url, ssh=destination, relay_command=("shoal", *flags, "system", "dial-stdio"))
 
 
 def _split_host_port(address: str, default: int) -> tuple[str, int]:

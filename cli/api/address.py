@@ -27,7 +27,7 @@ class TlsConfig(_ValueObject):
 class Endpoint(_ValueObject):
     """Holds a daemon's address: the `path` of a UNIX socket, `host` and `port`, or an `ssh` login.
 
-    Over SSH, `remote_path` is the daemon's socket on the server, or "" for the default.
+    Over SSH, `relay_command` runs on the server and connects its standard streams to the daemon.
     """
 
     def __init__(
@@ -38,10 +38,10 @@ class Endpoint(_ValueObject):
         port: int = 0,
         tls: TlsConfig | None = None,
         ssh: SshDestination | None = None,
-        remote_path: str = "",
+        relay_command: tuple[str, ...] = (),
     ) -> None:
         self.url, self.path, self.host, self.port, self.tls = url, path, host, port, tls
-        self.ssh, self.remote_path = ssh, remote_path
+        self.ssh, self.relay_command = ssh, relay_command
 
     @property
     def auth_headers(self) -> dict[str, str]:

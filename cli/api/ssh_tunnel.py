@@ -1,4 +1,4 @@
-"""Connects to a remote daemon by running `shoal system dial-stdio` on its server, with a local socket as ssh's input and output."""
+"""Connects to a remote daemon by running a relay command on its server, with a local socket as ssh's input and output."""
 
 from __future__ import annotations
 
@@ -25,8 +25,7 @@ class SshTunnel:
     def __init__(self, endpoint: Endpoint) -> None:
         assert endpoint.ssh is not None
         self._destination = endpoint.ssh
-        host_flag = ["--host", f"unix://{endpoint.remote_path}"] if endpoint.remote_path else []
-        command = build_ssh_command(endpoint.ssh, ["shoal", *host_flag, "system", "dial-stdio"])
+        command = build_ssh_command(endpoint.ssh, endpoint.relay_command)
         try:
             # With a pipe, reading could block for as long as a shared login or its jump host process lives.
             self._error_output = tempfile.TemporaryFile()  # noqa: SIM115
