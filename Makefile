@@ -18,7 +18,7 @@ SEPARATE_SUITES := alerts ansible dashboard distributions node s3 traefik vms wh
 
 .PHONY: setup update-constraints demo demo-single dashboard lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-integration test-dashboard test-wheel test-vm-smoke
-.PHONY: test-release test-alerts test-ansible test-databases test-debian test-haproxy test-node test-s3 test-traefik test-vms
+.PHONY: test-release test-alerts test-ansible test-databases test-debian test-haproxy test-node test-platforms test-s3 test-traefik test-vms
 # The targets share .venv, apt and the processors.
 .NOTPARALLEL:
 

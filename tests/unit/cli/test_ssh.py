@@ -81,9 +81,8 @@ def test_failures_are_reported_with_the_next_step(fake_ssh: Path, code: int, out
 
 
 def test_path_selects_the_socket_on_the_server(fake_ssh: Path) -> None:
-    fake_ssh.write_text(
-        '#!/bin/sh\nfor last; do :; done\nprintf \'HTTP/1.1 200 OK\\r\\nContent-Length: %d\\r\\n\\r\\n"%s"\' $((${#last} + 2)) "$last"\nexec cat >/dev/null\n'
-    )
+    respond = r"""printf 'HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n"%s"' $((${#last} + 2)) "$last" """
+    fake_ssh.write_text(f"#!/bin/sh\nfor last; do :; done\n{respond}\nexec cat >/dev/null\n")
     client = DaemonClient(parse_daemon_address("ssh://node1/run/other.sock"))
     assert client.get("/_ping") == "shoal --host unix:///run/other.sock system dial-stdio"
 
