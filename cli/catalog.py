@@ -218,6 +218,7 @@ CLUSTER = {
         "cli.commands.cluster.forget:forget",
         "Prepare for a downgrade by removing state that older versions cannot read",
     ),
+    "upgrade": CommandEntry("cli.commands.cluster.upgrade:upgrade", "Upgrade the nodes over SSH, one at a time"),
     "verify": CommandEntry("cli.commands.cluster.verify:verify", "Verify a backup and show its contents"),
     "migrate": CommandEntry(
         "cli.commands.cluster.migrate:migrate", "Migrate the cluster's state to etcd, or back to the managers"

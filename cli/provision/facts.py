@@ -58,6 +58,8 @@ class HostFacts:
     releases: frozenset[str]  # those that are completely staged
     current_release: str
     shoald: str  # the executable in the systemd unit
+    custom_unit_file: str = ""  # a unit or drop-in that gives shoald flags or another executable
+    has_unfinished_upgrade: bool = False
     has_cluster_identity: bool
     daemon: DaemonFacts | None  # None if shoald does not respond
 
@@ -122,6 +124,8 @@ def parse_facts(name: str, output: str) -> HostFacts:
         releases=frozenset(values["release"]),
         current_release=first("current_release"),
         shoald=first("shoald"),
+        custom_unit_file=first("custom_unit"),
+        has_unfinished_upgrade=bool(first("unfinished_upgrade")),
         has_cluster_identity=bool(first("cluster_identity")),
         daemon=parse_daemon_info(json.loads(first("info")), tuple(values["objects"])) if first("info") else None,
     )

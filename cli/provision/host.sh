@@ -3,6 +3,8 @@
 #
 #   /opt/shoal/releases/NAME   a virtual environment with one release of Shoal
 #   /opt/shoal/current         a link to the active release
+#   /opt/shoal/rollback        during an upgrade: copies of the files that select the previous installation
+#   /opt/shoal/backups         on a manager: the backups that the last upgrade took
 #   /usr/local/bin/shoal[d]    links to the executables of the active release
 
 set -u
@@ -13,6 +15,7 @@ cd /
 BASE=/opt/shoal
 LOG=/var/log/shoal-install.log
 UNIT=/etc/systemd/system/shoald.service
+SELECTING_FILES="$UNIT /usr/local/bin/shoal /usr/local/bin/shoald $BASE/current"
 
 # Prints KEY=VALUE lines, which facts.py parses, and changes nothing. A key that describes a list is repeated.
 facts() {
@@ -61,6 +64,9 @@ shoal_facts() {
     done
     [ ! -e "$BASE/current" ] || echo "current_release=$(basename "$(readlink "$BASE/current")")"
     [ ! -e "$UNIT" ] || echo "shoald=$(unit_executable)"
+    grep -ls '^ExecStart=.*shoald"\{0,1\}  *[^ ]' "$UNIT" | sed 's/^/custom_unit=/'
+    grep -ls '^ExecStart=' "$UNIT".d/*.conf | sed 's/^/custom_unit=/'
+    [ ! -d "$BASE/rollback" ] || echo "unfinished_upgrade=yes"
     ! has_cluster_identity || echo "cluster_identity=yes"
     info=$(local_shoal info --format '{{json .}}') || return 0
     printf 'info=%s\n' "$info"
@@ -141,6 +147,68 @@ activate() {
     replace_link "releases/$1" "$BASE/current"
 }
 
+check_settings() {
+    report "checking the settings"
+    "$BASE/releases/$1/bin/shoald" --check >/dev/null
+}
+
+create_backup_dir() {
+    install -d -m 700 "$BASE/backups"
+}
+
+# Activates a release and keeps what is needed to revert. If an earlier upgrade is unfinished, its copies are the good ones.
+begin_upgrade() {
+    if [ ! -d "$BASE/rollback" ]; then
+        rm -rf "$BASE/rollback.new"
+        mkdir "$BASE/rollback.new"
+        for file in $SELECTING_FILES; do
+            ! exists "$file" || cp -a "$file" "$BASE/rollback.new/"
+        done
+        sync --file-system "$BASE"
+        mv "$BASE/rollback.new" "$BASE/rollback"
+    fi
+    systemctl reset-failed shoald.service || true # systemd refuses to start a unit that has crashed repeatedly
+    activate "$1"
+}
+
+revert_upgrade() {
+    [ -d "$BASE/rollback" ] || return 0
+    report "reverting to the previous release"
+    for file in $SELECTING_FILES; do
+        if exists "$BASE/rollback/${file##*/}"; then
+            cp -aT --remove-destination "$BASE/rollback/${file##*/}" "$file.new"
+            mv -T "$file.new" "$file"
+        else
+            rm -f "$file"
+        fi
+    done
+    systemctl daemon-reload
+    systemctl reset-failed shoald.service || true
+    systemctl restart shoald.service
+    sync --file-system /etc /usr/local/bin
+    discard_rollback
+}
+
+# Deletes the backups of earlier upgrades, and all releases except the active one, the previous one and those still in use.
+finish_upgrade() {
+    active=$(readlink "$BASE/current")
+    previous=$(readlink "$BASE/rollback/current" || true)
+    discard_rollback
+    for release in "$BASE"/releases/*; do
+        case ${release#"$BASE"/} in "$active" | "$previous") continue ;; esac
+        echo "$release/" | grep -qsFf - /proc/[0-9]*/cmdline || rm -rf "$release/.complete" "$release"
+    done
+    for backup in "$BASE"/backups/before-*.backup; do
+        case $backup in */before-"${active#releases/}"-*) ;; *) rm -f "$backup" ;; esac
+    done
+}
+
+discard_rollback() {
+    rm -rf "$BASE/rollback.old"
+    [ ! -d "$BASE/rollback" ] || mv "$BASE/rollback" "$BASE/rollback.old"
+    rm -rf "$BASE/rollback.old"
+}
+
 grant_access() {
     usermod --append --groups shoal "$1"
 }
@@ -150,6 +218,7 @@ daemon_log() {
 }
 
 leave() {
+    rm -rf "$BASE/backups" # they contain the cluster's keys
     local_shoal swarm leave --force
 }
 
@@ -183,6 +252,10 @@ unit_executable() {
 replace_link() {
     ln -sfn "$1" "$2.new"
     mv -T "$2.new" "$2"
+}
+
+exists() {
+    [ -e "$1" ] || [ -L "$1" ]
 }
 
 has() {

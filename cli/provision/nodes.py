@@ -27,6 +27,7 @@ class ClusterNode:
     peer_address: str = ""  # HOST:PORT
     manager_address: str = ""  # HOST:PORT; empty unless the node is a member of the quorum
     is_reachable_manager: bool = False
+    is_leader: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -72,6 +73,7 @@ def parse_node(node: dict[str, Any]) -> ClusterNode:
         peer_address=description.get("Peers", ""),
         manager_address=manager.get("Addr", ""),
         is_reachable_manager=manager.get("Reachability") == "reachable",
+        is_leader=bool(manager.get("Leader")),
     )
 
 

@@ -56,7 +56,7 @@ class RemoteHost:
     def run(self, *operation: str, on_line: Callable[[str], None] | None = None) -> str:
         """Call a function of host.sh as root, and return its output. Raises CliError."""
         script = f"{_HOST_SCRIPT.read_text(encoding='utf-8')}\n{shlex.join(operation)} </dev/null\n"
-        return run_over_ssh(self.destination, self._as_root("sh", "-s"), script.encode(), on_line)
+        return run_over_ssh(self.destination, self.as_root("sh", "-s"), script.encode(), on_line)
 
     def run_step(self, *operation: str, report: Report) -> None:
         """Call a function of host.sh that must finish even if the connection is lost. Raises CliError."""
@@ -74,7 +74,7 @@ class RemoteHost:
     def upload(self, data: bytes, path: str) -> None:
         """Write a file that only root can change, creating its directory. Raises CliError."""
         script = 'umask 022; mkdir -p "${1%/*}" && cat >"$1"'
-        run_over_ssh(self.destination, self._as_root("sh", "-c", script, "sh", path), data)
+        run_over_ssh(self.destination, self.as_root("sh", "-c", script, "sh", path), data)
 
     def measure_clock(self) -> tuple[float, float]:
         """Return the lower and upper bound of the seconds by which the host's clock is ahead of this machine's."""
@@ -90,7 +90,7 @@ class RemoteHost:
             return []
         return [str(address[0]) for *_, address in found]
 
-    def _as_root(self, *command: str) -> list[str]:
+    def as_root(self, *command: str) -> list[str]:
         return [*command] if self.is_root else ["sudo", "-n", "--", *command]
 
 

@@ -1,0 +1,72 @@
+"""Implements `shoal cluster upgrade`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from cli.commands.cluster.hosts import HOSTS_USAGE, parse_hosts, plan_options, wheels_option
+from cli.flags import grammar
+from cli.flags.grammar import command
+from cli.flags.types import DURATION
+from cli.provision.bundle import build_bundle
+from cli.provision.progress import HostProgress
+from cli.provision.prompt import confirm_plan, show_plan
+from cli.provision.upgrade.rollout import UpgradeRollout, revert_stranded_hosts
+from cli.provision.upgrade.survey import NoManagerError, UpgradeSurvey, list_recorded_hosts, survey_upgrade
+from cli.session import CliSession
+
+_DEFAULT_TIMEOUT, _MAX_TIMEOUT = 120.0, 3600.0  # seconds
+
+
+@command(
+    usage=f"[{HOSTS_USAGE}]",
+    examples=["shoal cluster upgrade", "shoal cluster upgrade root@203.0.113.1 root@203.0.113.2 root@203.0.113.3"],
+)
+@grammar.option(
+    "--timeout",
+    type=DURATION,
+    help="Time for a restarted node to become healthy before it is reverted (default 2m)",
+)
+@wheels_option
+@plan_options
+@grammar.argument("hosts", nargs=-1, metavar=HOSTS_USAGE)
+@grammar.pass_session
+def upgrade(
+    session: CliSession, timeout: int | None, wheels: str, dry_run: bool, yes: bool, hosts: Sequence[str]
+) -> None:
+    """Takes a backup, then restarts one node at a time with this client's version. Tasks keep running.
+
+    A node that does not become healthy is reverted, and the upgrade stops. If the command is interrupted, run it again.
+
+    Without hosts, all nodes of the current context's cluster are upgraded. List the hosts to upgrade only some, or if they were
+    installed manually.
+    """
+    seconds = _DEFAULT_TIMEOUT if timeout is None else timeout / 1e9
+    if not 0 < seconds <= _MAX_TIMEOUT:
+        raise grammar.UsageError("--timeout must be greater than zero and at most 1h")
+    bundle = build_bundle(wheels)
+    destinations = parse_hosts(hosts) or list_recorded_hosts(session.client)
+    grammar.echo(f"Checking {', '.join(map(str, destinations))} for Shoal {bundle.name}\n", err=True)
+    try:
+        survey = survey_upgrade(destinations, bundle.name, lambda: session.client)
+    except NoManagerError as error:
+        if error.stranded_hosts and not dry_run:
+            revert_stranded_hosts(error.stranded_hosts)
+        raise
+    _show_plan(survey)
+    if dry_run:
+        return
+    if any(upgrade.is_needed for upgrade in survey.upgrades):
+        confirm_plan(yes=yes)
+    with HostProgress(upgrade.facts.name for upgrade in survey.upgrades) as progress:
+        rollout = UpgradeRollout(survey, bundle, progress, seconds)
+        rollout.run()
+    print(f"\nThe nodes run Shoal {bundle.name}. {rollout.backup_note}".rstrip())
+
+
+def _show_plan(survey: UpgradeSurvey) -> None:
+    rows = [("HOST", "HOSTNAME", "ROLE", "INSTALLED", "CHANGES")]
+    for planned in survey.upgrades:
+        change = "resume" if planned.facts.has_unfinished_upgrade else "upgrade" if planned.is_needed else "none"
+        rows.append((planned.facts.name, planned.node.hostname, planned.node.role, planned.installed_release, change))
+    show_plan(rows, survey.warnings)

@@ -1,0 +1,85 @@
+"""Changes and observes one host during an upgrade. Every operation is safe to repeat, and raises CliError."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from cli.api.address import Endpoint
+from cli.api.client import DaemonClient
+from cli.api.errors import CliError
+from cli.provision import install
+from cli.provision.bundle import ReleaseBundle
+from cli.provision.facts import HostFacts
+from cli.provision.progress import Report
+from cli.provision.remote import RemoteHost
+
+BACKUP_DIR = "/opt/shoal/backups"
+_API_TIMEOUT = 30.0  # seconds without a response
+_SESSION_METRIC = b"\nshoal_worker_session_up 1"
+# Replaces `shoal system dial-stdio`, which older releases lack and which a broken release may fail to run.
+_RELAY_SCRIPT = """
+import os, socket, sys, threading
+daemon = socket.socket(socket.AF_UNIX)
+if daemon.connect_ex("/run/shoal/shoal.sock"):
+    sys.exit("shoald is not running")
+def send():
+    while data := os.read(0, 65536):
+        daemon.sendall(data)
+    daemon.shutdown(socket.SHUT_WR)
+threading.Thread(target=send, daemon=True).start()
+while data := daemon.recv(65536):
+    sys.stdout.buffer.write(data)
+    sys.stdout.buffer.flush()
+"""
+
+
+class NodeHost:
+    """Represents the host of a node. `daemon` is a client with root's permissions."""
+
+    def __init__(self, host: RemoteHost, facts: HostFacts) -> None:
+        self.name = host.name
+        self._host, self._facts = host, facts
+        relay = tuple(host.as_root(facts.probe_python, "-I", "-S", "-c", _RELAY_SCRIPT))
+        endpoint = Endpoint(host.destination.url, ssh=host.destination, relay_command=relay)
+        self.daemon = DaemonClient(endpoint, timeout=_API_TIMEOUT)
+
+    def stage(self, bundle: ReleaseBundle, report: Report) -> None:
+        """Install a release next to the running one, and check that it accepts the host's settings."""
+        install.install_python(self._host, self._facts, report)
+        if bundle.name not in self._facts.releases:
+            install.stage_release(self._host, bundle, report)
+        self._host.run_step("check_settings", bundle.name, report=report)
+        install.grant_socket_access(self._host, self._facts, report)
+
+    def store_backup(self, data: bytes, name: str) -> str:
+        """Write a backup that only root can read, and return its path."""
+        self._host.run("create_backup_dir")
+        self._host.upload(data, f"{BACKUP_DIR}/{name}")
+        self._host.run("sync", f"{BACKUP_DIR}/{name}", BACKUP_DIR)
+        return f"{BACKUP_DIR}/{name}"
+
+    def switch_release(self, release: str, report: Report) -> None:
+        self._host.run_step("begin_upgrade", release, report=report)
+
+    def revert_release(self, report: Report) -> None:
+        self._host.run_step("revert_upgrade", report=report)
+
+    def finish_upgrade(self, report: Report) -> None:
+        self._host.run_step("finish_upgrade", report=report)
+
+    def find_health_problem(self, unlock_key: str) -> str:
+        """Return why the daemon is not taking part in the cluster, or "". A locked manager is unlocked."""
+        swarm = self.daemon.get("/info")["Swarm"]
+        if swarm["LocalNodeState"] == "locked":
+            self.daemon.post("/swarm/unlock", {"UnlockKey": unlock_key})
+            return "the manager is being unlocked"
+        if swarm.get("Error") or swarm["LocalNodeState"] != "active":
+            return str(swarm.get("Error") or f"the node is {swarm['LocalNodeState']}")
+        # The managers cannot tell: they keep a restarting node Ready until the heartbeat period expires.
+        with self.daemon.stream("GET", "/metrics") as response:
+            return "" if _SESSION_METRIC in response.read() else "the node has no session with a manager"
+
+    def read_daemon_log(self) -> list[str]:
+        with suppress(CliError):
+            return self._host.run("daemon_log").splitlines()
+        return []

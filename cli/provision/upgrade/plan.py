@@ -1,0 +1,131 @@
+"""Decides whether nodes can be upgraded, and in which order. All functions are pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+
+from cli.provision.checks import check_system
+from cli.provision.facts import HostFacts
+from cli.provision.findings import WARNING, Finding
+from cli.provision.nodes import ClusterNode
+
+_MIN_REDUNDANT_MANAGERS = 3  # fewer cannot keep a quorum while one restarts
+
+
+@dataclass(frozen=True)
+class NodeUpgrade:
+    """Pairs a host with its node, and names the release that it is to run."""
+
+    facts: HostFacts
+    node: ClusterNode
+    release: str
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether the node must be restarted. The unit names another release if someone has run that release's setup since."""
+        runs_release = self.facts.current_release == self.release and f"/{self.release}/" in self.facts.shoald
+        return not runs_release or self.facts.has_unfinished_upgrade
+
+    @property
+    def installed_release(self) -> str:
+        is_managed = self.facts.current_release and f"/{self.facts.current_release}/" in self.facts.shoald
+        return self.facts.current_release if is_managed else f"{self.node.version or 'unknown'} (manual)"
+
+
+def plan_upgrades(
+    all_facts: Sequence[HostFacts], nodes: Sequence[ClusterNode], release: str
+) -> tuple[list[NodeUpgrade], list[Finding]]:
+    """Return the upgrades in order, and the problems.
+
+    Workers go first, so that a bad release is noticed on the least critical nodes. The leader goes last, so that there is one election.
+    """
+    upgrades: dict[str, NodeUpgrade] = {}
+    findings: list[Finding] = []
+    for facts in all_facts:
+        node = _find_node(facts, nodes)
+        if node is None:
+            text = "is not a node of this cluster" if facts.daemon else "has no running shoald: check its journal"
+            findings.append(Finding(facts.name, text))
+        elif node.id in upgrades:
+            findings.append(Finding(facts.name, f"is the same node as {upgrades[node.id].facts.name}: list it once"))
+        else:
+            upgrades[node.id] = NodeUpgrade(facts, node, release)
+    pending = [upgrade for upgrade in upgrades.values() if upgrade.is_needed]
+    for upgrade in pending:
+        findings += _check_host(upgrade)
+    if pending:
+        findings += _check_versions(nodes, release)
+        findings += _check_managers(pending, nodes)
+    return sorted(upgrades.values(), key=_upgrade_order), findings
+
+
+def find_quorum_problem(node: ClusterNode, nodes: Iterable[ClusterNode]) -> str:
+    """Return why a node must not restart now, or "". With one or two managers, it is enough that no other one is down."""
+    managers = [other for other in nodes if other.manager_address]
+    if node.id not in {manager.id for manager in managers}:
+        return ""
+    down = [manager.hostname for manager in managers if manager.id != node.id and not manager.is_reachable_manager]
+    remaining = len(managers) - len(down) - 1
+    if down and remaining <= len(managers) // 2:
+        return f"restarting it would break the quorum while these managers are unreachable: {', '.join(down)}"
+    return ""
+
+
+def _upgrade_order(upgrade: NodeUpgrade) -> tuple[bool, bool, bool, str]:
+    node = upgrade.node
+    return not upgrade.facts.has_unfinished_upgrade, node.role == "manager", node.is_leader, node.hostname
+
+
+def _find_node(facts: HostFacts, nodes: Sequence[ClusterNode]) -> ClusterNode | None:
+    """Identify a host by its daemon, or by its recorded address if the daemon is down or locked."""
+    matches = (n for n in nodes if (n.id == facts.node_id if facts.node_id else n.ssh_address == facts.name))
+    return next(matches, None)
+
+
+def _check_host(upgrade: NodeUpgrade) -> Iterator[Finding]:
+    facts = upgrade.facts
+    yield from check_system(facts)
+    if facts.custom_unit_file:
+        yield Finding(
+            facts.name,
+            f"{facts.custom_unit_file} changes the command line of shoald, which the upgrade replaces: move the flags to "
+            "/etc/shoal/shoald.toml, and undo the change",
+        )
+    if not facts.has_unfinished_upgrade and not (facts.daemon and upgrade.node.is_ready):
+        yield Finding(facts.name, "is down: repair or remove it, or list only the other hosts")
+
+
+def _check_versions(nodes: Sequence[ClusterNode], release: str) -> Iterator[Finding]:
+    target = _parse_version(release)
+    for node in nodes:
+        version = _parse_version(node.version)
+        if version > target:
+            yield Finding(
+                node.hostname, f"runs Shoal {node.version}, which is newer than this client: upgrade the client"
+            )
+        elif version and version[0] == target[0] and target[1] - version[1] > 1:
+            yield Finding(
+                node.hostname,
+                f"runs Shoal {node.version}, and only adjacent releases interoperate: upgrade with the client of version "
+                f"{version[0]}.{version[1] + 1} first",
+            )
+
+
+def _check_managers(pending: Sequence[NodeUpgrade], nodes: Sequence[ClusterNode]) -> Iterator[Finding]:
+    managers = [upgrade for upgrade in pending if upgrade.node.role == "manager"]
+    # An unfinished manager may be the one that is down. It goes first, and the quorum is checked again before each restart.
+    if not any(upgrade.facts.has_unfinished_upgrade for upgrade in managers):
+        for upgrade in managers:
+            if problem := find_quorum_problem(upgrade.node, nodes):
+                yield Finding(upgrade.facts.name, problem)
+    if managers and sum(node.role == "manager" for node in nodes) < _MIN_REDUNDANT_MANAGERS:
+        text = "with fewer than three managers, the cluster accepts no changes while one restarts; tasks keep running"
+        yield Finding("", text, WARNING)
+
+
+def _parse_version(text: str) -> tuple[int, ...]:
+    """Return major, minor and patch, followed by 0 for a development build and 1 for the release. Return () if it is unknown."""
+    match = re.match(r"(\d+)\.(\d+)\.(\d+)(\.dev)?", text)
+    return (int(match[1]), int(match[2]), int(match[3]), int(not match[4])) if match else ()

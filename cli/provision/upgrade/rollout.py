@@ -1,0 +1,156 @@
+"""Applies an upgrade plan: stage the release everywhere, take a backup, then restart one node at a time."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import NoReturn
+
+from cli.api.errors import EXIT_INTERRUPTED, ApiError, CliError, ConnectError
+from cli.provision.bundle import ReleaseBundle
+from cli.provision.progress import RESUME_HINT, HostProgress, Report
+from cli.provision.upgrade.node import NodeHost
+from cli.provision.upgrade.plan import NodeUpgrade, find_quorum_problem
+from cli.provision.upgrade.survey import UpgradeSurvey
+
+STABLE_PERIOD = 5.0  # seconds for which a restarted node must stay healthy, so that a crash loop is noticed
+_POLL_INTERVAL = 1.0  # seconds
+_RESTART_ALLOWANCE = 180.0  # seconds that systemd may take to stop the daemon twice
+
+
+def revert_stranded_hosts(hosts: Sequence[NodeHost]) -> NoReturn:
+    """Revert the hosts of an interrupted upgrade that has left the cluster without a working manager. Raises CliError."""
+    with HostProgress(host.name for host in hosts) as progress:
+        progress.run_on_each({host.name: host for host in hosts}, NodeHost.revert_release)
+    raise CliError(
+        f"The cluster did not respond after an interrupted upgrade, so {', '.join(host.name for host in hosts)} was reverted. "
+        f"`journalctl -u shoald` shows the cause. {RESUME_HINT}"
+    )
+
+
+class UpgradeRollout:
+    """Upgrades the nodes that need it. `timeout` is the time in seconds that each has to become healthy."""
+
+    def __init__(self, survey: UpgradeSurvey, bundle: ReleaseBundle, progress: HostProgress, timeout: float) -> None:
+        self._cluster, self._hosts, self._upgrades = survey.cluster, survey.hosts, survey.upgrades
+        self._pending = {upgrade.facts.name: upgrade for upgrade in survey.upgrades if upgrade.is_needed}
+        self._bundle = bundle
+        self._progress = progress
+        self._timeout = timeout
+        self._unlock_key = ""
+        self.backup_note = ""  # where the backup is, once it is taken
+
+    def run(self) -> None:
+        """Raise CliError at the first node that fails, after reverting it. Earlier nodes keep the new release."""
+        for upgrade in self._upgrades:
+            self._cluster.record_address(upgrade.node.id, upgrade.facts.name)
+            if not upgrade.is_needed:
+                self._progress.report(upgrade.facts.name, "up to date", "green")
+        if self._pending:
+            self._progress.run_on_each(self._pending, self._stage, f"No node was restarted. {RESUME_HINT}")
+            self._unlock_key = self._cluster.fetch_unlock_key()
+            self._take_backup()
+            self._restart_nodes()
+        self._restore_heartbeat_period()
+
+    def _stage(self, upgrade: NodeUpgrade, report: Report) -> None:
+        self._hosts[upgrade.facts.name].stage(self._bundle, report)
+        report("installed, waiting for its turn")
+
+    def _take_backup(self) -> None:
+        """Store a backup on a manager, whose disk holds the same secrets. Under autolock it does not, so the backup is encrypted."""
+        holder = max(self._upgrades, key=lambda upgrade: (upgrade.node.role == "manager", upgrade.node.is_leader))
+        if holder.node.role != "manager":
+            self.backup_note = "No backup was taken, because only workers were listed."
+            return
+        name = f"before-{self._bundle.name}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}.backup"
+        path = self._hosts[holder.facts.name].store_backup(self._cluster.take_backup(self._unlock_key), name)
+        passphrase = ", encrypted with the unlock key" if self._unlock_key else ""
+        self.backup_note = f"The backup is {path} on {holder.facts.name}{passphrase}."
+
+    def _restart_nodes(self) -> None:
+        try:
+            self._cluster.extend_heartbeat_period(2 * self._timeout + _RESTART_ALLOWANCE)
+            for name, upgrade in self._pending.items():
+                outcome = f"The upgrade has stopped. {self.backup_note} Fix the cause. {RESUME_HINT}"
+                self._progress.run_on_each({name: upgrade}, self._upgrade_node, outcome)
+        except CliError as error:
+            try:
+                self._restore_heartbeat_period()
+            except CliError as restore_error:
+                raise CliError(f"{error.message}\n{restore_error.message}") from None
+            raise
+        except KeyboardInterrupt:
+            # A node may be restarting, and would lose its tasks with the normal period.
+            raise CliError(
+                f"Interrupted. Failed nodes are detected slowly until the upgrade finishes. {RESUME_HINT}",
+                EXIT_INTERRUPTED,
+            ) from None
+
+    def _restore_heartbeat_period(self) -> None:
+        def restore() -> str:
+            self._cluster.restore_heartbeat_period()
+            return ""
+
+        if problem := self._wait_until_resolved(restore, lambda _: None):
+            raise CliError(
+                f"Cannot restore the heartbeat period, so failed nodes are detected slowly: {problem}. {RESUME_HINT}"
+            )
+
+    def _upgrade_node(self, upgrade: NodeUpgrade, report: Report) -> None:
+        host = self._hosts[upgrade.facts.name]
+        if problem := self._wait_until_resolved(partial(self._find_quorum_problem, upgrade), report):
+            raise CliError(f"not upgraded: {problem}")
+        try:
+            host.switch_release(upgrade.release, report)
+            problem = self._wait_until_healthy(upgrade, report)
+        except CliError as error:
+            problem = error.message
+        if problem:
+            log = "".join(f"\n    {line}" for line in host.read_daemon_log())
+            outcome = self._revert(upgrade, report)
+            raise CliError(f"did not come back: {problem}\n  {outcome}" + (log and f"\n  Its log ended with:{log}"))
+        host.finish_upgrade(report)
+        self._progress.report(host.name, "upgraded", "green")
+
+    def _revert(self, upgrade: NodeUpgrade, report: Report) -> str:
+        """Restore the previous installation, and return the outcome as a sentence."""
+        try:
+            self._hosts[upgrade.facts.name].revert_release(report)
+        except CliError as error:
+            return f"It could not be reverted: {error.message}"
+        if problem := self._wait_until_healthy(upgrade, report):
+            return f"It was reverted, but is still unhealthy: {problem}"
+        return "It was reverted, and is healthy again."
+
+    def _find_quorum_problem(self, upgrade: NodeUpgrade) -> str:
+        return find_quorum_problem(upgrade.node, self._cluster.list_nodes())
+
+    def _wait_until_healthy(self, upgrade: NodeUpgrade, report: Report) -> str:
+        def find_problem() -> str:
+            if problem := self._hosts[upgrade.facts.name].find_health_problem(self._unlock_key):
+                return problem
+            node = next((node for node in self._cluster.list_nodes() if node.id == upgrade.node.id), None)
+            if node is None or not node.is_ready:
+                return "the managers do not list the node as Ready"
+            return "the manager is not in the quorum" if node.manager_address and not node.is_reachable_manager else ""
+
+        return self._wait_until_resolved(find_problem, report, STABLE_PERIOD)
+
+    def _wait_until_resolved(self, find_problem: Callable[[], str], report: Report, stable_period: float = 0) -> str:
+        """Poll until there has been no problem for `stable_period` seconds, and return "". After the timeout, return the problem."""
+        deadline, resolved_at = time.monotonic() + self._timeout, None
+        while True:
+            try:
+                problem = find_problem()
+            except (ApiError, ConnectError) as error:
+                problem = error.message
+            now = time.monotonic()
+            if problem and now >= deadline:
+                return problem
+            resolved_at = None if problem else resolved_at or now
+            if resolved_at and now - resolved_at >= stable_period:
+                return ""
+            report(f"waiting: {problem.splitlines()[0]}" if problem else "checking that it stays healthy")
+            time.sleep(_POLL_INTERVAL)

@@ -1,0 +1,74 @@
+"""Finds a cluster's hosts and inspects them, without changing anything."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+
+from cli.api.client import DaemonClient
+from cli.api.errors import ApiError, CliError, ConnectError
+from cli.api.ssh import SshDestination, parse_ssh_destination
+from cli.provision.findings import NOTHING_CHANGED, WARNING, Finding, raise_errors
+from cli.provision.nodes import ClusterNode, list_nodes
+from cli.provision.survey import inspect_hosts
+from cli.provision.upgrade.cluster import UpgradingCluster
+from cli.provision.upgrade.node import NodeHost
+from cli.provision.upgrade.plan import NodeUpgrade, plan_upgrades
+
+_LIST_HOSTS_HINT = "list the hosts, as in `shoal cluster upgrade root@node1 root@node2`"
+
+
+class NoManagerError(CliError):
+    """The cluster does not respond. On `stranded_hosts`, an interrupted upgrade is the likely cause."""
+
+    def __init__(self, cause: str, stranded_hosts: Sequence[NodeHost]) -> None:
+        super().__init__(f"{cause}\nCannot list the nodes: include a running, unlocked manager in the hosts")
+        self.stranded_hosts = stranded_hosts
+
+
+@dataclass(frozen=True)
+class UpgradeSurvey:
+    cluster: UpgradingCluster
+    hosts: Mapping[str, NodeHost]  # by name
+    upgrades: Sequence[NodeUpgrade]  # in order
+    warnings: Sequence[Finding]
+
+
+def list_recorded_hosts(manager: DaemonClient) -> list[SshDestination]:
+    """Return the SSH addresses of all nodes. Raises CliError if one is unknown."""
+    try:
+        nodes = list_nodes(manager)
+    except (ApiError, ConnectError) as error:
+        raise CliError(f"{error.message}\nCannot list the nodes: select a cluster, or {_LIST_HOSTS_HINT}") from None
+    if unknown := [node.hostname or node.id for node in nodes if not node.ssh_address]:
+        raise CliError(f"no SSH address is recorded for {', '.join(unknown)}: {_LIST_HOSTS_HINT}")
+    return [parse_ssh_destination(node.ssh_address) for node in nodes]
+
+
+def survey_upgrade(
+    destinations: Sequence[SshDestination], release: str, context_manager: Callable[[], DaemonClient]
+) -> UpgradeSurvey:
+    """Return the plan, or raise one CliError that lists the problems. `context_manager` is used if no host is a manager."""
+    remote_hosts, all_facts, findings = inspect_hosts(destinations)
+    raise_errors(findings, f"{NOTHING_CHANGED} To upgrade the other nodes first, list only their hosts.")
+    hosts = {facts.name: NodeHost(remote_hosts[facts.name], facts) for facts in all_facts}
+    managers = [hosts[f.name].daemon for f in all_facts if f.daemon and f.daemon.is_manager]
+    try:
+        cluster = UpgradingCluster(managers or [context_manager()])
+        nodes = cluster.list_nodes()
+    except (ApiError, ConnectError) as error:
+        stranded = [
+            hosts[f.name] for f in all_facts if f.has_unfinished_upgrade and not (f.daemon and f.daemon.is_locked)
+        ]
+        raise NoManagerError(error.message, stranded) from None
+    upgrades, findings = plan_upgrades(all_facts, nodes, release)
+    raise_errors(findings)
+    return UpgradeSurvey(cluster, hosts, upgrades, [*findings, *_describe_omitted_nodes(nodes, upgrades)])
+
+
+def _describe_omitted_nodes(nodes: Sequence[ClusterNode], upgrades: Sequence[NodeUpgrade]) -> list[Finding]:
+    included = {upgrade.node.id for upgrade in upgrades}
+    omitted = [node.hostname or node.id for node in nodes if node.id not in included]
+    return [Finding("", f"these nodes are not listed and stay unchanged: {', '.join(omitted)}", WARNING)] * bool(
+        omitted
+    )
