@@ -40,6 +40,9 @@ export function taskHealth(task: Task, node?: Node): Health {
     case "orphaned":
     case "remove":
       return { tone: "off", label: task.state === "shutdown" ? "stopped" : task.state, reason };
+    case "ready": // created, but held back by a restart delay or a dependency
+      if (reason.includes("; retrying at ")) return { tone: "warn", label: "restarting", reason };
+      return { tone: reason ? "warn" : "busy", label: "waiting", reason };
     default:
       return { tone: reason ? "warn" : "busy", label: task.state, reason };
   }

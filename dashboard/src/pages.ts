@@ -1,4 +1,4 @@
-/** All pages in navigation order. Each is loaded lazily when first opened. */
+/** The menu and its pages. Each page is loaded lazily when first opened. */
 import type { ComponentType } from "preact";
 import { canCall } from "./session";
 import type { IconName } from "./ui/icon";
@@ -12,89 +12,104 @@ export interface PageProps {
 export interface Page {
   path: string;
   title: string;
-  icon: IconName;
-  group: string;
   /** The API route that the user must be allowed to call for the page to be offered. */
   requiredRoute?: string;
   load: () => Promise<{ default: ComponentType<PageProps> }>;
 }
 
-export const pages: Page[] = [
-  { path: "", title: "Overview", icon: "overview", group: "Cluster", load: () => import("./overview") },
-  { path: "nodes", title: "Nodes", icon: "nodes", group: "Cluster", load: () => import("./nodes") },
-  { path: "stacks", title: "Stacks", icon: "stacks", group: "Cluster", load: () => import("./stacks") },
-  { path: "services", title: "Services", icon: "services", group: "Cluster", load: () => import("./services") },
-  { path: "web", title: "Domains", icon: "web", group: "Cluster", load: () => import("./domains") },
-  { path: "tasks", title: "Tasks", icon: "tasks", group: "Cluster", load: () => import("./tasks") },
+/** An entry of the menu. If it has several pages, they appear as tabs. */
+export interface Section {
+  title: string;
+  icon: IconName;
+  pages: Page[];
+}
+
+const sections: Section[] = [
+  { title: "Overview", icon: "overview", pages: [{ path: "", title: "Overview", load: () => import("./overview") }] },
   {
-    path: "containers",
-    title: "Containers",
-    icon: "containers",
-    group: "Cluster",
-    load: () => import("./containers"),
+    title: "Stacks",
+    icon: "stacks",
+    pages: [
+      { path: "stacks", title: "Stacks", load: () => import("./stacks") },
+      { path: "deploy", title: "Deploy", requiredRoute: "POST /dashboard/project", load: () => import("./deploy") },
+    ],
   },
   {
-    path: "images",
-    title: "Images",
-    icon: "images",
-    group: "Cluster",
-    requiredRoute: "GET /shoal/v1/registry/usage",
-    load: () => import("./images"),
+    title: "Services",
+    icon: "services",
+    pages: [
+      { path: "services", title: "Services", load: () => import("./services") },
+      { path: "tasks", title: "Tasks", load: () => import("./tasks") },
+      { path: "containers", title: "Containers", load: () => import("./containers") },
+    ],
   },
+  { title: "Domains", icon: "web", pages: [{ path: "web", title: "Domains", load: () => import("./domains") }] },
+  { title: "Nodes", icon: "nodes", pages: [{ path: "nodes", title: "Nodes", load: () => import("./nodes") }] },
   {
-    path: "volumes",
-    title: "Volumes",
+    title: "Resources",
     icon: "volumes",
-    group: "Resources",
-    requiredRoute: "GET /shoal/v1/cluster/volumes",
-    load: () => import("./volumes"),
+    pages: [
+      {
+        path: "volumes",
+        title: "Volumes",
+        requiredRoute: "GET /shoal/v1/cluster/volumes",
+        load: () => import("./volumes"),
+      },
+      {
+        path: "images",
+        title: "Images",
+        requiredRoute: "GET /shoal/v1/registry/usage",
+        load: () => import("./images"),
+      },
+      { path: "networks", title: "Networks", load: () => import("./networks") },
+      { path: "secrets", title: "Secrets", load: () => import("./secrets") },
+      { path: "configs", title: "Configs", load: () => import("./configs") },
+    ],
   },
   {
-    path: "networks",
-    title: "Networks",
-    icon: "network",
-    group: "Resources",
-    load: () => import("./networks"),
+    title: "Monitoring",
+    icon: "usage",
+    pages: [
+      { path: "usage", title: "Usage", load: () => import("./usage") },
+      { path: "events", title: "Events", load: () => import("./events") },
+      {
+        path: "notify",
+        title: "Notifications",
+        requiredRoute: "GET /shoal/v1/cluster/receivers",
+        load: () => import("./notifications"),
+      },
+      {
+        path: "network",
+        title: "Diagnostics",
+        requiredRoute: "POST /shoal/v1/checkup",
+        load: () => import("./doctor"),
+      },
+    ],
   },
-  { path: "secrets", title: "Secrets", icon: "secrets", group: "Resources", load: () => import("./secrets") },
-  { path: "configs", title: "Configs", icon: "configs", group: "Resources", load: () => import("./configs") },
-  { path: "usage", title: "Usage", icon: "usage", group: "Monitoring", load: () => import("./usage") },
-  { path: "logs", title: "Logs", icon: "logs", group: "Monitoring", load: () => import("./logs") },
-  { path: "events", title: "Events", icon: "events", group: "Monitoring", load: () => import("./events") },
+  { title: "Logs", icon: "logs", pages: [{ path: "logs", title: "Logs", load: () => import("./logs") }] },
   {
-    path: "notify",
-    title: "Notifications",
-    icon: "bell",
-    group: "Monitoring",
-    requiredRoute: "GET /shoal/v1/cluster/receivers",
-    load: () => import("./notifications"),
-  },
-  {
-    path: "deploy",
-    title: "Deploy",
-    icon: "deploy",
-    group: "Tools",
-    requiredRoute: "POST /dashboard/project",
-    load: () => import("./deploy"),
-  },
-  {
-    path: "terminal",
     title: "Terminal",
     icon: "terminal",
-    group: "Tools",
-    requiredRoute: "POST /containers/{id}/exec",
-    load: () => import("./terminal"),
-  },
-  {
-    path: "network",
-    title: "Network doctor",
-    icon: "doctor",
-    group: "Tools",
-    requiredRoute: "POST /shoal/v1/checkup",
-    load: () => import("./doctor"),
+    pages: [
+      {
+        path: "terminal",
+        title: "Terminal",
+        requiredRoute: "POST /containers/{id}/exec",
+        load: () => import("./terminal"),
+      },
+    ],
   },
 ];
 
+export const pages: Page[] = sections.flatMap((section) => section.pages);
+
+const isAvailable = ({ requiredRoute }: Page): boolean => !requiredRoute || canCall(requiredRoute);
+
 /** Returns the pages available to the user's role. */
-export const availablePages = (): Page[] =>
-  pages.filter(({ requiredRoute }) => !requiredRoute || canCall(requiredRoute));
+export const availablePages = (): Page[] => pages.filter(isAvailable);
+
+/** Returns the menu, limited to the pages available to the user's role. */
+export const availableSections = (): Section[] =>
+  sections
+    .map((section) => ({ ...section, pages: section.pages.filter(isAvailable) }))
+    .filter((section) => section.pages.length > 0);

@@ -96,6 +96,28 @@ def generate_cluster(tasks, nodes=None, seed=1):
     return {"nodes": hosts, "services": services, "tasks": all_tasks, "stacks": stacks}
 
 
+def generate_revisions(stack):
+    """Return a stack's last three revisions: one from an earlier release, a failed one and the current one."""
+    outcomes = [
+        {"Status": "", "Changes": None},
+        {
+            "Status": "failed",
+            "Message": "web: task: non-zero exit (1): no such table",
+            "Changes": ["web: image 1.0 → 1.1"],
+        },
+        {"Status": "succeeded", "Changes": ["web: image 1.1 → 1.2", "added service migrate"]},
+    ]
+    return [
+        {
+            "Number": stack["revision"] - age,
+            "By": stack["by"],
+            "At": datetime.fromtimestamp(stack["at"] - 600 * age, UTC).isoformat(),
+        }
+        | outcome
+        for age, outcome in zip((2, 1, 0), outcomes, strict=True)
+    ]
+
+
 def generate_routes(cluster):
     """Return the services' routes in API format, including a pending certificate, a failed one and a node with a port conflict."""
     now = datetime.now(UTC)
@@ -185,6 +207,7 @@ class MockDashboardServer:
         app.router.add_get("/shoal/v1/cluster/watch", self._watch)
         app.router.add_get("/shoal/v1/cluster/usage", self._usage)
         app.router.add_get("/shoal/v1/cluster/volumes", self._volumes)
+        app.router.add_get("/shoal/v1/cluster/stacks/{name}", self._stack)
         app.router.add_get("/volumes", self._local_volumes)
         app.router.add_get("/shoal/v1/cluster/web", self._web)
         app.router.add_get("/shoal/v1/cluster/web/settings", self._web_settings)
@@ -264,6 +287,10 @@ class MockDashboardServer:
 
     async def _web(self, _request):
         return web.json_response(generate_routes(self.cluster))
+
+    async def _stack(self, request):
+        stack = next(stack for stack in self.cluster["stacks"] if stack["name"] == request.match_info["name"])
+        return web.json_response({"Name": stack["name"], "Revisions": generate_revisions(stack)})
 
     async def _volumes(self, _request):
         return web.json_response(generate_volumes(self.cluster))

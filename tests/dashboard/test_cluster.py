@@ -6,7 +6,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.dashboard.browser import navigate
-from tests.dashboard.live_node import XSS_PAYLOAD, button, open_dashboard
+from tests.dashboard.live_node import DESKTOP, PHONE, XSS_PAYLOAD, button, open_dashboard
 from tests.harness.cluster import daemon_cluster
 from tests.harness.images import busybox_archive
 from tests.harness.ports import free_port
@@ -260,6 +260,9 @@ def test_events_of_tasks_on_other_nodes(page, cluster, services):
     (container,) = cluster[1].docker("ps", "-q").split()
     cluster[1].docker("kill", container)
     expect(rows.filter(has_text="task failed")).to_contain_text("exit (137)")
+    page.set_viewport_size(PHONE)
+    expect(rows.get_by_text("exit (137)")).to_be_visible()
+    page.set_viewport_size(DESKTOP)
     expect(rows.filter(has_text="container exec")).to_have_count(0)
 
 

@@ -1,6 +1,7 @@
 """Tests planning and deploying compose files from the dashboard, in Chromium on a real node."""
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from playwright.sync_api import Page, expect
@@ -91,11 +92,48 @@ def test_the_file_of_a_stack_can_be_edited(page: Page) -> None:
     expect(button(page, "Deploy blog")).to_have_count(0)
 
 
+def test_editing_a_stack_keeps_its_file_based_secret(page: Page, shoald: Daemon, tmp_path: Path) -> None:
+    (tmp_path / "key").write_text("hush")
+    file = tmp_path / "compose.yaml"
+    file.write_text(COMPOSE_FILE + "    secrets: [key]\nsecrets:\n  key: {file: ./key}\n")
+    assert shoald.shoal("up", "-d", "-f", str(file), "-p", "wiki").returncode == 0
+    secrets = shoald.docker("secret", "ls", "-q")
+    open_route(page, "deploy?stack=wiki", fresh=True)
+    button(page, "Load into editor").click()
+    button(page, "Preview changes").click()
+    expect(page.get_by_text("No changes: wiki already matches the compose file.")).to_be_visible()
+    expect(page.get_by_text("secrets.key keeps its deployed content")).to_be_visible()
+    show_plan(page, "wiki", page.get_by_label("Compose file").input_value().replace("red", "blue"))
+    deploy(page, "wiki")
+    assert shoald.docker("secret", "ls", "-q") == secrets
+
+
+def test_overview_and_stack_show_which_revision_failed(page: Page, shoald: Daemon) -> None:
+    cause = "ConnectionRefusedError: the database at postgres://db.internal:5432/orders refused the connection"
+    crashing = COMPOSE_FILE.replace("sleep 100000", f"""[sh, -c, "echo Traceback; echo '{cause}'; exit 1"]""")
+    for text in (crashing, COMPOSE_FILE + "    ports: ['127.0.0.1:5432:5432']\n"):
+        open_route(page, "deploy")
+        show_plan(page, "orders", text)
+        button(page, "Deploy orders").click()
+        open_route(page, "")
+        newest = page.get_by_role("region", name="Recent deploys").get_by_role("listitem").first
+        expect(newest).to_contain_text(f"orders_web: exit 1: {cause}" if text == crashing else "orders #2succeeded")
+    expect(page.get_by_role("table", name="Stacks")).to_contain_text("127.0.0.1:5432:5432/tcp")
+    open_route(page, "stacks/orders")
+    revisions = page.get_by_role("list", name="Revisions").get_by_role("listitem")
+    expect(revisions.first).to_contain_text("web: command, ports")
+    expect(revisions.last).to_contain_text("failed")
+    expect(revisions.last.get_by_role("button")).to_have_text("Retry")
+    history = shoald.shoal("stack", "history", "--format", "{{.Status}}: {{.Changes}}", "orders").stdout
+    assert history.splitlines() == ["succeeded: web: command, ports", "failed: added service web"]
+
+
 def test_draft_survives_navigation(page: Page) -> None:
     page.get_by_label("Compose file").fill("services:")
     page.get_by_label("Compose file").press("End")
     page.keyboard.press("Enter")
     page.keyboard.type("web:")
-    page.get_by_role("link", name="Events").click()
-    page.get_by_role("link", name="Deploy").click()
+    page.get_by_role("link", name="Nodes").click()
+    page.get_by_role("link", name="Stacks").click()
+    page.get_by_role("navigation", name="Stacks").get_by_role("link", name="Deploy").click()
     expect(page.get_by_label("Compose file")).to_have_value("services:\n  web:")

@@ -62,6 +62,18 @@ def test_service_log_streams_and_escapes_markup(page: Page) -> None:
     until(lambda: max(rendered_counters(page, "talk.1")) > last, "new lines are appended")
 
 
+def test_lines_do_not_overlap_at_any_width(page: Page) -> None:
+    select_by_label(page, "Service", "talk")
+    expect(page.locator(".logs-line.stderr").first).to_be_attached()
+    rows_fit = (
+        "() => [...document.querySelectorAll('[data-line]')].every((row) => row.scrollHeight <= row.clientHeight)"
+    )
+    for width in (800, 390):
+        page.set_viewport_size({"width": width, "height": 800})
+        until(lambda: page.evaluate(rows_fit), f"each line fits its row at {width} px")
+    assert page.locator("[data-line] .logs-text").last.bounding_box()["width"] > 300
+
+
 def test_search_highlights_and_filters_lines(page: Page) -> None:
     select_by_label(page, "Service", "talk")
     search = page.get_by_label("Search logs")

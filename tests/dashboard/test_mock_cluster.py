@@ -165,9 +165,29 @@ def test_buttons_match_role_permissions(visit, serve):
         navigate(page, route)
         expect(page.locator("h1")).to_have_text(name)
         expect(page.locator("header button")).to_have_text(buttons)
-    links = page.get_by_role("navigation", name="Pages")
-    expect(links.get_by_role("link", name="Secrets")).to_be_visible()
-    expect(links.get_by_role("link", name="Notifications")).to_have_count(0)
+    expect(page.get_by_role("navigation", name="Resources").get_by_role("link", name="Secrets")).to_be_visible()
+    page.get_by_role("link", name="Monitoring").click()
+    expect(page.locator("h1")).to_have_text("Usage")
+    expect(page.get_by_role("link", name="Notifications")).to_have_count(0)
+
+
+@pytest.mark.parametrize("width", [390, 1280])
+def test_last_line_of_an_error_is_not_truncated(visit, serve, width):
+    server, cause = serve(12), "OperationalError: " + "could not connect to the database server, " * 4 + "giving up"
+    error = f'task: non-zero exit (1): File "app.py", line 836, in connect | sock.connect(address) | {cause}'
+    server.mock.cluster["services"][0]["health"] |= {"state": "failed", "why": error, "running": 0}
+    page = visit(server.address, viewport={"width": width, "height": 800})
+    for route, cell in (("", ".reason"), ("services", "td .clamped")):
+        navigate(page, route)
+        reason = page.locator(cell).filter(has_text=f"exit 1: {cause}")
+        assert reason.evaluate("cell => cell.scrollWidth <= cell.clientWidth && cell.scrollHeight <= cell.clientHeight")
+
+
+def test_resource_list_shows_that_it_is_loading(visit, serve):
+    page = visit(serve(12).address)
+    page.route("**/secrets", lambda route: None)  # never responds
+    navigate(page, "secrets")
+    expect(page.get_by_text("Loading…")).to_be_visible()
 
 
 def test_expired_session_shows_login(visit, serve):

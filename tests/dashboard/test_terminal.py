@@ -81,7 +81,7 @@ def test_terminals_stay_open_across_navigation(page: Page) -> None:
     tabs = page.locator(".terminal-tabs")
     tabs.get_by_text("web.1").click()
     expect(terminal_rows(page)).to_contain_text("this is 1")
-    page.get_by_role("link", name="Events").click()
+    page.get_by_role("link", name="Nodes").click()
     page.get_by_role("link", name="Terminal").click()
     expect(terminal_rows(page)).to_contain_text("this is 1")
     page.keyboard.press("Control+F6")

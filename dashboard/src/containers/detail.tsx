@@ -47,7 +47,11 @@ function Actions({ container: { id, name, state }, reload }: { container: Contai
       )}
       {isRunning ? button("stop", "Stop") : button("start", "Start")}
       {isRunning && button("restart", "Restart")}
-      {canCall("DELETE /containers/{id}") && <button onClick={() => void remove()}>Remove</button>}
+      {canCall("DELETE /containers/{id}") && (
+        <button class="destructive" onClick={() => void remove()}>
+          Remove
+        </button>
+      )}
     </>
   );
 }

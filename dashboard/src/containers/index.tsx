@@ -3,6 +3,7 @@ import type { PageProps } from "../pages";
 import { pageUrl } from "../router";
 import { EmptyState } from "../ui/empty-state";
 import { SearchField, matchesSearch, searchText } from "../ui/search-field";
+import { LoadingPage } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { useEvents } from "../ui/data-hooks";
 import { Status } from "../ui/status";
@@ -22,7 +23,7 @@ export default function Containers({ segments: [id] }: PageProps) {
   useEffect(() => void reload(), []);
   useEvents(["container"], reload);
   if (error) return <LoadError reason={error} />;
-  if (!listing) return <PageHeader title="Containers" />;
+  if (!listing) return <LoadingPage title="Containers" />;
   const selected = id && listing.containers.find((container) => container.id === id || container.name === id);
   if (selected) return <ContainerDetail key={selected.id} container={selected} reload={reload} />;
   return (

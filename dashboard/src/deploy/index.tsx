@@ -5,6 +5,7 @@ import { stacks } from "../live";
 import type { PageProps } from "../pages";
 import { pageUrl } from "../router";
 import { session } from "../session";
+import { fetchStackDetails, stackPath } from "../stacks/history";
 import { PageHeader } from "../ui/page-header";
 import { Status } from "../ui/status";
 import { toast } from "../ui/toast";
@@ -23,12 +24,11 @@ interface PendingPlan {
   apply: () => Promise<Plan>;
 }
 
-const stackPath = (name: string, action = ""): string =>
-  `/shoal/v1/cluster/stacks/${encodeURIComponent(name)}${action}`;
-
 async function planDeployment(name: string, text: string): Promise<PendingPlan> {
-  const { deployment } = await sendJson<{ deployment: object }>("POST", "/dashboard/project", { name, text });
-  const post = (query: string): Promise<Plan> => sendJson<Plan>("POST", stackPath(name, query), deployment);
+  const current = stacks.value.has(name) ? (await fetchStackDetails(name)).Revisions.at(-1) : undefined;
+  const deployed = Object.keys(current?.Contents ?? {}); // these need no file
+  const { deployment } = await sendJson<{ deployment: object }>("POST", "/dashboard/project", { name, text, deployed });
+  const post = (query: string): Promise<Plan> => sendJson<Plan>("POST", `${stackPath(name)}${query}`, deployment);
   return { plan: await post("?dry-run=1"), apply: () => post("") };
 }
 
@@ -37,7 +37,7 @@ async function planRollback(name: string, revision: number): Promise<PendingPlan
   const post = (params: object): Promise<Plan> =>
     sendJson<Plan>(
       "POST",
-      stackPath(name, `/rollback?${new URLSearchParams({ to: String(revision), by: author, ...params })}`),
+      `${stackPath(name)}/rollback?${new URLSearchParams({ to: String(revision), by: author, ...params })}`,
     );
   return { plan: await post({ "dry-run": "1" }), apply: () => post({}) };
 }

@@ -1,13 +1,10 @@
 import { useEffect, useState } from "preact/hooks";
+import { type Revision, stackPath } from "../stacks/history";
 import { useFetch } from "../ui/data-hooks";
-import { formatDuration, now } from "../ui/time";
+import { formatAge } from "../ui/time";
 import { toComposeYaml } from "./yaml";
 
-interface Revision {
-  Number: number;
-  At: string;
-  By?: string;
-  Note?: string;
+interface RevisionWithProject extends Revision {
   Project: Record<string, object>;
 }
 
@@ -21,7 +18,7 @@ interface Props {
 
 /** Lists a stack's revisions, which the user can edit or roll back to. */
 export function RevisionPicker({ name, revision: currentRevision, onEdit, onRollback }: Props) {
-  const [stack, , reload] = useFetch<{ Revisions: Revision[] }>(`/shoal/v1/cluster/stacks/${encodeURIComponent(name)}`);
+  const [stack, , reload] = useFetch<{ Revisions: RevisionWithProject[] }>(stackPath(name));
   const [selected, setSelected] = useState(0);
   const newest = stack?.Revisions.at(-1)?.Number ?? currentRevision;
   useEffect(() => {
@@ -37,9 +34,11 @@ export function RevisionPicker({ name, revision: currentRevision, onEdit, onRoll
         value={revision.Number}
         onChange={(event) => setSelected(Number(event.currentTarget.value))}
       >
-        {revisions.map(({ Number: number, At, By, Note }, index) => (
+        {revisions.map(({ Number: number, Status, At, By, Note }, index) => (
           <option key={number} value={number}>
-            {[`Revision ${number}${index ? "" : " (current)"}`, By, formatAge(At), Note].filter(Boolean).join(" · ")}
+            {[`Revision ${number}${index ? "" : " (current)"}`, Status, By, formatAge(Date.parse(At) / 1000), Note]
+              .filter(Boolean)
+              .join(" · ")}
           </option>
         ))}
       </select>
@@ -51,9 +50,4 @@ export function RevisionPicker({ name, revision: currentRevision, onEdit, onRoll
       </button>
     </div>
   );
-}
-
-function formatAge(at: string): string {
-  const text = formatDuration(now.peek() - Date.parse(at) / 1000);
-  return text === "now" ? text : `${text} ago`;
 }

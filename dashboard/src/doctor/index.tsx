@@ -48,7 +48,7 @@ export default function Doctor(_: PageProps) {
   );
   return (
     <>
-      <PageHeader title="Network doctor">
+      <PageHeader title="Diagnostics">
         <button disabled={busy} onClick={() => void runChecks(false)}>
           Refresh
         </button>

@@ -5,6 +5,7 @@ import { pageUrl } from "../router";
 import { canCall } from "../session";
 import { EmptyState } from "../ui/empty-state";
 import { SearchField, matchesSearch, searchText } from "../ui/search-field";
+import { LoadingPage } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { Icon } from "../ui/icon";
 import { StatusWithReason } from "../ui/status";
@@ -135,7 +136,7 @@ function RouteTable({ routes }: { routes: readonly Route[] }) {
 export default function Domains({ segments: [selected] }: PageProps) {
   const { routes, error, reload } = useRoutes();
   const [editingSettings, setEditingSettings] = useState(false);
-  if (connection.value.state === "waiting" || (!routes && !error)) return <PageHeader title="Domains" />;
+  if (connection.value.state === "waiting" || (!routes && !error)) return <LoadingPage title="Domains" />;
   const selectedRoutes = routes?.filter(({ Address }) => Address === selected) ?? [];
   if (selectedRoutes.length) return <RouteDetail routes={selectedRoutes} reload={reload} />;
   return (

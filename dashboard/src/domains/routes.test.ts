@@ -49,8 +49,8 @@ test("a route is down only if it cannot serve requests", () => {
 
 test("a certificate shows its issuer and expiry", () => {
   const now = Date.parse("2026-02-01T00:00:00Z") / 1000;
-  expect([describeIssuer(shop), formatExpiry(shop, now)]).toEqual(["Let's Encrypt (R11)", "in 28 d"]);
-  expect(formatExpiry(shop, now + 30 * 86400)).toBe("2 d ago");
+  expect([describeIssuer(shop), formatExpiry(shop, now)]).toEqual(["Let's Encrypt (R11)", "in 28 days"]);
+  expect(formatExpiry(shop, now + 30 * 86400)).toBe("2 days ago");
   const none = { ...shop, Certificate: null, Until: null };
   expect(describeIssuer(none)).toBe("none yet");
   expect(describeIssuer({ ...none, Address: "web.shop.localhost" })).toBe("issued by the node");

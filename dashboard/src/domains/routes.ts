@@ -68,7 +68,7 @@ export function describeIssuer(route: Route): string {
   return isLocalDomain(route) ? "issued by the node" : "none yet";
 }
 
-/** Formats the certificate's expiry as `in 62 d`, or "" if there is none. `now` is in Unix seconds. */
+/** Formats the certificate's expiry as `in 62 days`, or "" if there is none. `now` is in Unix seconds. */
 export function formatExpiry({ Until }: Route, now: number): string {
   if (!Until) return "";
   const remaining = Date.parse(Until) / 1000 - now;

@@ -8,12 +8,14 @@ import { PageHeader } from "../ui/page-header";
 import { Status } from "../ui/status";
 import { type Column, Table } from "../ui/table";
 import { formatCount } from "../ui/units";
+import { isNarrow } from "../ui/viewport";
 import "./events.css";
 import { type EventRow, rowMatches } from "./rows";
 import { EventStream } from "./stream";
 
 const timeFormat = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
 const dateTimeFormat = new Intl.DateTimeFormat(undefined, { dateStyle: "short", timeStyle: "medium" });
+const NARROW_ROW_HEIGHT = 68; // px; fits the event and two lines of details
 const PAGES: Record<string, string> = { service: "services", node: "nodes", stack: "stacks", task: "tasks" };
 
 /** Shows events of the cluster and this node, or the audit log with `?by=user`. */
@@ -81,7 +83,13 @@ function EventList({ audit }: { audit: boolean }) {
       </div>
       {rows.length ? (
         <div class="events-list">
-          <Table label="Events" rows={rows} rowKey={(row) => rowKey(row)} columns={columns(audit, setOpened)} />
+          <Table
+            label="Events"
+            rows={rows}
+            rowKey={(row) => rowKey(row)}
+            columns={columns(audit, setOpened)}
+            rowHeight={isNarrow.value ? NARROW_ROW_HEIGHT : undefined}
+          />
         </div>
       ) : (
         <EmptyState title={events.length ? "No matches" : "No events in the last 24 hours"}>
@@ -116,32 +124,37 @@ function columns(audit: boolean, open: (row: EventRow) => void): Column<EventRow
     width: "20%",
   };
   const nameColumn: Column<EventRow> = { title: "Name", width: "26%", cell: (row) => <ObjectLink row={row} /> };
+  const timeColumn: Column<EventRow> = {
+    title: "Time",
+    width: "76px",
+    cell: ({ at }) => <time title={dateTimeFormat.format(at * 1000)}>{timeFormat.format(at * 1000)}</time>,
+  };
+  const eventCell = (row: EventRow) => (
+    <button class="events-open" title="Show details" onClick={() => open(row)}>
+      {describe(row)}
+    </button>
+  );
+  const detailsCell = (row: EventRow) => (
+    <span class="clamped" title={row.summary}>
+      {row.summary}
+    </span>
+  );
+  const combinedCell = (row: EventRow) => (
+    <>
+      <div class="events-heading">
+        {eventCell(row)}
+        {(audit ? actorColumn : nameColumn).cell(row)}
+      </div>
+      <span class="hint">{detailsCell(row)}</span>
+    </>
+  );
+  if (isNarrow.value) return [timeColumn, { title: "Event", cell: combinedCell }];
   return [
-    {
-      title: "Time",
-      width: "76px",
-      cell: ({ at }) => <time title={dateTimeFormat.format(at * 1000)}>{timeFormat.format(at * 1000)}</time>,
-    },
+    timeColumn,
     ...(audit ? [actorColumn] : []),
-    {
-      title: "Event",
-      width: audit ? "30%" : "140px",
-      cell: (row) => (
-        <button class="events-open" title="Show details" onClick={() => open(row)}>
-          {describe(row)}
-        </button>
-      ),
-    },
+    { title: "Event", width: audit ? "30%" : "140px", cell: eventCell },
     ...(audit ? [] : [nameColumn]),
-    {
-      title: "Details",
-      minViewport: "half",
-      cell: (row) => (
-        <span class="clamped" title={row.summary}>
-          {row.summary}
-        </span>
-      ),
-    },
+    { title: "Details", cell: detailsCell },
   ];
 }
 

@@ -1,6 +1,7 @@
 /** Pure functions that convert events and audit records to display rows. */
 import { taskHealth } from "../health";
 import type { Node, Service, Task } from "../state";
+import { summarizeError } from "../ui/errors";
 import { taskName } from "../ui/names";
 
 export interface EventRow {
@@ -79,7 +80,7 @@ export function rowFromTask(
     name: taskName(task, services, nodes),
     id: task.id,
     actor: "",
-    summary: [reason, node && `on ${node}`].filter(Boolean).join(", "),
+    summary: [summarizeError(reason), node && `on ${node}`].filter(Boolean).join(", "),
     details: [
       ["ID", task.id],
       ["Node", node],

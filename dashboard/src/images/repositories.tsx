@@ -3,6 +3,7 @@ import { sendJson } from "../api";
 import { pageUrl } from "../router";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
+import { Loading } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { Status } from "../ui/status";
 import { Table } from "../ui/table";
@@ -32,7 +33,7 @@ export function Repositories() {
         </label>
       </>
     );
-    if (!(await askConfirmation({ title: "Prune the registry?", text, action: "Remove" }))) return;
+    if (!(await askConfirmation({ title: "Prune the registry?", text, action: "Remove", danger: true }))) return;
     await runWithToast(
       () =>
         sendJson<GarbageCollectionResult>("POST", "/shoal/v1/registry/collect", { grace: GC_GRACE_SECONDS, untagged }),
@@ -45,13 +46,15 @@ export function Repositories() {
     <>
       <PageHeader title="Images">
         <button onClick={() => void reload()}>Refresh</button>
-        <button disabled={!usage?.repositories.length} onClick={() => void collectGarbage()}>
+        <button class="destructive" disabled={!usage?.repositories.length} onClick={() => void collectGarbage()}>
           Prune
         </button>
       </PageHeader>
       {error ? (
         <EmptyState title="Failed to load the registry">{error}</EmptyState>
-      ) : !usage ? null : !usage.repositories.length ? (
+      ) : !usage ? (
+        <Loading />
+      ) : !usage.repositories.length ? (
         <EmptyState title="The cluster's registry is empty">
           <code>shoal up</code> pushes the images that it builds here. You can also run{" "}
           <code>docker push localhost:5000/NAME</code>.
@@ -137,7 +140,7 @@ export function Repositories() {
   );
 }
 
-function summarizeUsage({ size: bytes, config, idle }: RegistryUsage): string {
-  const copies = config.Copies === 1 ? "1 replica" : `${config.Copies} replicas`;
+function summarizeUsage({ size: bytes, config, nodes, idle }: RegistryUsage): string {
+  const copies = formatCount(Math.min(config.Copies, nodes.length), "replica"); // a node holds at most one
   return `${formatBytes(bytes)}, ${copies} of each layer${idle ? `; ${formatBytes(idle)} unreferenced` : ""}`;
 }

@@ -69,7 +69,7 @@ export function Tags({ repository }: { repository: string }) {
               {
                 title: "",
                 cell: (tag) => (
-                  <button class="small" aria-label={`Remove ${tag.tag}`} onClick={() => void remove(tag)}>
+                  <button class="small destructive" aria-label={`Remove ${tag.tag}`} onClick={() => void remove(tag)}>
                     Remove
                   </button>
                 ),

@@ -1,6 +1,6 @@
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { connection } from "../live";
-import { availablePages, pages } from "../pages";
+import { type Section, availableSections } from "../pages";
 import { pageUrl, currentLocation, restoreScroll } from "../router";
 import { logout, session } from "../session";
 import { ConfirmationDialog } from "../ui/dialog";
@@ -13,30 +13,36 @@ import { CommandPalette, CommandPaletteButton } from "./command-palette";
 import { Outlet } from "./outlet";
 import { ThemeSwitch } from "./theme";
 
-const GROUPS = [...new Set(pages.map((page) => page.group))];
+const isCurrentSection = ({ pages }: Section): boolean => pages.some(({ path }) => path === currentLocation.value.page);
 
-function NavLinks() {
-  const currentPage = currentLocation.value.page;
+function MenuLinks() {
   return (
-    <>
-      {GROUPS.map((group) => (
-        <section key={group}>
-          <h2>{group}</h2>
-          {availablePages()
-            .filter((page) => page.group === group)
-            .map((page) => (
-              <a
-                key={page.path}
-                href={pageUrl(page.path)}
-                aria-current={page.path === currentPage ? "page" : undefined}
-              >
-                <Icon name={page.icon} />
-                {page.title}
-              </a>
-            ))}
-        </section>
+    <div class="menu-links">
+      {availableSections().map((section) => (
+        <a
+          key={section.title}
+          href={pageUrl(section.pages[0]!.path)}
+          aria-current={isCurrentSection(section) ? (section.pages.length > 1 ? "true" : "page") : undefined}
+        >
+          <Icon name={section.icon} />
+          {section.title}
+        </a>
       ))}
-    </>
+    </div>
+  );
+}
+
+function SectionTabs() {
+  const section = availableSections().find(isCurrentSection);
+  if (!section || section.pages.length < 2) return null;
+  return (
+    <nav class="tabs" aria-label={section.title}>
+      {section.pages.map(({ path, title }) => (
+        <a key={path} href={pageUrl(path)} aria-current={path === currentLocation.value.page ? "page" : undefined}>
+          {title}
+        </a>
+      ))}
+    </nav>
   );
 }
 
@@ -97,14 +103,17 @@ export function Layout() {
           <Icon name={open ? "close" : "menu"} size={22} />
         </button>
       </div>
-      <nav class={open ? "open" : ""} aria-label="Pages">
+      <nav class={open ? "sidebar open" : "sidebar"} aria-label="Pages">
         <CommandPaletteButton />
-        <NavLinks />
+        <MenuLinks />
         <SessionFooter />
       </nav>
-      <main ref={main} tabIndex={-1}>
-        <Outlet />
-      </main>
+      <div class="content">
+        <SectionTabs />
+        <main ref={main} tabIndex={-1}>
+          <Outlet />
+        </main>
+      </div>
       <CommandPalette />
       <ConnectionBanner />
       <Toasts />

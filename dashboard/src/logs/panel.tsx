@@ -3,6 +3,7 @@ import { tasksByService } from "../live";
 import type { Service } from "../state";
 import { Icon } from "../ui/icon";
 import { formatCount } from "../ui/units";
+import { isNarrow } from "../ui/viewport";
 import { downloadLog } from "./download";
 import { LogFollower } from "./follower";
 import type { LogLine } from "./frames";
@@ -12,7 +13,6 @@ import { LogStatus } from "./status";
 import { LogView } from "./view";
 import { shortName, createSourceLookup } from "./sources";
 
-const IS_PHONE = innerWidth <= 760; // phones show shortened names
 const INITIAL_LINES = 10_000; // historical lines to load, across all tasks
 
 export interface LogTarget {
@@ -33,7 +33,7 @@ export function LogPanel({ name, path, services, isComplete }: LogTarget) {
 
   const [text, setText] = useState("");
   const [matchesOnly, setMatchesOnly] = useState(false);
-  const [showTimestamps, setShowTimestamps] = useState(!IS_PHONE);
+  const [showTimestamps, setShowTimestamps] = useState(services.length > 0 || !isNarrow.peek());
   const [wrap, setWrap] = useState(true);
   const [paused, setPaused] = useState<readonly LogLine[] | null>(null);
   const [jumpTarget, setJumpTarget] = useState<{ line: LogLine } | null>(null);
@@ -60,7 +60,7 @@ export function LogPanel({ name, path, services, isComplete }: LogTarget) {
   );
   const hasSlots = services.every(({ mode }) => mode.startsWith("replicated"));
   const longest = Math.max(...services.map((service) => shortName(service).length));
-  const nameWidth = IS_PHONE ? (hasSlots && !hasManyServices ? 4 : 9) : hasSlots ? longest + 4 : 16;
+  const nameWidth = hasSlots ? longest + 4 : 16;
   const onFilterField = (field: string): void => {
     setText(field);
     setMatchesOnly(true);

@@ -26,7 +26,7 @@ export function createSourceLookup(hasManyServices: boolean): (id: string) => Lo
     const source = {
       name: short ? (
         <>
-          <span class={hasManyServices ? "service" : "service single"}>{short}</span>.{suffix}
+          <span class="service">{short}</span>.{suffix}
         </>
       ) : (
         suffix

@@ -2,6 +2,7 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { Icon } from "../ui/icon";
+import { isNarrow } from "../ui/viewport";
 import type { LogLine } from "./frames";
 import { LEVEL_CLASSES } from "./levels";
 import { highlightLine } from "./search";
@@ -41,13 +42,20 @@ export function formatTimeOfDay(timestamp: string): string {
   return `${parts.join(":")}.${String(date.getMilliseconds()).padStart(3, "0")}`;
 }
 
-/** Returns each line's top offset in pixels, followed by the total height. */
-function lineOffsets(lines: readonly LogLine[], columns: number, measured: ReadonlyMap<LogLine, number>): Float64Array {
+/** Returns each line's top offset in pixels, followed by the total height. `headerHeight` is added to every line. */
+function lineOffsets(
+  lines: readonly LogLine[],
+  columns: number,
+  measured: ReadonlyMap<LogLine, number>,
+  headerHeight: number,
+): Float64Array {
   const result = new Float64Array(lines.length + 1);
   lines.forEach((line, index) => {
     const rows = columns ? Math.max(1, Math.ceil(line.cells / columns)) : 1;
     result[index + 1] =
-      result[index]! + (line.needsMeasuring ? (measured.get(line) ?? rows * ROW_HEIGHT) : rows * ROW_HEIGHT);
+      result[index]! +
+      headerHeight +
+      (line.needsMeasuring ? (measured.get(line) ?? rows * ROW_HEIGHT) : rows * ROW_HEIGHT);
   });
   return result;
 }
@@ -82,7 +90,12 @@ export function LogView({
   const anchor = useRef<{ line: LogLine; offset: number } | null>(null); // the top line, while scrolled away
   const previousTop = useRef(0); // previous scroll offset; scrolling up by any amount stops following
   const columns = wrap ? size.columns : 0;
-  const starts = useMemo(() => lineOffsets(lines, columns, measured), [lines, columns, measured]);
+  // On a phone, the time and the source go above the text, which then has the full width.
+  const isStacked = isNarrow.value && wrap && (showTimestamps || sourceOf !== null);
+  const starts = useMemo(
+    () => lineOffsets(lines, columns, measured, isStacked ? ROW_HEIGHT : 0),
+    [lines, columns, measured, isStacked],
+  );
   const totalHeight = starts[lines.length]!;
 
   useEffect(() => {
@@ -160,7 +173,7 @@ export function LogView({
     <div class="logs-frame" style={{ "--logs-name": `${Math.min(nameWidth, 18)}ch` }}>
       <div
         ref={container}
-        class={`logs-lines ${wrap ? "wrap" : ""}`}
+        class={`logs-lines ${wrap ? "wrap" : ""} ${isStacked ? "stacked" : ""}`}
         role="region"
         aria-label="Log"
         tabIndex={0}
@@ -171,7 +184,7 @@ export function LogView({
         }}
       >
         <div class="logs-line logs-probe" aria-hidden="true">
-          {showTimestamps && <time>00:00:00.000</time>}
+          {showTimestamps && <time>00:00:00.000 </time>}
           {sourceOf && <span class="logs-task" />}
           <span class="logs-text">
             <span ref={probe}>{"0".repeat(100)}</span>

@@ -60,7 +60,11 @@ function Actions({ node, running }: { node: Node; running: number }) {
       ) : (
         <button onClick={() => void changeRole(node, "worker")}>Demote</button>
       )}
-      {node.state === "down" && node.role === "worker" && <button onClick={() => void remove(node)}>Remove</button>}
+      {node.state === "down" && node.role === "worker" && (
+        <button class="destructive" onClick={() => void remove(node)}>
+          Remove
+        </button>
+      )}
     </>
   );
 }

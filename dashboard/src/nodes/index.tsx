@@ -7,6 +7,7 @@ import { canCall } from "../session";
 import type { Node } from "../state";
 import { EmptyState } from "../ui/empty-state";
 import { SearchField, matchesSearch, searchText } from "../ui/search-field";
+import { LoadingPage } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { StatusWithReason } from "../ui/status";
 import { TONE_RANK, compareNames } from "../ui/order";
@@ -79,7 +80,7 @@ function NodeTable() {
 
 export default function Nodes({ segments: [id] }: PageProps) {
   const [balancing, setBalancing] = useState(false);
-  if (connection.value.state === "waiting") return <PageHeader title="Nodes" />;
+  if (connection.value.state === "waiting") return <LoadingPage title="Nodes" />;
   const node = id === undefined ? undefined : nodes.value.get(id);
   if (node) return <NodeDetail key={node.id} node={node} />;
   return (

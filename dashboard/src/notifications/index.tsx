@@ -2,6 +2,7 @@ import { useState } from "preact/hooks";
 import { sendJson } from "../api";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
+import { Loading } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { useFetch } from "../ui/data-hooks";
 import { Status, StatusWithReason } from "../ui/status";
@@ -46,7 +47,9 @@ export default function Notifications() {
       {adding && <AddReceiverDialog onClose={close} />}
       {error ? (
         <EmptyState title="Failed to load receivers">{error}</EmptyState>
-      ) : !receivers ? null : !receivers.length ? (
+      ) : !receivers ? (
+        <Loading />
+      ) : !receivers.length ? (
         <EmptyState title="No notification receivers">
           Add a webhook, chat or email receiver to be notified of failures and recoveries.
         </EmptyState>
@@ -73,7 +76,7 @@ export default function Notifications() {
                     <button class="quiet" onClick={() => void test(receiver)}>
                       Test
                     </button>
-                    <button class="quiet" onClick={() => void remove(receiver)}>
+                    <button class="small destructive" onClick={() => void remove(receiver)}>
                       Remove
                     </button>
                   </div>

@@ -1,9 +1,12 @@
 import { computed, signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
-import { connection, healthByService, nodes, currentTasksByService, services, tasksByService } from "../live";
+import { connection, healthByService, nodes, currentTasksByService, services, stacks, tasksByService } from "../live";
 import type { PageProps } from "../pages";
 import { pageUrl } from "../router";
+import { StackTable } from "../stacks/list";
 import { EmptyState } from "../ui/empty-state";
+import { summarizeError } from "../ui/errors";
+import { LoadingPage } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { Status } from "../ui/status";
 import { TaskTooltip } from "../ui/task-grid";
@@ -17,8 +20,10 @@ import { NodeCard } from "./node-card";
 import "./overview.css";
 import { groupTasksByNode } from "./task-groups";
 import { findProblems } from "./problems";
+import { RecentDeploys } from "./recent-deploys";
 
 const COLLAPSED_PROBLEM_COUNT = 8; // problems shown until the user expands the list
+const MAX_STACKS = 8;
 
 const routes = signal<readonly Route[]>([]);
 const volumesWithLosses = signal<readonly Volume[]>([]);
@@ -57,7 +62,9 @@ function ProblemList() {
             <a href={problem.href}>
               <Status tone={problem.tone} />
               <strong>{problem.title}</strong>
-              <span class="reason">{problem.reason}</span>
+              <span class="reason" title={problem.reason}>
+                {summarizeError(problem.reason)}
+              </span>
             </a>
           </li>
         ))}
@@ -98,8 +105,28 @@ function ClusterCounts() {
   );
 }
 
+function StacksAndDeploys() {
+  return (
+    <div class="overview-stacks">
+      <section aria-label="Stacks">
+        <div class="section-header">
+          <h2>Stacks</h2>
+          {stacks.value.size > MAX_STACKS && <a href={pageUrl("stacks")}>Show all {stacks.value.size}</a>}
+        </div>
+        <StackTable limit={MAX_STACKS} />
+      </section>
+      <section aria-label="Recent deploys">
+        <div class="section-header">
+          <h2>Recent deploys</h2>
+        </div>
+        <RecentDeploys />
+      </section>
+    </div>
+  );
+}
+
 export default function Overview(_: PageProps) {
-  if (connection.value.state === "waiting") return <PageHeader title="Overview" />;
+  if (connection.value.state === "waiting") return <LoadingPage title="Overview" />;
   const cards = nodeCards.value;
   const maxTasks = Math.max(...cards.map((card) => card.tasks.length));
   return (
@@ -107,6 +134,10 @@ export default function Overview(_: PageProps) {
       <PageHeader title="Overview" note={<ClusterCounts />} />
       <ProblemList />
       <ConvergingServices />
+      {stacks.value.size > 0 && <StacksAndDeploys />}
+      <div class="section-header">
+        <h2>Nodes</h2>
+      </div>
       <section class="overview-nodes" aria-label="Nodes with their tasks">
         {cards.map((card) => (
           <NodeCard key={card.node?.id ?? ""} {...card} columns={maxTasks > 80 ? 32 : maxTasks > 24 ? 16 : 12} />

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { serviceHealth } from "../health";
+import { serviceHealth, taskHealth } from "../health";
 import type { Node, Service, Task } from "../state";
 import type { Route } from "../domains/routes";
 import { findProblems } from "./problems";
@@ -73,6 +73,18 @@ test("a crash-looping service is listed, and old failures are ignored", () => {
   expect(describeProblems([node("one")], [service("bad", "well", 1, 1), service("old", "well", 1, 1)], tasks)).toEqual([
     "bad keeps failing: exit 1 (3 times in the last 10 minutes)",
   ]);
+});
+
+test("failures of an earlier version are ignored", () => {
+  const tasks = [1, 2, 3].map(() => task("web", 1, "failed", { error: "SyntaxError", version: 1 }));
+  const web = service("web", "well", 1, 1);
+  expect(describeProblems([], [{ ...web, version: 1 }], tasks)).toHaveLength(1);
+  expect(describeProblems([], [{ ...web, version: 2 }], tasks)).toEqual([]);
+});
+
+test("a task that waits to restart after a crash is not shown as ready", () => {
+  const error = "task: non-zero exit (1); retrying at 10:00:00 UTC";
+  expect(taskHealth(task("web", 1, "ready", { error }))).toMatchObject({ tone: "warn", label: "restarting" });
 });
 
 test("health is computed from tasks if the manager reports none", () => {

@@ -42,8 +42,8 @@ function nodeProblem(node: Node): RankedProblem | undefined {
 }
 
 /**
- * Returns a service's problem, if any. `failed` holds its recently failed tasks, so that a crash-looping service stays
- * listed while it briefly runs between failures.
+ * Returns a service's problem, if any. `failed` holds the recently failed tasks of its current version, so that a crash-looping
+ * service stays listed while it briefly runs between failures.
  */
 function serviceProblem(service: Service, health: ServiceHealth, failed: readonly Task[]): RankedProblem | undefined {
   const { tone, label, reason, running, desired } = health;
@@ -110,7 +110,7 @@ export function findProblems(
   for (const service of services) {
     const state = health.get(service.id);
     const failedRecently = (task: Task): boolean =>
-      FAILED_STATES.has(task.state) && task.since > now - RECENT_FAILURE_SECONDS;
+      FAILED_STATES.has(task.state) && task.version === service.version && task.since > now - RECENT_FAILURE_SECONDS;
     if (state) problems.push(serviceProblem(service, state, tasks.get(service.id)?.filter(failedRecently) ?? []));
   }
   return problems

@@ -30,6 +30,8 @@ export interface ContainerReferences {
 export type ResourceKind = "volumes" | "networks" | "secrets" | "configs";
 
 export const STACK_LABEL = "com.docker.stack.namespace"; // label that names the owning stack
+const SERVICE_ID_LABEL = "com.docker.swarm.service.id";
+const SERVICE_NAME_LABEL = "com.docker.swarm.service.name";
 const TASK_ID_LABEL = "com.docker.swarm.task.id";
 
 /** Returns whether a container is standalone. Task containers are attributed to their services. */
@@ -38,6 +40,13 @@ export const isStandalone = ({ Labels }: { Labels?: Record<string, string> }): b
 
 export const containerName = ({ Names, Id }: { Names: string[]; Id: string }): string =>
   Names[0]?.replace(/^\//, "") ?? Id.slice(0, 12);
+
+function containerConsumer(container: ContainerReferences): Consumer {
+  const { [SERVICE_ID_LABEL]: id, [SERVICE_NAME_LABEL]: name } = container.Labels ?? {};
+  return id && name
+    ? { name, href: pageUrl("services", id) }
+    : { name: containerName(container), href: pageUrl("containers", container.Id) };
+}
 
 function usedByContainer({ Mounts, NetworkSettings }: ContainerReferences, kind: ResourceKind): (string | undefined)[] {
   if (kind === "volumes") return (Mounts ?? []).map(({ Name }) => Name);
@@ -52,13 +61,14 @@ export function findConsumers(
 ): ReadonlyMap<string, Consumer[]> {
   const consumers = new Map<string, Consumer[]>();
   const add = (used: (string | undefined)[], consumer: Consumer): void => {
-    for (const key of new Set(used)) if (key) consumers.set(key, [...(consumers.get(key) ?? []), consumer]);
+    for (const key of used.filter((key) => key !== undefined)) {
+      const known = consumers.get(key) ?? [];
+      if (!known.some(({ href }) => href === consumer.href)) consumers.set(key, [...known, consumer]);
+    }
   };
   for (const reference of references) add([reference.Resource], referenceConsumer(reference));
-  for (const container of containers.filter(isStandalone))
-    add(usedByContainer(container, kind), {
-      name: containerName(container),
-      href: pageUrl("containers", container.Id),
-    });
+  // No spec names an anonymous volume, so only its container shows which service uses it.
+  for (const container of kind === "volumes" ? containers : containers.filter(isStandalone))
+    add(usedByContainer(container, kind), containerConsumer(container));
   return consumers;
 }

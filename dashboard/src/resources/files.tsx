@@ -58,7 +58,7 @@ export function StoredFileList({ kind }: { kind: "secrets" | "configs" }) {
           ...(kind === "configs" ? [contentColumn] : []),
           {
             title: "Created",
-            width: "84px",
+            width: "108px",
             minViewport: "half",
             sortKey: ({ created }) => -created,
             cell: ({ created }) => <RelativeTime at={created} />,

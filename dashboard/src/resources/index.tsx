@@ -6,6 +6,7 @@ import { canCall } from "../session";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
 import { SearchField, matchesSearch, searchText } from "../ui/search-field";
+import { Loading } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { useEvents, useFetch } from "../ui/data-hooks";
 import { compareNames } from "../ui/order";
@@ -53,7 +54,7 @@ export function ResourceList<T extends Resource>({
   removalWarning,
   renderCreateDialog,
 }: Props<T>) {
-  const [references, , reloadReferences] = useFetch<Reference[]>(referencesPath(singular));
+  const [references, referencesError, reloadReferences] = useFetch<Reference[]>(referencesPath(singular));
   const [containers, , reloadContainers] = useFetch<ContainerReferences[]>("/containers/json?all=1");
   const [creating, setCreating] = useState(false);
   const consumers = useMemo(
@@ -97,7 +98,7 @@ export function ResourceList<T extends Resource>({
     cell: (resource) =>
       !resource.isProtected &&
       consumersOf(consumers, resource.id).every(({ isIdle }) => isIdle) && (
-        <button class="small" aria-label={`Remove ${resource.name}`} onClick={() => void remove(resource)}>
+        <button class="small destructive" aria-label={`Remove ${resource.name}`} onClick={() => void remove(resource)}>
           Remove
         </button>
       ),
@@ -116,15 +117,15 @@ export function ResourceList<T extends Resource>({
         <EmptyState title={`Failed to load ${kind}`}>{error}</EmptyState>
       ) : resources && !resources.length ? (
         <EmptyState title={`No ${kind} yet`} />
+      ) : !resources || !(references || referencesError) ? (
+        <Loading />
       ) : (
-        resources && (
-          <Table
-            label={title}
-            rows={rows}
-            rowKey={({ id }) => id}
-            columns={removable ? [...allColumns, removeColumn] : allColumns}
-          />
-        )
+        <Table
+          label={title}
+          rows={rows}
+          rowKey={({ id }) => id}
+          columns={removable ? [...allColumns, removeColumn] : allColumns}
+        />
       )}
       {creating &&
         renderCreateDialog?.(() => {

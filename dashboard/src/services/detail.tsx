@@ -9,7 +9,7 @@ import { EmptyState } from "../ui/empty-state";
 import { PropertyList } from "../ui/property-list";
 import { PageHeader } from "../ui/page-header";
 import { Status } from "../ui/status";
-import { Notice } from "../ui/notice";
+import { ReasonNotice } from "../ui/notice";
 import { RelativeTime, AbsoluteTime } from "../ui/time";
 import { runWithToast } from "../ui/toast";
 import { TaskCharts, WebCharts } from "../usage/charts";
@@ -63,7 +63,9 @@ function Actions({ service, running }: { service: Service; running: number }) {
       <button onClick={() => setOpen("update")}>Update</button>
       <button onClick={() => setOpen("back")}>Roll back</button>
       <button onClick={() => void restart(service)}>Restart</button>
-      <button onClick={() => void remove(service)}>Remove</button>
+      <button class="destructive" onClick={() => void remove(service)}>
+        Remove
+      </button>
       {View && <View service={service} running={running} onClose={() => setOpen(null)} />}
     </>
   );
@@ -104,12 +106,12 @@ export function ServiceDetail({ service }: { service: Service }) {
       >
         <Actions service={service} running={state.running} />
       </PageHeader>
-      {state.reason && <Notice tone={state.tone}>{state.reason}</Notice>}
+      {state.reason && <ReasonNotice tone={state.tone} reason={state.reason} />}
       <PropertyList
         items={[
           ["Image", <span class="mono">{stripDigest(service.image)}</span>],
           ["Stack", service.stack && <a href={pageUrl("stacks", service.stack)}>{service.stack}</a>],
-          ["Endpoints", !!(service.urls?.length || service.ports.length) && <ServiceEndpoints service={service} />],
+          ["Endpoints", !!(service.urls?.length || service.ports.length) && <ServiceEndpoints services={[service]} />],
           ["Mode", service.mode],
           ["Autoscaling", service.follows],
           ["Next run", !!service.next && !service.stopped && <AbsoluteTime time={service.next} />],

@@ -3,6 +3,7 @@ import type { PageProps } from "../pages";
 import { pageUrl } from "../router";
 import { EmptyState } from "../ui/empty-state";
 import { SearchField, searchText } from "../ui/search-field";
+import { LoadingPage } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { formatCount } from "../ui/units";
 import { ServiceDetail } from "./detail";
@@ -10,7 +11,7 @@ import { ServiceTable } from "./list";
 import "./services.css";
 
 export default function Services({ segments: [id] }: PageProps) {
-  if (connection.value.state === "waiting") return <PageHeader title="Services" />;
+  if (connection.value.state === "waiting") return <LoadingPage title="Services" />;
   const service = id === undefined ? undefined : services.value.get(id);
   if (service) return <ServiceDetail key={service.id} service={service} />;
   return (

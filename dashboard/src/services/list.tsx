@@ -6,7 +6,7 @@ import { StatusWithReason } from "../ui/status";
 import { TONE_RANK, compareNames } from "../ui/order";
 import { Table } from "../ui/table";
 import { RelativeTime } from "../ui/time";
-import { stripDigest } from "./fields";
+import { shortImageName } from "../ui/names";
 import { ServiceEndpoints } from "./endpoints";
 
 /** Renders a table of services, unhealthy ones first. */
@@ -23,7 +23,7 @@ export function ServiceTable({ services, search = "" }: { services: readonly Ser
       columns={[
         {
           title: "Service",
-          width: "26%",
+          width: "17%",
           sortKey: (service) => service.name,
           cell: (service) => <a href={pageUrl("services", service.id)}>{service.name}</a>,
         },
@@ -34,27 +34,27 @@ export function ServiceTable({ services, search = "" }: { services: readonly Ser
         },
         {
           title: "Tasks",
-          width: "76px",
+          width: "64px",
           numeric: true,
           sortKey: (service) => healthOf(service).desired,
           cell: (service) => `${healthOf(service).running}/${healthOf(service).desired}`,
         },
         {
           title: "Image",
-          width: "20%",
+          width: "19%",
           minViewport: "wide",
           sortKey: (service) => service.image,
-          cell: (service) => <span title={service.image}>{stripDigest(service.image)}</span>,
+          cell: (service) => <span title={service.image}>{shortImageName(service.image)}</span>,
         },
         {
           title: "Endpoints",
-          width: "16%",
+          width: "21%",
           minViewport: "wide",
-          cell: (service) => <ServiceEndpoints service={service} />,
+          cell: (service) => <ServiceEndpoints services={[service]} />,
         },
         {
           title: "Updated",
-          width: "84px",
+          width: "108px",
           minViewport: "wide",
           sortKey: (service) => -service.updated,
           cell: (service) => <RelativeTime at={service.updated} />,

@@ -60,7 +60,7 @@ export function JobRuns({ service }: { service: Service }) {
             },
             {
               title: "Started",
-              width: "84px",
+              width: "108px",
               cell: (run) => startTime(run) > 0 && <RelativeTime at={startTime(run)} />,
             },
           ]}

@@ -69,8 +69,8 @@ export function Timeline({ tasks }: { tasks: readonly Task[] }) {
             cell: ({ newest }) => nodeOf(newest) && <a href={pageUrl("nodes", newest.node)}>{nodeOf(newest)?.name}</a>,
           },
           {
-            title: "Since",
-            width: "64px",
+            title: "Changed",
+            width: "108px",
             minViewport: "wide",
             cell: ({ newest }) => <RelativeTime at={newest.since} />,
           },

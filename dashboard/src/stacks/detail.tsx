@@ -1,5 +1,5 @@
-import { useEffect, useState } from "preact/hooks";
-import { getJson, sendJson } from "../api";
+import { useState } from "preact/hooks";
+import { sendJson } from "../api";
 import { healthByService, services } from "../live";
 import { navigate, pageUrl } from "../router";
 import { ServiceTable } from "../services/list";
@@ -12,23 +12,9 @@ import { PageHeader } from "../ui/page-header";
 import { RelativeTime } from "../ui/time";
 import { runWithToast } from "../ui/toast";
 import { formatCount } from "../ui/units";
+import { type Revision, type StackDetails, stackPath, useStackDetails } from "./history";
+import { RevisionItem } from "./revision-item";
 import { RollbackDialog } from "./rollback";
-
-interface Revision {
-  Number: number;
-  By: string;
-  At: string;
-  Note?: string;
-}
-
-interface StackDetails {
-  Revisions: Revision[];
-  Follow?: { URL: string; Branch?: string };
-  Commit?: string;
-  Trouble?: string;
-}
-
-const stackPath = (name: string): string => `/shoal/v1/cluster/stacks/${encodeURIComponent(name)}`;
 
 async function remove(name: string, serviceCount: number): Promise<void> {
   const text = `This removes ${formatCount(serviceCount, "service")} and the stack's networks, secrets and configs that nothing else uses. Volumes are kept.`;
@@ -37,46 +23,40 @@ async function remove(name: string, serviceCount: number): Promise<void> {
 }
 
 function Revisions({ stack, details }: { stack: Stack; details: StackDetails }) {
-  const [rollbackTarget, setRollbackTarget] = useState<number | null>(null);
+  const [rollbackTarget, setRollbackTarget] = useState<Revision | null>(null);
   return (
     <section>
       <div class="section-header">
         <h2>Revisions</h2>
       </div>
-      <ul class="stacks-revisions">
-        {[...details.Revisions]
-          .sort((a, b) => b.Number - a.Number)
-          .map(({ Number: number, By, At, Note }) => (
-            <li key={number}>
-              <strong>{number}</strong>
-              <span>
-                <RelativeTime at={Date.parse(At) / 1000} /> {By && `by ${By}`} <span class="hint">{Note}</span>
-              </span>
-              {number === stack.revision && <span class="hint">current</span>}
-              {number !== stack.revision && canManage(stack.name) && (
-                <button onClick={() => setRollbackTarget(number)}>Roll back</button>
-              )}
-            </li>
-          ))}
+      <ul aria-label="Revisions">
+        {details.Revisions.toReversed().map((revision) => (
+          <RevisionItem key={revision.Number} revision={revision} title={`Revision ${revision.Number}`}>
+            {revision.Number === stack.revision ? (
+              <span class="hint">current</span>
+            ) : (
+              canManage(stack.name) && (
+                <button
+                  class={revision.Status === "failed" ? "small quiet" : "small"}
+                  onClick={() => setRollbackTarget(revision)}
+                >
+                  {revision.Status === "failed" ? "Retry" : "Roll back"}
+                </button>
+              )
+            )}
+          </RevisionItem>
+        ))}
       </ul>
       {rollbackTarget !== null && (
-        <RollbackDialog
-          path={stackPath(stack.name)}
-          name={stack.name}
-          revision={rollbackTarget}
-          onClose={() => setRollbackTarget(null)}
-        />
+        <RollbackDialog name={stack.name} target={rollbackTarget} onClose={() => setRollbackTarget(null)} />
       )}
     </section>
   );
 }
 
 export function StackDetail({ stack }: { stack: Stack }) {
-  const [details, setDetails] = useState<StackDetails | null>(null);
-  const [error, setError] = useState("");
-  useEffect(() => {
-    getJson<StackDetails>(stackPath(stack.name)).then(setDetails, (error: Error) => setError(error.message));
-  }, [stack.name, stack.revision]);
+  const [loaded, error] = useStackDetails([stack.name]);
+  const details = loaded?.[0];
   const members = [...services.value.values()].filter((service) => service.stack === stack.name);
   const running = members.reduce((sum, service) => sum + (healthByService.value.get(service.id)?.running ?? 0), 0);
   return (
@@ -98,7 +78,9 @@ export function StackDetail({ stack }: { stack: Stack }) {
             <a class="button" href={pageUrl("deploy", { stack: stack.name })}>
               Deploy
             </a>
-            <button onClick={() => void remove(stack.name, members.length)}>Remove</button>
+            <button class="destructive" onClick={() => void remove(stack.name, members.length)}>
+              Remove
+            </button>
           </>
         )}
       </PageHeader>

@@ -3,18 +3,21 @@ import { sendJson } from "../api";
 import { PlanView } from "../deploy/plan";
 import type { Plan } from "../deploy/steps";
 import { Dialog } from "../ui/dialog";
+import { summarizeError } from "../ui/errors";
 import { Form } from "../ui/form";
+import { Notice } from "../ui/notice";
 import { toast } from "../ui/toast";
+import { type Revision, stackPath } from "./history";
 
 interface Props {
-  path: string;
   name: string;
-  revision: number;
+  target: Revision;
   onClose: () => void;
 }
 
 /** Previews and performs a rollback to an earlier revision. */
-export function RollbackDialog({ path, name, revision, onClose }: Props) {
+export function RollbackDialog({ name, target, onClose }: Props) {
+  const [path, revision] = [stackPath(name), target.Number];
   const [plan, setPlan] = useState<Plan | null>(null);
   const [error, setError] = useState("");
   useEffect(() => {
@@ -30,6 +33,9 @@ export function RollbackDialog({ path, name, revision, onClose }: Props) {
   return (
     <Dialog wide title={`Roll back ${name} to revision ${revision}`} onClose={onClose}>
       <Form action="Roll back" canSubmit={Boolean(plan?.Changed)} submit={submit} onCancel={onClose}>
+        {target.Status === "failed" && (
+          <Notice tone="warn">This revision failed when it was deployed. {summarizeError(target.Message ?? "")}</Notice>
+        )}
         {error ? (
           <p class="error-text">{error}</p>
         ) : plan ? (

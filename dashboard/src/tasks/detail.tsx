@@ -7,7 +7,7 @@ import { PropertyList } from "../ui/property-list";
 import { PageHeader } from "../ui/page-header";
 import { Status } from "../ui/status";
 import { taskName } from "../ui/names";
-import { Notice } from "../ui/notice";
+import { ReasonNotice } from "../ui/notice";
 import { RelativeTime } from "../ui/time";
 import { TaskCharts } from "../usage/charts";
 import { TaskTable } from "./list";
@@ -43,11 +43,11 @@ export function TaskDetail({ task }: { task: Task }) {
           </a>
         )}
       </PageHeader>
-      {reason && <Notice tone={tone}>{reason}</Notice>}
+      {reason && <ReasonNotice tone={tone} reason={reason} />}
       <PropertyList
         items={[
           ["Node", node && <a href={pageUrl("nodes", node.id)}>{node.name}</a>],
-          ["Time in state", <RelativeTime at={task.since} />],
+          ["State changed", <RelativeTime at={task.since} />],
           ["Created", <RelativeTime at={task.created} />],
           ["ID", <span class="mono">{task.id}</span>],
           ["Container", task.container && <span class="mono">{task.container.slice(0, 12)}</span>],

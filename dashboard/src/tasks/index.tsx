@@ -5,6 +5,7 @@ import type { Task } from "../state";
 import { SegmentedControl } from "../ui/segmented-control";
 import { EmptyState } from "../ui/empty-state";
 import { SearchField, searchText } from "../ui/search-field";
+import { LoadingPage } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { formatCount } from "../ui/units";
 import { TaskDetail } from "./detail";
@@ -24,7 +25,7 @@ const FILTERS: Record<string, { title: string; tasks: () => Task[] }> = {
 };
 
 export default function Tasks({ segments: [id], query }: PageProps) {
-  if (connection.value.state === "waiting") return <PageHeader title="Tasks" />;
+  if (connection.value.state === "waiting") return <LoadingPage title="Tasks" />;
   const task = id === undefined ? undefined : tasks.value.get(id);
   if (task) return <TaskDetail key={task.id} task={task} />;
   const selected = query.get("state") ?? "";

@@ -57,8 +57,8 @@ export function TaskTable({ tasks, search = "" }: { tasks: readonly Task[]; sear
           cell: ({ task, node }) => node && <a href={pageUrl("nodes", task.node)}>{node}</a>,
         },
         {
-          title: "Since",
-          width: "72px",
+          title: "Changed",
+          width: "108px",
           numeric: true,
           minViewport: "half",
           sortKey: ({ task }) => -task.since,

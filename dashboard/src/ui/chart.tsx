@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import { formatDuration, now } from "./time";
+import { formatAge } from "./time";
 
 export interface Point {
   at: number; // Unix seconds
@@ -47,11 +47,7 @@ export function Chart({ title, points, format, limit, minScale }: Props) {
         <span>{title}</span>
         <strong>{text}</strong>
         <span class="hint">
-          {hovered !== null && selected?.at
-            ? `${formatDuration(now.value - selected.at)} ago`
-            : limit
-              ? `of ${format(limit)}`
-              : ""}
+          {hovered !== null && selected?.at ? formatAge(selected.at) : limit ? `of ${format(limit)}` : ""}
         </span>
       </figcaption>
       <svg

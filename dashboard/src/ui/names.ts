@@ -6,3 +6,6 @@ export function taskName(task: Task, services: ReadonlyMap<string, Service>, nod
   if (task.slot) return `${service}.${task.slot}`;
   return `${service}@${nodes.get(task.node)?.name ?? (task.node || "no node")}`;
 }
+
+/** Returns an image's name and tag, without the registry and the digest. */
+export const shortImageName = (image: string): string => image.replace(/@.*/, "").replace(/^[^/]*[.:][^/]*\//, "");

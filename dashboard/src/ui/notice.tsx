@@ -1,4 +1,5 @@
 import type { ComponentChildren } from "preact";
+import { parseTaskError } from "./errors";
 import { Status, type Tone } from "./status";
 import { SuggestedFix } from "./suggested-fix";
 
@@ -12,5 +13,18 @@ export function Notice({ tone, fix, children }: { tone: Tone; fix?: string; chil
         {fix && <SuggestedFix step={fix} />}
       </div>
     </div>
+  );
+}
+
+/** Renders the reason for a service's or task's status. For a crash, the last line of output comes first. */
+export function ReasonNotice({ tone, reason }: { tone: Tone; reason: string }) {
+  const { summary, earlierLines } = parseTaskError(reason);
+  return (
+    <Notice tone={tone}>
+      {summary}
+      {earlierLines.length > 0 && (
+        <code class="earlier-output">{["Preceding output:", ...earlierLines].join("\n")}</code>
+      )}
+    </Notice>
   );
 }

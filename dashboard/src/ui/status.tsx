@@ -1,4 +1,5 @@
 import type { ComponentChildren } from "preact";
+import { summarizeError } from "./errors";
 
 /** `good`: healthy. `busy`: in progress. `warn`: needs attention. `bad`: failed. `off`: intentionally not running. */
 export type Tone = "good" | "busy" | "warn" | "bad" | "off";
@@ -24,11 +25,11 @@ export function Status({ tone, children }: { tone: Tone; children?: ComponentChi
   );
 }
 
-/** Renders a status and its reason, clamped to two lines. The tooltip shows the full reason. */
+/** Renders a status and its reason. The tooltip includes all output of a crashed task. */
 export function StatusWithReason({ tone, label, reason }: { tone: Tone; label: string; reason: string }) {
   return (
     <span class="clamped" title={reason}>
-      <Status tone={tone}>{label}</Status> <span class="hint">{reason}</span>
+      <Status tone={tone}>{label}</Status> <span class="hint">{summarizeError(reason)}</span>
     </span>
   );
 }

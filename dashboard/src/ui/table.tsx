@@ -23,9 +23,11 @@ interface Props<T> {
   rows: readonly T[];
   rowKey: (row: T) => string;
   columns: Column<T>[];
+  /** The height of each row in pixels, if the table is virtualized. */
+  rowHeight?: number;
 }
 
-const ROW_HEIGHT = 40; // px; must match --row in styles/tokens.css
+const MAX_WRAPPED_ROWS = 100; // longer tables are virtualized
 const ROW_BATCH = 10; // rows mounted per batch, and rendered beyond both edges so that focus can move there
 
 function sortRows<T>(
@@ -42,9 +44,10 @@ function sortRows<T>(
 }
 
 /**
- * Renders a virtualized table: only visible rows are mounted, so 10,000 are as fast as 10. Rows have a fixed height.
+ * Renders a table. In a short one, cells wrap to show all their text. A long one is virtualized: rows have a fixed height
+ * and only the visible ones are mounted, so 10,000 are as fast as 100.
  */
-export function Table<T>({ label, rows, rowKey, columns }: Props<T>) {
+export function Table<T>({ label, rows, rowKey, columns, rowHeight = 40 }: Props<T>) {
   const body = useRef<HTMLTableSectionElement>(null);
   const [sort, setSort] = useState<{ column: number; descending: boolean } | null>(null);
   const [[from, to], setRange] = useState<[number, number]>([0, 40]);
@@ -55,10 +58,10 @@ export function Table<T>({ label, rows, rowKey, columns }: Props<T>) {
 
   const updateRange = useCallback((): void => {
     const top = body.current?.getBoundingClientRect().top ?? 0;
-    const first = Math.max(0, Math.floor(-top / ROW_HEIGHT / ROW_BATCH - 1) * ROW_BATCH);
-    const last = Math.max(0, Math.ceil((innerHeight - top) / ROW_HEIGHT / ROW_BATCH + 1) * ROW_BATCH);
+    const first = Math.max(0, Math.floor(-top / rowHeight / ROW_BATCH - 1) * ROW_BATCH);
+    const last = Math.max(0, Math.ceil((innerHeight - top) / rowHeight / ROW_BATCH + 1) * ROW_BATCH);
     setRange((old) => (old[0] === first && old[1] === last ? old : [first, last]));
-  }, []);
+  }, [rowHeight]);
   useEffect(updateRange); // content above the table may have grown
   useEffect(() => {
     addEventListener("scroll", updateRange, { capture: true, passive: true });
@@ -67,14 +70,20 @@ export function Table<T>({ label, rows, rowKey, columns }: Props<T>) {
       removeEventListener("scroll", updateRange, { capture: true });
       removeEventListener("resize", updateRange);
     };
-  }, []);
+  }, [updateRange]);
 
-  const start = Math.min(from, list.length);
-  const end = Math.min(Math.max(to, start), list.length);
+  const wraps = list.length <= MAX_WRAPPED_ROWS;
+  const start = wraps ? 0 : Math.min(from, list.length);
+  const end = wraps ? list.length : Math.min(Math.max(to, start), list.length);
   const columnClass = (column: Column<T>): string => `${column.numeric ? "numeric " : ""}${column.minViewport ?? ""}`;
   if (!rows.length) return <EmptyState title="No matches" />;
   return (
-    <table class="table" aria-label={label} aria-rowcount={list.length + 1}>
+    <table
+      class={wraps ? "table wraps" : "table"}
+      style={{ "--row": `${rowHeight}px` }}
+      aria-label={label}
+      aria-rowcount={list.length + 1}
+    >
       <colgroup>
         {columns.map((column) => (
           <col key={column.title} class={columnClass(column)} style={{ "--width": column.width }} />
@@ -105,7 +114,7 @@ export function Table<T>({ label, rows, rowKey, columns }: Props<T>) {
         </tr>
       </thead>
       <tbody ref={body}>
-        {start > 0 && <tr aria-hidden="true" style={{ height: `${start * ROW_HEIGHT}px` }} />}
+        {start > 0 && <tr aria-hidden="true" style={{ height: `${start * rowHeight}px` }} />}
         {list.slice(start, end).map((row, index) => (
           <tr key={rowKey(row)} aria-rowindex={start + index + 2}>
             {columns.map((column) => (
@@ -115,7 +124,7 @@ export function Table<T>({ label, rows, rowKey, columns }: Props<T>) {
             ))}
           </tr>
         ))}
-        {end < list.length && <tr aria-hidden="true" style={{ height: `${(list.length - end) * ROW_HEIGHT}px` }} />}
+        {end < list.length && <tr aria-hidden="true" style={{ height: `${(list.length - end) * rowHeight}px` }} />}
       </tbody>
     </table>
   );

@@ -1,4 +1,5 @@
 import { signal } from "@preact/signals";
+import { formatCount } from "./units";
 
 /** The current time in Unix seconds, updated while the page is visible. */
 export const now = signal(Date.now() / 1000);
@@ -6,16 +7,17 @@ setInterval(() => {
   if (!document.hidden) now.value = Date.now() / 1000;
 }, 5000);
 
-const DURATION_UNITS: [number, string][] = [
-  [86400, "d"],
-  [3600, "h"],
-  [60, "m"],
-];
-
-/** Formats a duration as `5 m`, `3 h` or `12 d`. */
+/** Formats a duration as `40 sec`, `5 min`, `3 hours` or `12 days`. */
 export function formatDuration(seconds: number): string {
-  for (const [size, unit] of DURATION_UNITS) if (seconds >= size) return `${Math.floor(seconds / size)} ${unit}`;
-  return seconds < 10 ? "now" : `${Math.floor(seconds)} s`;
+  if (seconds >= 86400) return formatCount(Math.floor(seconds / 86400), "day");
+  if (seconds >= 3600) return formatCount(Math.floor(seconds / 3600), "hour");
+  return seconds >= 60 ? `${Math.floor(seconds / 60)} min` : `${Math.floor(seconds)} sec`;
+}
+
+/** Formats the age of a Unix timestamp as `5 min ago`. */
+export function formatAge(at: number): string {
+  const seconds = now.value - at;
+  return seconds < 10 ? "just now" : `${formatDuration(seconds)} ago`;
 }
 
 const dateTimeFormat = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
@@ -31,7 +33,7 @@ export function RelativeTime({ at }: { at: number }) {
   const date = new Date(at * 1000);
   return (
     <time dateTime={date.toISOString()} title={dateTimeFormat.format(date)}>
-      {formatDuration(now.value - at)}
+      {formatAge(at)}
     </time>
   );
 }

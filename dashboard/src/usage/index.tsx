@@ -5,6 +5,7 @@ import { Chart } from "../ui/chart";
 import { SegmentedControl } from "../ui/segmented-control";
 import { EmptyState } from "../ui/empty-state";
 import { SearchField, matchesSearch, searchText } from "../ui/search-field";
+import { LoadingPage } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { formatBytes } from "../ui/units";
 import { MIN_SCALE, NodeCharts, formatCores } from "./charts";
@@ -69,7 +70,7 @@ function LiveCharts({ grouping, metric }: { grouping: string; metric: Metric }) 
 }
 
 export default function Usage({ query }: PageProps) {
-  if (connection.value.state === "waiting") return <PageHeader title="Usage" />;
+  if (connection.value.state === "waiting") return <LoadingPage title="Usage" />;
   const allNodes = [...nodes.value.values()];
   const [grouping, days] = [query.get("of") ?? "", query.get("since") ?? ""];
   const metric = query.get("figure") === "memory" ? MEMORY : CPU;

@@ -83,7 +83,9 @@ export function VolumeDetail({ volume, consumers, reload }: Props) {
         )}
         {canCall("POST /shoal/v1/volumes/backup") && <button onClick={() => setOpen("backup")}>Back up</button>}
         {consumers.every(({ isIdle }) => isIdle) && canCall(`DELETE ${VOLUMES_PATH}/{name}`) && (
-          <button onClick={() => void removeAll()}>Remove</button>
+          <button class="destructive" onClick={() => void removeAll()}>
+            Remove
+          </button>
         )}
       </PageHeader>
       {reason && reason !== Losses.at(-1)?.Message && <Notice tone={tone}>{reason}</Notice>}
@@ -134,7 +136,11 @@ function ReplicaTable({ replicas, desired }: { replicas: readonly Replica[]; des
                   <Status tone={Taken ? "good" : "busy"}>{Taken ? "ready" : "syncing"}</Status>
                 ),
             },
-            { title: "Age", width: "90px", cell: ({ Taken }) => Taken && <RelativeTime at={toUnixSeconds(Taken)} /> },
+            {
+              title: "Snapshot",
+              width: "108px",
+              cell: ({ Taken }) => Taken && <RelativeTime at={toUnixSeconds(Taken)} />,
+            },
           ]}
         />
       )}
@@ -176,7 +182,11 @@ function FormerPrimaryData({ volume: { Name: volumeName, Aside = [] }, reload }:
             numeric: true,
             cell: ({ Name, Node }) =>
               canCall(`POST ${VOLUMES_PATH}/{name}/revert`) && (
-                <button class="small" aria-label={`Revert to ${Name}`} onClick={() => void revert(Name, Node)}>
+                <button
+                  class="small destructive"
+                  aria-label={`Revert to ${Name}`}
+                  onClick={() => void revert(Name, Node)}
+                >
                   Revert
                 </button>
               ),
@@ -187,7 +197,11 @@ function FormerPrimaryData({ volume: { Name: volumeName, Aside = [] }, reload }:
             numeric: true,
             cell: ({ Name, Node }) =>
               canCall(`DELETE ${VOLUMES_PATH}/{name}`) && (
-                <button class="small" aria-label={`Remove ${Name}`} onClick={() => void discard(Name, Node)}>
+                <button
+                  class="small destructive"
+                  aria-label={`Remove ${Name}`}
+                  onClick={() => void discard(Name, Node)}
+                >
                   Remove
                 </button>
               ),

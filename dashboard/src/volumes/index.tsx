@@ -5,6 +5,7 @@ import { canCall, session } from "../session";
 import { type ContainerReferences, type Reference, findConsumers, referencesPath } from "../resources/consumers";
 import { EmptyState } from "../ui/empty-state";
 import { SearchField, matchesSearch, searchText } from "../ui/search-field";
+import { Loading } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { useEvents, useFetch } from "../ui/data-hooks";
 import { StatusWithReason } from "../ui/status";
@@ -40,8 +41,10 @@ export default function Volumes({ segments: [name] }: PageProps) {
         <EmptyState title="Failed to load volumes">{error}</EmptyState>
       ) : volumes && !volumes.length ? (
         <EmptyState title="No volumes yet">A volume is created when a task first mounts it.</EmptyState>
+      ) : volumes ? (
+        <VolumeTable volumes={volumes} consumersOf={consumersOf} />
       ) : (
-        volumes && <VolumeTable volumes={volumes} consumersOf={consumersOf} />
+        <Loading />
       )}
       {creating && (
         <CreateVolumeDialog
@@ -134,14 +137,14 @@ function VolumeTable({
         },
         {
           title: "Replicas",
-          width: "88px",
+          width: "128px",
           minViewport: "half",
           sortKey: (volume) => newestSnapshotTime(volume) ?? 0,
           cell: (volume) => <ReplicaSummary volume={volume} />,
         },
         {
           title: "Backup",
-          width: "80px",
+          width: "108px",
           minViewport: "wide",
           sortKey: ({ BackedUp }) => (BackedUp ? toUnixSeconds(BackedUp) : 0),
           cell: ({ BackedUp }) => BackedUp && <RelativeTime at={toUnixSeconds(BackedUp)} />,

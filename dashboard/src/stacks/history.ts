@@ -1,0 +1,46 @@
+/** API types of a stack's revision history, and a hook that keeps it current. */
+import { useEffect, useState } from "preact/hooks";
+import { getJson } from "../api";
+import { healthByService, services, stacks } from "../live";
+
+/** Managers of the previous release omit `Status`, `Message` and `Changes`. */
+export interface Revision {
+  Number: number;
+  By?: string;
+  At: string;
+  Note?: string;
+  Status?: "deploying" | "succeeded" | "failed" | "superseded" | "";
+  Message?: string; // the error, or what the deploy is waiting for
+  Changes?: string[] | null; // null if the preceding revision is no longer retained
+  Contents?: Record<string, string>; // fingerprints, keyed by secrets.NAME or configs.NAME
+}
+
+export interface StackDetails {
+  Name: string;
+  Revisions: Revision[];
+  Follow?: { URL: string; Branch?: string };
+  Commit?: string;
+  Trouble?: string;
+}
+
+export const stackPath = (name: string): string => `/shoal/v1/cluster/stacks/${encodeURIComponent(name)}`;
+
+export const fetchStackDetails = (name: string): Promise<StackDetails> => getJson(`${stackPath(name)}?projects=0`);
+
+/** Fetches the named stacks, and again when one is deployed or its health changes. Returns null until they are loaded. */
+export function useStackDetails(names: readonly string[]): [details: StackDetails[] | null, error: string] {
+  const [result, setResult] = useState<[StackDetails[] | null, string]>([null, ""]);
+  const revisions = names.map((name) => `${name} ${stacks.value.get(name)?.revision}`);
+  const states = [...services.value.values()]
+    .filter(({ stack }) => names.includes(stack))
+    .map(({ id, health }) => `${health?.state} ${healthByService.value.get(id)?.label} ${health?.why}`);
+  useEffect(() => {
+    let isCurrent = true;
+    Promise.all(names.map(fetchStackDetails)).then(
+      (details) => isCurrent && setResult([details, ""]),
+      (error: Error) => isCurrent && setResult(([details]) => [details, error.message]),
+    );
+    return () => void (isCurrent = false);
+  }, [revisions.join(), states.join()]);
+  return result;
+}
