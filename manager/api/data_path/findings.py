@@ -106,16 +106,16 @@ def _mtu_findings(results: DataPathResults, links: Sequence[LinkResult]) -> Iter
             groups[link.receiver].append(link)
     for node_id, group in groups.items():
         worst = min(group, key=lambda link: link.received)
-        report = results.reports[worst.sender]
-        link_mtu = worst.received + (report.encrypted if worst.encrypted else report.plain).overhead
         text = (
             f"the MTU is too large: {'encrypted ' if worst.encrypted else ''}overlay packets of {worst.expected} bytes from "
             f"{_list_nodes(results, [link.sender for link in group])} are lost, while those of {worst.received} bytes arrive"
         )
-        step = (
-            f"set the MTU of the nodes' interfaces to {link_mtu} and reboot them, or recreate the overlay networks, "
-            f"including ingress, with `--opt mtu={worst.received}`"
-        )
+        step = f"recreate the overlay networks, including ingress, with `--opt mtu={worst.received}`"
+        if worst.encrypted:
+            step = f"recreate the encrypted networks with `--opt mtu={worst.received}`"
+        else:
+            link_mtu = worst.received + results.reports[worst.sender].plain.overhead
+            step = f"set the MTU of the nodes' interfaces to {link_mtu} and reboot them, or {step}"
         yield _finding(results, node_id, text, step)
 
 

@@ -140,10 +140,11 @@ def has_address(address: str) -> bool:
         return rtnl.is_address_assigned(sock, ip_address(address))
 
 
-def underlay_mtu(local: str) -> int:
+def underlay_mtu(local: str, *, encrypted: bool) -> int:
     """Return the MTU of the interface that has this address.
 
-    Behind a 1:1 NAT no interface has it. Traffic then crosses the internet, by the default route.
+    Behind a 1:1 NAT no interface has it. Traffic then crosses the internet, by the default route. `encrypted` networks ignore
+    that route's MTU, as in earlier releases: containers that survive an upgrade would lose large packets if the tunnel shrank.
     """
     address = ip_address(local)
     with NetlinkSocket() as sock:
@@ -151,7 +152,7 @@ def underlay_mtu(local: str) -> int:
         if owners := [mtus[index] for index, ip in rtnl.list_addresses(sock) if ip == address and index in mtus]:
             return owners[0]
         uplinks = [index for index, gateway in rtnl.default_routes(sock) if gateway.version == address.version]
-    return min(_INTERNET_MTU, mtus.get(uplinks[0], _INTERNET_MTU)) if uplinks else _INTERNET_MTU
+    return min(_INTERNET_MTU, mtus.get(uplinks[0], _INTERNET_MTU)) if uplinks and not encrypted else _INTERNET_MTU
 
 
 def set_sysctl(name: str, value: str) -> None:

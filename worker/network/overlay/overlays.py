@@ -106,7 +106,7 @@ class OverlayTunnels:
         user_mtu = configured_mtu(network.model.spec.options)
         if not network.cluster or not local or (user_mtu and not network.encrypted):
             return network.options.mtu
-        underlay = await self._threads.run(partial(links.underlay_mtu, local))
+        underlay = await self._threads.run(partial(links.underlay_mtu, local, encrypted=network.encrypted))
         max_mtu = overlay_mtu(underlay, ip_address(local).version, encrypted=network.encrypted)
         return min(max_mtu, network.options.mtu) if user_mtu else max_mtu
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from ipaddress import ip_address
+
+from msgspec.structs import replace
 
 from common.errors import Unavailable
 from common.net.connect import try_connect
@@ -27,10 +29,9 @@ _COMMON_LINK_MTUS = (1500, 1492, 1460, 1450, 1420, 1400, 1350, 1280, 1200, 1000,
 
 @dataclass(eq=False)
 class _OpenTest:
-    """Holds a test's devices. The one for encrypted networks exists only if a peer shares such a network."""
+    """Holds a test's devices by VNI. The one for encrypted networks exists only if a peer shares such a network."""
 
-    plain: ProbeDevice | None = None
-    encrypted: ProbeDevice | None = None
+    devices: dict[int, ProbeDevice] = field(default_factory=dict)
     expiry: asyncio.TimerHandle | None = None
 
 
@@ -62,8 +63,10 @@ class DataPathProber:
             test = self._open_test(probe.vni)
             link = self._wireguard.device_index
             addresses = self._overlays.wireguard_addresses({peer.node_id for peer in probe.peers}) if link else {}
-            exchange = partial(_exchange_packets, test, probe, self._local_node(), link, addresses, connect_errors)
-            return await self._threads.run(exchange)
+            report = await self._threads.run(
+                partial(_exchange_packets, test, probe, self._local_node(), link, addresses)
+            )
+        return replace(report, connect_errors=connect_errors)
 
     def close(self) -> None:
         for vni in [*self._tests]:
@@ -82,7 +85,7 @@ class DataPathProber:
         test = self._tests.pop(vni, _OpenTest())
         if test.expiry:
             test.expiry.cancel()
-        for device in filter(None, (test.plain, test.encrypted)):
+        for device in test.devices.values():
             device.close()
 
 
@@ -91,31 +94,27 @@ def _exchange_packets(
     probe: DataPathProbe,
     node: LocalNodeInfo,
     wireguard_index: int,
-    wireguard_addresses: Mapping[str, str],
-    connect_errors: dict[str, str],
+    tunnel_addresses: Mapping[str, str],
 ) -> DataPathReport:
-    version = ip_address(node.data_path).version
-    link_mtu = links.underlay_mtu(node.data_path)
-    plain_mtu, encrypted_mtu = (overlay_mtu(link_mtu, version, encrypted=kind) for kind in (False, True))
-    if test.plain is None:
-        source = tunnels.select_source_address(node.data_path)
-        test.plain = ProbeDevice(vni=probe.vni, port=probe.port, mtu=plain_mtu, local=source)
-    if test.encrypted is None and wireguard_addresses:
-        test.encrypted = ProbeDevice(vni=probe.vni + 1, port=probe.port, mtu=encrypted_mtu, link=wireguard_index)
+    """Send and receive on each device, creating it in the first round. This blocks."""
 
-    def exchange(device: ProbeDevice | None, mtu: int, targets: Iterable[tuple[str, int]]) -> TunnelReport:
-        if device is None:
-            return TunnelReport()
+    def exchange(targets: Iterable[tuple[str, int]], *, encrypted: bool) -> TunnelReport:
+        link_mtu = links.underlay_mtu(node.data_path, encrypted=encrypted)
+        mtu = overlay_mtu(link_mtu, ip_address(node.data_path).version, encrypted=encrypted)
+        vni = probe.vni + 1 if encrypted else probe.vni
+        if vni not in test.devices:
+            local, link = ("", wireguard_index) if encrypted else (tunnels.select_source_address(node.data_path), 0)
+            test.devices[vni] = ProbeDevice(vni=vni, port=probe.port, mtu=mtu, local=local, link=link)
         for host, size in targets:
-            device.send(node.node_id, host, packet_sizes(size, link_mtu - mtu))
-        received = device.read_received({peer.node_id for peer in probe.peers})
+            test.devices[vni].send(node.node_id, host, packet_sizes(size, link_mtu - mtu))
+        received = test.devices[vni].read_received({peer.node_id for peer in probe.peers})
         return TunnelReport(mtu=mtu, overhead=link_mtu - mtu, received=received)
 
+    encrypted_targets = _encrypted_targets(probe.peers, tunnel_addresses)
     return DataPathReport(
-        plain=exchange(test.plain, plain_mtu, _plain_targets(probe.peers)),
-        encrypted=exchange(test.encrypted, encrypted_mtu, _encrypted_targets(probe.peers, wireguard_addresses)),
-        encrypted_peers=[*wireguard_addresses],
-        connect_errors=connect_errors,
+        plain=exchange(_plain_targets(probe.peers), encrypted=False),
+        encrypted=exchange(encrypted_targets, encrypted=True) if tunnel_addresses else TunnelReport(),
+        encrypted_peers=[*tunnel_addresses],
         has_data_path_address=links.has_address(node.data_path),
         has_source_address=not probe.source_address or links.has_address(probe.source_address),
     )

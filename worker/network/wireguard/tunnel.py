@@ -151,7 +151,7 @@ class WireGuardTunnel:
     async def _update_mtu(self) -> None:
         local = self._local_node().data_path
         if local != self._local_address:
-            underlay = await self._threads.run(partial(links.underlay_mtu, local))
+            underlay = await self._threads.run(partial(links.underlay_mtu, local, encrypted=True))
             self._mtu, self._local_address = device.mtu_for_underlay(underlay, ip_address(local).version), local
 
     async def _sync_device(self, remotes: dict[str, WireGuardPeer]) -> None:
