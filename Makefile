@@ -18,7 +18,7 @@ SEPARATE_SUITES := alerts ansible dashboard distributions node s3 traefik vms wh
 
 .PHONY: setup update-constraints demo demo-single dashboard lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-integration test-dashboard test-wheel test-vm-smoke
-.PHONY: test-release test-alerts test-ansible test-databases test-debian test-haproxy test-node test-platforms test-s3 test-traefik test-vms
+.PHONY: test-release test-alerts test-ansible test-compose test-databases test-debian test-haproxy test-node test-platforms test-s3 test-traefik test-vms
 # The targets share .venv, apt and the processors.
 .NOTPARALLEL:
 
@@ -61,7 +61,7 @@ test-all: test test-remainder
 test-remainder: test-integration test-dashboard test-wheel test-vm-smoke
 
 # Run before a release, in addition to test-all.
-test-release: test-platforms test-node test-ansible test-alerts test-debian test-haproxy test-databases test-s3 test-traefik test-vms
+test-release: test-platforms test-compose test-node test-ansible test-alerts test-debian test-haproxy test-databases test-s3 test-traefik test-vms
 
 # Compiles changed tests once, half of them on each processor. Otherwise every xdist worker would compile all of them.
 COMPILED := .venv/compiled
@@ -112,6 +112,11 @@ test-platforms: setup
 
 test-traefik: setup
 	$(PYTEST) tests/traefik
+
+# Compares `shoal up` with the newest Docker Compose instead of Debian's.
+test-compose: setup
+	program=$$($(PY) -m tests.harness.conda docker-compose docker-compose) && "$$program" version && \
+	    COMPOSE_PROGRAM=$$program $(PYTEST) tests/integration/test_compose_parity.py
 
 test-debian:
 	@packaging/setup vms

@@ -167,7 +167,7 @@ def _list_entry_json(view: StoreView, service: Service, *, status: bool) -> dict
     )
     if status:
         health = assess_health(view, service)
-        raw["Health"] = {name.capitalize(): value for name, value in serializers.to_json(health).items()}
+        raw["Health"] = {name.title().replace("_", ""): value for name, value in serializers.to_json(health).items()}
         raw["ServiceStatus"] = _task_counts(view, service, health)
     return raw
 

@@ -18,6 +18,8 @@ from tests.harness.plugins import PLUGINS
 from tests.harness.services import fetch_index_page
 
 NAME = "shop"
+# `make test-compose` sets the variable to compare with the newest Docker Compose instead of Debian's plugin.
+COMPOSE_COMMAND = [program] if (program := os.environ.get("COMPOSE_PROGRAM")) else ["docker", "compose"]
 _LABELS = ("com.docker.compose.service", "com.docker.swarm.service.name")
 
 
@@ -32,8 +34,8 @@ class ProjectRunner:
             path.write_text(content)
             path.chmod(0o755 if content.startswith("#!") else 0o644)
 
-    def run(self, *args: str) -> str:
-        """Run a command and return its output. Raises AssertionError if it fails."""
+    def run(self, *args: str, fails: bool = False) -> str:
+        """Run a command and return its output. Raises AssertionError unless its exit code agrees with `fails`."""
         env = {
             **os.environ,
             "DOCKER_HOST": self.shoald.url,
@@ -44,7 +46,7 @@ class ProjectRunner:
             [*self._command, *args],
             capture_output=True, text=True, cwd=self.directory, env={**env, "FROM_SHELL": "shell"}, check=False, timeout=120,
         )  # fmt: skip
-        assert result.returncode == 0, result.stdout + result.stderr
+        assert bool(result.returncode) == fails, result.stdout + result.stderr
         return result.stdout + result.stderr
 
     def containers(self) -> dict[str, list[dict[str, Any]]]:
@@ -68,9 +70,13 @@ class ProjectRunner:
 
 class ComposeComparison:
     def __init__(self, compose: Daemon, shoal: Daemon, folder: Path, files: Mapping[str, str]) -> None:
-        self.compose = ProjectRunner(compose, folder / "compose", files, "docker", "compose")
+        self.compose = ProjectRunner(compose, folder / "compose", files, *COMPOSE_COMMAND)
         self.shoal = ProjectRunner(shoal, folder / "shoal", files, sys.executable, "-m", "shoal")
 
-    def run(self, *args: str) -> None:
+    @property
+    def sides(self) -> tuple[ProjectRunner, ProjectRunner]:
+        return self.compose, self.shoal
+
+    def run(self, *args: str, fails: bool = False) -> None:
         with ThreadPoolExecutor() as pool:
-            list(pool.map(lambda side: side.run(*args), (self.compose, self.shoal)))
+            list(pool.map(lambda side: side.run(*args, fails=fails), self.sides))

@@ -192,6 +192,40 @@ def test_one_off_command_survives_a_deploy_but_not_its_client(shop: Project) -> 
     until(lambda: service_names(shop) == {"shop_web", "shop_db"}, "its job is removed")
 
 
+def test_one_off_command_is_stopped_and_not_repeated_after_a_daemon_crash(shop: Project) -> None:
+    script = "echo ran >>/data/runs; echo started; exec sleep 100000"
+    command = ("compose", "run", "--no-deps", "--name", "shop_task", "web", "sh", "-c", script)
+    with shop.spawn(*command) as client:
+        try:
+            assert client.stdout.readline() == "started\n"
+            assert shop.host.call_api("/containers/shop_task/json")["State"]["Running"]
+            assert 'name "shop_task" is already in use' in shop.run(*command)[2]
+            shop.host.kill()
+            shop.host.start()
+            errors = client.communicate(timeout=60)[1]
+        finally:
+            client.kill()
+    assert (client.returncode != 0, "Traceback" in errors) == (True, False), errors
+    until(lambda: len(shop.host.call_api("/containers/json")) == 2, "the command is stopped")
+    until(lambda: service_names(shop) == {"shop_web", "shop_db"}, "its job is removed")
+    assert shop.output("exec", "web", "cat", "/data/runs") == "ran\n"
+
+
+def test_down_removes_the_images_that_rmi_selects(shop: Project) -> None:
+    (directory := shop.directory / "blog").mkdir()
+    (directory / "Dockerfile").write_text("FROM busybox\nLABEL blog=1\n")
+    base = "command: sleep 100000, stop_signal: KILL"
+    services = f"built: {{build: ., {base}}}, named: {{image: blog-named, pull_policy: never, {base}}}"
+    (directory / "compose.yaml").write_text(f"services: {{{services}}}")
+    shop.host.docker("tag", "busybox", "blog-named")
+    compose = ("compose", "--project-directory", "blog")
+    shop.output(*compose, "up", "-d", user="")
+    for scope, remaining in (("local", ["blog-named"]), ("all", [])):
+        shop.output(*compose, "down", "--rmi", scope, user="")
+        names = shop.host.docker("images", "--format", "{{.Repository}}").split()
+        assert [name for name in names if "blog" in name] == remaining
+
+
 def test_port_forward_reaches_a_private_port_across_task_replacements(shop: Project) -> None:
     def exchange(port: int, text: str) -> str:
         command = shop.host.inside("busybox", "nc", "127.0.0.1", str(port))

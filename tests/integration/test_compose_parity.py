@@ -111,7 +111,7 @@ def differences(comparison: ComposeComparison) -> list[str]:
 @pytest.mark.parametrize("comparison", ["programs.yaml"], indirect=True)
 def test_containers_see_the_same_environment(comparison: ComposeComparison) -> None:
     comparison.run("up", "-d")
-    for runner in (comparison.compose, comparison.shoal):
+    for runner in comparison.sides:
         until(
             lambda runner=runner: all(_is_finished(containers) for containers in runner.containers().values()),
             "all services that exit have exited",
@@ -154,7 +154,7 @@ def test_start_order_restarts_and_final_states_match(comparison: ComposeComparis
     comparison.run("up", "-d")
     _wait_until_equal(comparison, collect_outcomes)
     comparison.run("down", "-v")
-    killed = [(runner.directory / "said" / "killed").read_text() for runner in (comparison.compose, comparison.shoal)]
+    killed = [(runner.directory / "said" / "killed").read_text() for runner in comparison.sides]
     assert killed == ["usr1\n"] * 2
 
 
@@ -165,3 +165,29 @@ def _wait_until_equal(comparison: ComposeComparison, observe: Callable[[ProjectR
         return {key: pair for key, pair in pairs.items() if pair[0] != pair[1]}
 
     until(lambda: not different(), lambda: f"the outcomes match (compose, shoal): {different()}", every=0.3)
+
+
+@pytest.mark.parametrize("comparison", ["failures.yaml"], indirect=True)
+def test_detached_up_fails_if_a_dependency_cannot_be_met(comparison: ComposeComparison) -> None:
+    for name in ("after-tool", "after-failure", "after-exit"):
+        comparison.run("up", "-d", name, fails=True)
+        for runner in comparison.sides:
+            assert {container["State"]["Status"] for container in runner.containers()[name]} <= {"created"}
+
+
+@pytest.mark.parametrize("comparison", ["lifecycle.yaml"], indirect=True)
+def test_optional_dependencies_local_images_networks_and_shutdown_order_match(comparison: ComposeComparison) -> None:
+    for image in ("busybox", "look"):
+        for runner in comparison.sides:
+            (runner.directory / "said" / "ready").unlink(missing_ok=True)
+            runner.shoald.docker("tag", image, "app")
+        comparison.run("up", "-d")
+        for runner in comparison.sides:
+            until((runner.directory / "said" / "ready").exists, f"app runs the image {image}")
+            assert runner.containers()["app"][-1]["Image"] == runner.shoald.call_api(f"/images/{image}/json")["Id"]
+    for runner in comparison.sides:
+        request = ("--rm", "--network", "shop_default", "busybox", "wget", "-qO-", "db")
+        assert runner.shoald.docker("run", *request) == "ok\n"
+        (runner.directory / "said" / "last-write").unlink()
+    comparison.run("down")
+    assert [(runner.directory / "said" / "last-write").read_text() for runner in comparison.sides] == ["ok\n"] * 2

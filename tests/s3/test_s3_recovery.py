@@ -1,7 +1,6 @@
 """Follows the disaster recovery guide against SeaweedFS, a real S3 server, after destroying every node of a cluster."""
 
 import json
-import shutil
 import signal
 import subprocess
 import sys
@@ -11,8 +10,9 @@ from contextlib import contextmanager
 import pytest
 
 from examples.lab.cluster import Cluster
-from examples.lab.host import REPO, Host
+from examples.lab.host import Host
 from examples.lab.layout import LabError
+from tests.harness.conda import find_or_install_program
 from tests.harness.lab import call_host_api, lab
 from tests.harness.manual import Reader
 from tests.harness.wait import until
@@ -40,12 +40,7 @@ CHECKSUM = "shoal exec shop_db sha256sum /data/rows"
 @pytest.fixture(scope="module")
 def weed() -> str:
     """Return the path of the SeaweedFS program, which Debian does not package."""
-    prefix = REPO / ".venv" / "seaweedfs"
-    if found := shutil.which("weed") or shutil.which("weed", path=prefix / "bin"):
-        return found
-    assert shutil.which("micromamba"), "this test needs SeaweedFS: put `weed` or `micromamba` on the PATH"
-    subprocess.run(["micromamba", "create", "-y", "-q", "-p", prefix, "-c", "conda-forge", "seaweedfs"], check=True)
-    return str(prefix / "bin" / "weed")
+    return find_or_install_program("weed", "seaweedfs")
 
 
 @contextmanager

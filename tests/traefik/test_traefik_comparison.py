@@ -5,8 +5,6 @@ their own, one after the other, in front of the same backends.
 """
 
 import asyncio
-import shutil
-import subprocess
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -20,9 +18,9 @@ from msgspec.structs import replace
 from common.model import ServiceSpec
 from common.traefik.shared_middlewares import defined_middlewares, import_middlewares
 from common.web.service_routes import explicit_web_routes
+from tests.harness.conda import find_or_install_program
 from tests.harness.webproxy import PORT, CurlResponse, ProxyTestbed, proxy_testbed, service
 
-REPO = Path(__file__).parents[2]
 ENGINE_PORT = 2375
 ANN = "ann:{SHA}EfatjsUqKYSrqv18O1FlA3hcIHI="  # the password is x
 LOGIN, ORIGIN = ("-u", "ann:x"), "Origin: https://app.example"
@@ -120,12 +118,7 @@ EQUIVALENT_STATUS = {301: 308, 302: 307, 204: 200}
 @pytest.fixture(scope="module")
 def traefik() -> str:
     """Return the path of the Traefik program, which Debian does not package."""
-    prefix = REPO / ".venv" / "traefik"
-    if found := shutil.which("traefik") or shutil.which("traefik", path=prefix / "bin"):
-        return found
-    assert shutil.which("micromamba"), "this test needs Traefik: put `traefik` or `micromamba` on the PATH"
-    subprocess.run(["micromamba", "create", "-y", "-q", "-p", prefix, "-c", "conda-forge", "traefik"], check=True)
-    return str(prefix / "bin" / "traefik")
+    return find_or_install_program("traefik", "traefik")
 
 
 def service_labels(name: str) -> dict[str, str]:

@@ -70,6 +70,15 @@ def test_config_shows_the_current_project(capsys: pytest.CaptureFixture[str]) ->
     assert "postgres:16" in capsys.readouterr().out
 
 
+def test_project_directory_provides_the_name_and_variables(tmp_path: Path) -> None:
+    (other := tmp_path / "blog").mkdir()
+    (other / ".env").write_text("TAG=18")
+    (tmp_path / "bare.yaml").write_text("services: {db: {image: 'postgres:${TAG}'}}")
+    project = load_compose_project(ComposeProjectOptions(files=["bare.yaml"], directory="blog"))
+    assert (project.name, project.compose["services"]["db"]["image"]) == ("blog", "postgres:18")
+    assert project.compose.resolve_path("./data") == str(other / "data")
+
+
 @pytest.mark.parametrize("line", ["pull -q", "compose pull -q"])
 def test_pull_skips_images_that_the_project_builds(line: str, daemon: FakeDaemon) -> None:
     assert run_command_line(line.split()) == 0
@@ -99,6 +108,7 @@ def test_pull_flag_overrides_the_policy_of_pulled_images(policy: str, expected: 
     [
         ("compose stop wbe", "no such service in stack shop: wbe (deployed: web)"),
         ("compose exec web sh", "service web is not running"),
+        ("compose --project-directory nowhere ps", "nowhere is not a directory"),
         ("compose cp a b", "exactly one of the paths must be in a service"),
         ("compose up -d --exit-code-from web", "cannot be combined with --detach"),
         ("compose up --exit-code-from wbe", "no such service: wbe"),
