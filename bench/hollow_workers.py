@@ -22,14 +22,14 @@ from common.model import Network, Task, WireGuard
 from common.net.tcp_sockets import TcpSocket
 from common.protocol.data_path import DataPathProbe, DataPathReport
 from common.protocol.doctor import NetworkDifference
-from common.protocol.wire import Assignments, Complete, FromManager, Peer, ServiceEndpoint
+from common.protocol.wire import Assignments, Complete, FromManager, LogRequest, Peer, ServiceEndpoint
 from common.settings import DaemonSettings
 from worker.agent.assignment_processor import AssignmentProcessor
 from worker.agent.base import ContainerPhase, ObservedContainer
 from worker.agent.dialer import ManagerDialer
 from worker.agent.logs import TaskLogSender
 from worker.agent.service_networks import ServiceNetworkProgrammer
-from worker.runtime.base import LogReader
+from worker.runtime.base import LogLine, LogReader
 
 CONNECT_BATCH_SIZE = 50
 REPORT_INTERVAL = 0.02  # seconds
@@ -91,6 +91,9 @@ class HollowHost:
 
     def log(self, container_id: str) -> LogReader:
         raise NotFound(f"container {container_id} is simulated and has no log")
+
+    def read_archived_logs(self, request: LogRequest) -> AsyncIterator[LogLine]:
+        raise NotFound("the node is simulated and has no logs")
 
     def _update_container(self, task_id: str, **fields: Any) -> ObservedContainer:
         seen = self._containers[task_id] = replace(self._containers[task_id], **fields)

@@ -50,6 +50,7 @@ BENCHMARKS = (
     "one_off",
     "web",
     "cp",
+    "log_search",
 )
 
 

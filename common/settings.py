@@ -9,7 +9,7 @@ import grp
 import hashlib
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 
@@ -72,6 +72,8 @@ class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", fo
     host_gateway_ips: list[str] = []  # what "host-gateway" resolves to; empty: the network's gateway
     log_driver: str = "json-file"
     log_opts: dict[str, str] = {}
+    task_log_days: Annotated[int, msgspec.Meta(ge=0, le=36_500)] = 7
+    task_log_size: Annotated[int, msgspec.Meta(ge=0)] = 1024  # MiB
     log_level: str = "info"
     audit_log: str = ""  # FILE, syslog or syslog:ADDRESS; empty: none
     web_log: str = ""  # access log file; empty: none

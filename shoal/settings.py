@@ -79,6 +79,8 @@ SETTING_HELP = {
     ),
     "log_driver": "Default log driver for containers: json-file, local, none, syslog, journald, fluentd or gelf",
     "log_opts": "Default log driver option, as KEY=VALUE (repeatable)",
+    "task_log_days": "Days for which the logs of removed tasks are kept; 0 keeps none",
+    "task_log_size": "Size in MiB of the logs of removed tasks; beyond it, logs are deleted early",
     "log_level": "Log level: debug, info, warning or error",
     "audit_log": "Audit log for requests that make changes: FILE, syslog, or syslog:ADDRESS such as syslog:udp://HOST:514",
     "web_log": "Access log file for requests to web routes",

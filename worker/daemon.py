@@ -260,6 +260,7 @@ class WorkerDaemon:
                 group.create_task(audit_queue.run(), name="audit log")
             group.create_task(self._containers.run(), name="containers")
             group.create_task(VolumePeerLeaseClient(self._lease, self._peers).run(), name="peer lease client")
+            group.create_task(run_with_restarts("log archive", self._containers.log_archive.run), name="log archive")
             group.create_task(self._session.run(), name="session")
             group.create_task(self._proxy.run(), name="proxy")
             group.create_task(run_with_restarts("remove volumes", self._volume_remover.run), name="remove volumes")

@@ -26,6 +26,11 @@ class CliError(Exception):
         self.exit_code = exit_code
 
 
+class StackNotDeployed(CliError):
+    def __init__(self, stack: str) -> None:
+        super().__init__(f"stack {stack} is not deployed: run `shoal up` to deploy it")
+
+
 class ApiError(CliError):
     """The daemon rejected a request.
 

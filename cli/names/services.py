@@ -55,7 +55,7 @@ def resolve_service_or_stack(client: DaemonClient, name: str, error: ApiError) -
 
 def find_service_or_stack(client: DaemonClient, name: str, error: ApiError) -> ServiceOrStackMatch | None:
     """Find a service or stack by name. Raises CliError for an ambiguous name. Raises `error` if listing services fails."""
-    scoped = f"{project}_{name}" if (project := _local_project_name()) else name
+    scoped = f"{project}_{name}" if (project := local_project_name()) else name
     try:
         by_name = {
             service["Spec"]["Name"]: service for service in client.get("/services", filters={"name": [name, scoped]})
@@ -101,7 +101,8 @@ def _match_service_id(client: DaemonClient, name: str) -> ServiceOrStackMatch | 
         return None
 
 
-def _local_project_name() -> str:
+def local_project_name() -> str:
+    """Return the name of the project in the current directory, or "" if there is none."""
     from cli.compose.find import ComposeProjectOptions, project_name
 
     try:
@@ -136,6 +137,6 @@ def _suggest_similar_names(client: DaemonClient, name: str) -> str:
         short_container_name(other) for c in client.get("/containers/json", all=True) for other in c.get("Names") or ()
     }
     similar = [other for other in sorted(names) if other.startswith(name) or other.endswith(f"_{name}")]
-    for other in (name, f"{_local_project_name()}_{name}"):
+    for other in (name, f"{local_project_name()}_{name}"):
         similar = similar or difflib.get_close_matches(other, names, n=1, cutoff=SIMILARITY_CUTOFF)
     return f". Did you mean {' or '.join(similar[:MAX_SUGGESTIONS])}?" if similar else ""

@@ -58,13 +58,15 @@ class LogPrefixer:
         return f"{text:<{self.width}}"
 
     def _task_name(self, details: dict[str, str], task: str) -> str:
-        if task not in self._task_names:
+        if removed_task := details.get(f"{SWARM_DETAIL_PREFIX}task.name"):
+            return removed_task.removesuffix(f".{task}")
+        if task and task not in self._task_names:
             service = self._names.service_name(details.get(f"{SWARM_DETAIL_PREFIX}service.id", ""))
             try:
                 self._task_names[task] = self._names.task_name(self._names.fetch_task(task))
             except ApiError:
                 self._task_names[task] = service
-        return self._task_names[task]
+        return self._task_names.get(task, "")
 
 
 class PrefixedLogWriter:

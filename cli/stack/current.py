@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from cli.api.errors import CliError
+from cli.api.errors import CliError, StackNotDeployed
 from cli.compose.find import (
     EXIT_NO_COMPOSE_FILE,
     ComposeProject,
@@ -36,7 +36,7 @@ def match_current_project(session: CliSession, missing: str) -> ServiceOrStackMa
     """Return the deployed stack that stands in for the omitted argument `missing`. Raises UsageError or CliError."""
     stack = require_current_project(session, missing)
     if not (services := find_project_services(session)):
-        raise CliError(f"stack {stack} is not deployed: run `shoal up` to deploy it")
+        raise StackNotDeployed(stack)
     return ServiceOrStackMatch(services, stack)
 
 

@@ -25,6 +25,7 @@ from common.api.parse import parse_json
 from common.errors import InvalidArgument, NoSpace, ShoalError, TooLarge, Unavailable
 from common.limits import INT64, MAX_JSON_BODY, out_of_range_message
 from common.masking import mask_credentials
+from common.text.regexes import compile_log_pattern
 
 T = TypeVar("T")
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
@@ -160,6 +161,13 @@ def required_query_int(request: web.Request, name: str) -> int:
     if value is None:
         raise InvalidArgument(f"missing required integer parameter {name!r}")
     return value
+
+
+def query_pattern(request: web.Request, name: str) -> str:
+    """Return a log search pattern from the query, or "". Raises InvalidArgument."""
+    if pattern := request.query.get(name, ""):
+        compile_log_pattern(pattern)
+    return pattern
 
 
 async def stream_response(

@@ -27,7 +27,7 @@ configs                       change  shared  see  -    /configs
 volumes                       use     -       see  -    /volumes
 backups of volumes            -       -       -    -    /shoal/v1/volumes
 placement of volumes          see     -       see  -    /shoal/v1/cluster/volumes
-stacks and their revisions    change  -       see  -    /shoal/v1/cluster/stacks /dashboard/project
+stacks and their revisions    change  -       see  -    /shoal/v1/cluster/stacks /shoal/v1/cluster/logs /dashboard/project
 references to resources       see     -       see  -    /shoal/v1/cluster/references
 cluster changes               see     -       see  -    /shoal/v1/cluster/watch
 registry repositories         change  -       see  -    /v2 /distribution /shoal/v1/registry

@@ -193,6 +193,7 @@ POST   /shoal/v1/cluster/stacks/{name}               deploy
 DELETE /shoal/v1/cluster/stacks/{name}/follow                            managers
 POST   /shoal/v1/cluster/stacks/{name}/follow                            managers
 GET    /shoal/v1/cluster/stacks/{name}/logs          deploy view         managers
+GET    /shoal/v1/cluster/logs                        deploy view         managers
 POST   /shoal/v1/cluster/stacks/{name}/rollback      deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/run           deploy
 GET    /shoal/v1/cluster/store                                           managers

@@ -52,6 +52,7 @@ ROUTE_OPTIONS = (
 )
 CLUSTER_BACKUPS = "cluster backups"  # an older leader would not take the scheduled backups
 ONE_OFF = "one-off commands"  # an older node would not wait for the client, and an older leader would not clean up
+LOG_SEARCH = "log search"  # an older manager or node would drop the pattern, and has no archived logs
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -77,6 +78,7 @@ SUPPORTED_FEATURES = [
     VOLUME_REVERT,
     CLUSTER_BACKUPS,
     ONE_OFF,
+    LOG_SEARCH,
 ]
 # assumed for older nodes that join without a feature list
 LEGACY_FEATURES = (

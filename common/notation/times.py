@@ -15,14 +15,16 @@ def parse_time_flag(text: str, now: float | None = None) -> str:
     if re.fullmatch(r"\d+(\.\d+)?", text):
         return text
     try:
-        return f"{(time.time() if now is None else now) - parse_duration(text) / 1e9:.9f}"
+        days = re.fullmatch(r"(\d{1,4}(?:\.\d+)?)d(.*)", text)  # Go durations have no days
+        duration = f"{float(days[1]) * 24:f}h{days[2]}" if days else text
+        return f"{(time.time() if now is None else now) - parse_duration(duration) / 1e9:.9f}"
     except ValueError:
         pass
     try:
         return f"{datetime.fromisoformat(text).timestamp():.9f}"
     except ValueError:
         raise ValueError(
-            f"invalid time {text!r}: use a timestamp such as 2026-01-02T15:04:05Z, Unix seconds, or a duration such as 42m"
+            f"invalid time {text!r}: use a timestamp such as 2026-01-02T15:04:05Z, Unix seconds, or a duration such as 42m or 3d"
         ) from None
 
 

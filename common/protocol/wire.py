@@ -225,8 +225,25 @@ class VolumeStates(Message, frozen=True, kw_only=True):
     states: dict[str, VolumeState]
 
 
+class ArchiveSelector(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Selects logs by stack and service name, or all logs if both lists are empty. `allowed_stacks` confines a deploy user."""
+
+    node_id: str = ""
+    stacks: list[str] = []
+    services: list[str] = []
+    allowed_stacks: list[str] | None = None
+
+    def includes(self, stack: str, service: str) -> bool:
+        is_named = stack in self.stacks or service in self.services or not (self.stacks or self.services)
+        return is_named and (self.allowed_stacks is None or stack in self.allowed_stacks)
+
+
 class LogRequest(Message, frozen=True, kw_only=True):
-    """Requests the log of a task's container between `since` and `until`. A `tail` of -1 means all lines."""
+    """Requests the log of a task's container between `since` and `until`. A `tail` of -1 means all lines.
+
+    `pattern` is a regular expression that the lines must match. With `archive`, the request is for the merged logs of removed tasks
+    instead, and each line starts with the details of its task.
+    """
 
     id: str
     task_id: str
@@ -237,6 +254,8 @@ class LogRequest(Message, frozen=True, kw_only=True):
     until: datetime | None = None
     tail: int = -1
     details: bool = False
+    pattern: str = ""
+    archive: ArchiveSelector | None = None
 
 
 class LogCancel(Message, frozen=True, kw_only=True):

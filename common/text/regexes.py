@@ -14,6 +14,7 @@ from common.errors import InvalidArgument
 
 _METACHARACTERS = frozenset(r"\.+*?()|[]{}^$")
 _MAX_LENGTH = 4096  # characters, for all patterns combined and for the searched part of a string
+_MAX_LOG_PATTERN_LENGTH = 500  # characters; managers relay the pattern in a URL
 _MAX_MEMORY = 1 << 20
 _MAX_CPU_SECONDS = 0.5
 
@@ -46,12 +47,24 @@ def check_regex(text: str) -> None:
     compile_regex(text)
 
 
-def compile_regex(expression: str) -> Any:
-    """Compile a pattern to an object with the interface of re.Pattern. Raises InvalidArgument."""
+def compile_log_pattern(expression: str) -> Any:
+    """Compile a pattern that searches bytes, and never matches across lines. Raises InvalidArgument."""
+    if len(expression) > _MAX_LOG_PATTERN_LENGTH:
+        raise InvalidArgument(f"the search pattern exceeds {_MAX_LOG_PATTERN_LENGTH} characters: use a shorter one")
+    try:
+        return compile_regex(_bytes(expression), never_nl=True, never_capture=True)
+    except InvalidArgument as error:
+        raise InvalidArgument(
+            f"invalid search pattern: {error}. To match punctuation, put a backslash before it"
+        ) from None
+
+
+def compile_regex(expression: str | bytes, **options: bool) -> Any:
+    """Compile a pattern to an object with the interface of re.Pattern. `options` are RE2's. Raises InvalidArgument."""
     import re2
 
     try:
-        regex = re2.compile(expression, _options())
+        regex = re2.compile(expression, _options(**options))
     except re2.error as error:
         raise InvalidArgument(error.args[0].decode(errors="replace")) from None
     re2.purge()  # re2 would otherwise cache the last 128 patterns
@@ -76,12 +89,14 @@ def _compile_set(expressions: Collection[str]) -> Any:
     return regex_set
 
 
-def _options() -> Any:
+def _options(**flags: bool) -> Any:
     import re2
 
     options = re2.Options()
     options.max_mem = _MAX_MEMORY
     options.log_errors = False  # keeps user input out of the daemon's log
+    for name, value in flags.items():
+        setattr(options, name, value)
     return options
 
 

@@ -18,7 +18,8 @@ LIVE_LINE_AGE = timedelta(seconds=1)  # a log with a line this recent has no bac
 class LogMerger(Generic[T]):
     """Accepts lines from each log through `add` and returns them in timestamp order through `pop_oldest_line`."""
 
-    def __init__(self) -> None:
+    def __init__(self, idle_timeout: float = IDLE_LOG_TIMEOUT) -> None:
+        self._idle_timeout = idle_timeout
         self._heap: list[tuple[datetime, int, str, T]] = []
         self._sequence = count()
         self._buffer_slots: dict[str, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(MAX_BUFFERED_LINES))
@@ -62,7 +63,7 @@ class LogMerger(Generic[T]):
     async def pop_oldest_line(self) -> T:
         """Return the oldest line, after briefly waiting for logs that may hold older lines. The buffer must not be empty."""
         try:
-            async with asyncio.timeout(IDLE_LOG_TIMEOUT if self._pending_logs else None):
+            async with asyncio.timeout(self._idle_timeout if self._pending_logs else None):
                 while self._pending_logs:
                     await self.wait_for_change()
         except TimeoutError:

@@ -76,6 +76,7 @@ class FakeLog:
         tail: int = -1,
         since: datetime | None = None,
         until: datetime | None = None,
+        pattern: str = "",
     ) -> AsyncIterator[LogLine]:
         for line in self._lines if tail < 0 else self._lines[len(self._lines) - tail :]:
             yield line

@@ -1,5 +1,6 @@
 """Tests the daily compose workflow as a user with the deploy role, who reaches the node over TLS."""
 
+import json
 import os
 import subprocess
 import sys
@@ -248,3 +249,31 @@ def test_port_forward_requires_the_permission_to_exec(shop: Project) -> None:
     for user, message in (("bob", "No such container"), ("vera", "not allowed to forward ports")):
         code, out, errors = shop.run("port-forward", "shop_db", "5432", user=user)
         assert (code, out, message in errors) == (1, "", True), errors
+
+
+def test_logs_of_removed_tasks_are_searchable_under_the_same_roles(shop: Project, tmp_path: Path) -> None:
+    compose = tmp_path / "compose.yaml"
+    for version in ("first", "second"):
+        script = f"echo {version} started; echo {version} timeout >&2; exec sleep 100000"
+        service = {"image": "busybox", "pull_policy": "never", "stop_signal": "KILL", "command": ["sh", "-c", script]}
+        compose.write_text(json.dumps({"name": "blog", "services": {"app": service}}))
+        shop.output("up", "--wait", "-f", str(compose), user="bob")
+        until(lambda: f"{version} timeout" in shop.run("logs", "blog", user="bob")[2], "the task has logged")  # noqa: B023
+    assert shop.output("logs", "--grep", "^second s", "blog_app.1", user="bob") == "second started\n"
+    container = shop.host.docker("ps", "-q", "--filter", "name=blog_app").strip()
+    assert shop.host.call_api(f"/containers/{container}/json")["HostConfig"]["LogConfig"]["Config"]["max-size"] == "20m"
+    shop.output("down", "-f", str(compose), user="bob")
+    until(lambda: not shop.host.docker("ps", "-aq", "--filter", "name=blog_app"), "the containers are removed")
+    shop.host.kill()
+    shop.host.start()
+
+    search = ("logs", "--since", "3d", "--grep", "started$")
+    expected = "blog_app.1 | first started\nblog_app.1 | second started\n"
+    until(lambda: shop.run(*search, "blog", user="bob")[:2] == (0, expected), "the node has reconnected")
+    assert shop.output(*search, "blog_app", user="vera") == expected
+    assert shop.output("stack", *search, "blog", user="bob") == expected.replace("blog_", "")
+    for name in ("blog", "blog_app"):
+        assert shop.run(*search, name, user="alice")[:2] == (1, "")
+    assert shop.output("logs", "--grep", "^db").splitlines()[-1] == "db.1 | db here"
+    code, _, errors = shop.run("logs", "--grep", "(")
+    assert (code, "invalid search pattern" in errors) == (1, True)

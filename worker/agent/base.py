@@ -15,8 +15,8 @@ import msgspec
 from common.model import NodeDescription, PortConfig, Task
 from common.model.node import TLSInfo
 from common.net.tcp_sockets import TcpSocket
-from common.protocol.wire import Assignments, MembershipUpdate
-from worker.runtime.base import LogReader
+from common.protocol.wire import Assignments, LogRequest, MembershipUpdate
+from worker.runtime.base import LogLine, LogReader
 
 
 class ContainerPhase(StrEnum):
@@ -70,6 +70,9 @@ class TaskContainerHost(Protocol):
 
     def log(self, container_id: str) -> LogReader:
         """Return the container's log. Raises NotFound."""
+
+    def read_archived_logs(self, request: LogRequest) -> AsyncIterator[LogLine]:
+        """Yield the lines of the removed tasks that `request.archive` selects."""
 
 
 class SessionMembership(Protocol):

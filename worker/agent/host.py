@@ -15,10 +15,11 @@ from common.errors import Conflict, NotFound
 from common.model import PortConfig, Task
 from common.model.container import PortBinding
 from common.net.tcp_sockets import TcpSocket, process_net_dir, read_tcp_sockets
-from common.protocol.wire import Assignments
+from common.protocol.wire import Assignments, LogRequest
 from common.settings import DaemonSettings
 from worker.agent import translate
 from worker.agent.anonymous_volumes import SlotAnonymousVolumes
+from worker.agent.archived_logs import read_archived_logs
 from worker.agent.base import ContainerPhase, ObservedContainer
 from worker.agent.description import describe_local_node
 from worker.agent.exit_message import read_exit_message
@@ -36,7 +37,7 @@ from worker.host.events import EventBus
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.store import LocalImageStore
 from worker.network.assembly.networks import LocalNetworkManager
-from worker.runtime.base import LogReader
+from worker.runtime.base import LogLine, LogReader
 from worker.storage.fencing.lease import VolumeLease
 from worker.volumes.local import LocalVolumeStore
 
@@ -196,6 +197,9 @@ class EngineTaskHost:
 
     def log(self, container_id: str) -> LogReader:
         return self.containers.logs(container_id)
+
+    def read_archived_logs(self, request: LogRequest) -> AsyncIterator[LogLine]:
+        return read_archived_logs(self.containers.log_archive, self.containers.open_archived_log, request)
 
     def _container_id(self, task_id: str) -> str:
         if task_id not in self._container_ids:

@@ -1,4 +1,4 @@
-"""Serves a manager's log requests by streaming a container's log in chunks, with flow control."""
+"""Serves a manager's log requests by streaming a container's log, or archived logs, in chunks, with flow control."""
 
 from __future__ import annotations
 
@@ -46,19 +46,24 @@ class TaskLogSender:
         self._windows[id] = asyncio.Semaphore(LOG_WINDOW)
         error = ""
         try:
-            container = await self._agent.get_container_id(request.task_id, wait=request.follow)
-            if container is not None:
-                await self._stream_log(request, container)
+            if request.archive is not None:
+                await self._send_lines(request, self._host.read_archived_logs(request))
+            elif container := await self._agent.get_container_id(request.task_id, wait=request.follow):
+                lines = self._host.log(container).read(
+                    follow=request.follow,
+                    tail=request.tail,
+                    since=request.since,
+                    until=request.until,
+                    pattern=request.pattern,
+                )
+                await self._send_lines(request, lines)
         except* (ShoalError, OSError) as failures:
             error = str(failures.exceptions[0])
         finally:
             self._windows.pop(id, None)
         await self._send(LogChunk(id=id, end=True, error=error))
 
-    async def _stream_log(self, request: LogRequest, container: str) -> None:
-        lines = self._host.log(container).read(
-            follow=request.follow, tail=request.tail, since=request.since, until=request.until
-        )
+    async def _send_lines(self, request: LogRequest, lines: AsyncIterator[LogLine]) -> None:
         queue: asyncio.Queue[Line | None] = asyncio.Queue(READ_AHEAD_LINES)
         async with asyncio.TaskGroup() as group:
             group.create_task(_enqueue_lines(queue, lines, request))

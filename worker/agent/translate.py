@@ -86,8 +86,13 @@ def container_spec(task: Task) -> ContainerSpec:
 
 
 def task_labels(task: Task) -> dict[str, str]:
-    """Return the labels by which Docker clients, and a restarted daemon, identify a task's container."""
+    """Return the labels by which Docker clients, and a restarted daemon, identify a task's container.
+
+    The stack label decides who may read the archived log, so the service's value overrides that of the container spec.
+    """
+    stack = (task.service_annotations or {}).get(STACK_LABEL)
     return {
+        **({STACK_LABEL: stack} if stack else {}),
         "com.docker.swarm.node.id": task.node_id,
         "com.docker.swarm.service.id": task.service_id,
         SERVICE_NAME_LABEL: service_name(task),

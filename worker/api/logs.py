@@ -9,7 +9,7 @@ from urllib.parse import quote_plus
 
 from aiohttp import web
 
-from common.api.http import query_bool, stream_response
+from common.api.http import query_bool, query_pattern, stream_response
 from common.api.timestamps import parse_timestamp_ns
 from common.errors import InvalidArgument, Unsupported
 from worker.api.http import stream_content_type
@@ -54,8 +54,13 @@ def routes(runtime: ConmonRuntime, containers: ContainerManager) -> list[web.Rou
         bounds = _parse_tail(request), _parse_time(request, "since"), _parse_time(request, "until")
         if not is_log_readable(container.host_config.log_config):
             raise LogsNotReadable("configured logging driver does not support reading")
-        chunks = _stream_logs(runtime, container, log_format, query_bool(request, "follow"), *bounds)
-        return await stream_response(request, chunks, stream_content_type(request, multiplexed=log_format.multiplexed))
+        pattern = query_pattern(request, "grep")
+        chunks = _stream_logs(runtime, container, log_format, query_bool(request, "follow"), pattern, *bounds)
+        content_type = stream_content_type(request, multiplexed=log_format.multiplexed)
+        # An earlier release ignores `grep`, which clients detect by the missing header.
+        return await stream_response(
+            request, chunks, content_type, headers={"Shoal-Filtered": "1"} if pattern else None
+        )
 
     return [web.get("/containers/{id}/logs", logs)]
 
@@ -65,12 +70,13 @@ async def _stream_logs(
     container: Container,
     log_format: _LogFormat,
     follow: bool,
+    pattern: str,
     tail: int,
     since: int | None,
     until: int | None,
 ) -> AsyncGenerator[bytes, None]:
     log = runtime.log(container.id, container.log_path)
-    async for batch in log.read_batches(follow=follow, tail=tail, since=since, until=until):
+    async for batch in log.read_batches(follow=follow, tail=tail, since=since, until=until, pattern=pattern):
         if data := log_format.encode(batch):
             yield data
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine, Sequence
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -20,6 +21,7 @@ from worker.engine.container.background import BackgroundTasks
 from worker.engine.container.container import Container
 from worker.engine.container.deps import ContainerDeps
 from worker.engine.container.index import ContainerIndex
+from worker.engine.container.log_archive import TaskLogArchive
 from worker.engine.container.record import ContainerState
 from worker.engine.container.store import ContainerStore
 from worker.engine.lifecycle import creation, network_connect, removal, running, stopping, update
@@ -59,6 +61,7 @@ class ContainerManager:
         index: ContainerIndex,
         user_namespace: UserNamespace,
     ) -> None:
+        self.log_archive = TaskLogArchive(settings)
         self._deps = ContainerDeps(
             settings,
             events,
@@ -70,6 +73,7 @@ class ContainerManager:
             ContainerStore(settings),
             BackgroundTasks(),
             user_namespace,
+            self.log_archive,
         )
 
     async def recover_containers(self) -> None:
@@ -210,6 +214,9 @@ class ContainerManager:
         """Return a log reader that follows across restarts, unlike `docker logs`, which ends with the run."""
         container = self.get(ref)
         return self._deps.runtime.log(container.id, container.log_path, container.iter_runs)
+
+    def open_archived_log(self, path: Path) -> LogReader:
+        return self._deps.runtime.log("", path)
 
     async def inspect(self, ref: str, *, size: bool = False) -> dict[str, Any]:
         """Return the response to GET /containers/{id}/json. `ref` may be a link name, such as "web/database"."""

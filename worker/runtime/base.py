@@ -96,4 +96,5 @@ class LogReader(Protocol):
         tail: int = -1,
         since: datetime | None = None,
         until: datetime | None = None,
+        pattern: str = "",
     ) -> AsyncIterator[LogLine]: ...

@@ -21,10 +21,12 @@ from worker.runtime.inotify import Inotify
 from worker.runtime.layout import OciBundleLayout
 from worker.runtime.log_compression import decompress_to_tempfile, first_log_timestamp, is_compressed
 from worker.runtime.log_handoff import get_inode
+from worker.runtime.log_search import LogPattern, MatchingLineParser
 from worker.runtime.rotation import log_paths_newest_first, rotated_log_path
 
 _READ_BUDGET = 256 * 1024  # bytes per read, divided among the active readers
 _MIN_READ_SIZE = 8 * 1024
+_SEARCH_BLOCK_SIZE = 1 << 20
 
 
 class LogReadScheduler:
@@ -35,6 +37,7 @@ class LogReadScheduler:
 
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
+        self._search_lock = asyncio.Lock()
         self._readers = 0
 
     @contextmanager
@@ -52,6 +55,12 @@ class LogReadScheduler:
             lines = parser.feed(data) if data else None
             await asyncio.sleep(0)
             return lines
+
+    async def search(self, files: _OpenLogFiles, parser: CriLogParser) -> list[LogLine] | None:
+        """Like `read`, but parse a larger block in a thread, because a user's pattern can take long. Searches share that thread."""
+        async with self._search_lock:
+            data = files.read(_SEARCH_BLOCK_SIZE)
+            return await asyncio.to_thread(parser.feed, data) if data else None
 
 
 RunIteratorFactory = Callable[[], AsyncGenerator[None, None]]
@@ -83,15 +92,28 @@ class ContainerLog:
         tail: int = -1,
         since: datetime | None = None,
         until: datetime | None = None,
+        pattern: str = "",
     ) -> AsyncIterator[LogLine]:
-        async for batch in self.read_batches(follow=follow, tail=tail, since=_to_nanos(since), until=_to_nanos(until)):
+        batches = self.read_batches(
+            follow=follow, tail=tail, since=_to_nanos(since), until=_to_nanos(until), pattern=pattern
+        )
+        async for batch in batches:
             for line in batch:
                 yield line
 
     async def read_batches(
-        self, *, follow: bool = False, tail: int = -1, since: int | None = None, until: int | None = None
+        self,
+        *,
+        follow: bool = False,
+        tail: int = -1,
+        since: int | None = None,
+        until: int | None = None,
+        pattern: str = "",
     ) -> AsyncIterator[list[LogLine]]:
-        """Yield the lines in batches as they become available. `since` and `until` are inclusive, in nanoseconds since the epoch."""
+        """Yield the lines in batches as they become available. `since` and `until` are inclusive, in nanoseconds since the epoch.
+
+        `pattern` is a regular expression that selects among those lines.
+        """
         with self.scheduler.register_reader(), _OpenLogFiles(self.path) as files:
             if files.has_compressed_files():
                 await asyncio.to_thread(files.open, tail, since)  # decompression is slow
@@ -101,21 +123,24 @@ class ContainerLog:
                 until = time.time_ns()  # terminate even if the container writes faster than we read
             async with aclosing(self.runs()) as runs:
                 async for _ in runs:
-                    async for lines in self._read_run(files, follow, until):
+                    parser = MatchingLineParser(LogPattern(pattern)) if pattern else CriLogParser()
+                    async for lines in self._read_run(files, parser, follow, until):
                         yield _filter_by_time(lines, since, until)
                         if until is not None and lines and lines[-1].nanos > until:
                             return
                     if not follow:
                         return
 
-    async def _read_run(self, files: _OpenLogFiles, follow: bool, until: int | None) -> AsyncIterator[list[LogLine]]:
+    async def _read_run(
+        self, files: _OpenLogFiles, parser: CriLogParser, follow: bool, until: int | None
+    ) -> AsyncIterator[list[LogLine]]:
         """Yield the existing lines and, with `follow`, new ones until the run ends or `until` is reached."""
-        parser = CriLogParser()
+        read = self.scheduler.search if isinstance(parser, MatchingLineParser) else self.scheduler.read
         with self._watch_changes(follow, until) as changes:
             last = False
             while not last:
                 last = not await changes.wait_for_change()
-                while (lines := await self.scheduler.read(files, parser)) is not None:
+                while (lines := await read(files, parser)) is not None:
                     yield lines
         yield parser.flush()
 

@@ -6,7 +6,7 @@ import os
 from typing import Any
 
 from cli.api.errors import CliError
-from cli.commands.stack.logs import log_options, print_service_logs
+from cli.commands.stack.logs import is_search, log_options, print_service_logs
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import names_argument, stop_timeout_option
@@ -27,7 +27,7 @@ _services_argument = names_argument("SERVICE", required=False)
 def logs(session: CliSession, /, names: tuple[str, ...], no_color: bool, no_log_prefix: bool, **query: Any) -> None:
     if no_color:
         os.environ["NO_COLOR"] = "1"
-    if services := find_project_services(session, names):
+    if (services := find_project_services(session, names)) or is_search(query):
         match = ServiceOrStackMatch(services, "" if names else current_project_name(session))
         print_service_logs(session.client, match, {"stdout": True, "stderr": True, **query}, prefix=not no_log_prefix)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from cli.api.errors import ApiError, CliError, StackNotDeployed
 from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
@@ -18,14 +19,20 @@ if TYPE_CHECKING:
 
 @command(
     usage="[CONTAINER|STACK|SERVICE...]",
-    examples=["shoal logs -f --tail 100 web", "shoal logs --since 10m shop_web", "shoal logs -f shop"],
+    examples=[
+        "shoal logs -f --tail 100 web",
+        "shoal logs --since 10m shop_web",
+        "shoal logs -f shop",
+        "shoal logs --since 3d --grep 'timeout|refused'",
+    ],
 )
 @grammar.option("--details", is_flag=True, help="Show extra details provided by the log driver")
 @grammar.option("-f", "--follow", is_flag=True, help="Follow log output")
+@grammar.option("--grep", metavar="PATTERN", help="Only show lines that match this regular expression")
 @grammar.option(
     "--since",
     type=TIMESTAMP,
-    help="Show logs since a timestamp (2026-01-02T15:04:05Z or UNIX time) or a relative time (42m)",
+    help="Show logs since a timestamp (2026-01-02T15:04:05Z or UNIX time) or a relative time (42m, 3d)",
 )
 @grammar.option("-n", "--tail", default="all", help="Number of lines to show from the end of the logs")
 @grammar.option("-t", "--timestamps", is_flag=True, help="Show timestamps")
@@ -36,17 +43,22 @@ def logs(
     session: CliSession,
     details: bool,
     follow: bool,
+    grep: str | None,
     since: str | None,
     tail: str,
     timestamps: bool,
     until: str | None,
     names: tuple[str, ...],
 ) -> None:
-    """Without a name, shows the logs of the project in the current directory."""
+    """Without a name, shows the logs of the project in the current directory.
+
+    With --since, --until or --grep, the logs of a stack or service include those of its removed tasks.
+    """
     query = {
         "stdout": True,
         "stderr": True,
         "follow": follow,
+        "grep": grep,
         "tail": tail,
         "timestamps": timestamps,
         "details": details,
@@ -58,6 +70,8 @@ def logs(
     def print_container_logs(name: str) -> None:
         tty = client.get(object_path("containers", name, "json"))["Config"]["Tty"]
         with client.stream("GET", object_path("containers", name, "logs"), query=query) as response:
+            if grep and "shoal-filtered" not in response.headers:
+                raise CliError(f"--grep requires a newer daemon: upgrade the node that runs {name}")
             copy = copy_raw_to_stdout if tty else demux_frames_to_stdio
             copy(response.chunks())
 
@@ -66,10 +80,19 @@ def logs(
 
         print_service_logs(client, match, query)
 
-    if len(names) == 1:
-        run_on_container_or_services(client, names[0], print_container_logs, print_services_logs)
-    else:
-        print_services_logs(_match_services(session, names))
+    try:
+        if len(names) == 1:
+            run_on_container_or_services(client, names[0], print_container_logs, print_services_logs)
+        else:
+            print_services_logs(_match_services(session, names))
+    except CliError as error:
+        is_missing = isinstance(error, StackNotDeployed) or (isinstance(error, ApiError) and error.status == 404)
+        if not is_missing or len(names) > 1:
+            raise
+        from cli.commands.stack.logs import print_removed_logs
+        from cli.names.services import local_project_name
+
+        print_removed_logs(client, error, query, local_project_name(), names=names)
 
 
 def _match_services(session: CliSession, names: tuple[str, ...]) -> ServiceOrStackMatch:

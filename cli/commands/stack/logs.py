@@ -22,12 +22,14 @@ from cli.stack.logs import ComposeLogPrefixer
 from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL
 
+SEARCH_PATH = "/shoal/v1/cluster/logs"
 log_options = option_group(
     grammar.option("-f", "--follow", is_flag=True, help="Follow log output"),
+    grammar.option("--grep", metavar="PATTERN", help="Only show lines that match this regular expression"),
     grammar.option(
         "--since",
         type=TIMESTAMP,
-        help="Show logs since a timestamp (2026-01-02T15:04:05Z or UNIX time) or a relative time (42m)",
+        help="Show logs since a timestamp (2026-01-02T15:04:05Z or UNIX time) or a relative time (42m, 3d)",
     ),
     grammar.option("-n", "--tail", default="all", help="Number of lines to show from the end of each task's log"),
     grammar.option("-t", "--timestamps", is_flag=True, help="Show timestamps"),
@@ -42,25 +44,65 @@ log_options = option_group(
 def logs(session: CliSession, /, name: str, **query: Any) -> None:
     """Lines from all services are merged in chronological order."""
     services = session.client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
-    if not services:
-        raise ApiError(404, f"nothing found in stack: {name}")
-    print_service_logs(session.client, ServiceOrStackMatch(services, name), {"stdout": True, "stderr": True, **query})
+    query = {"stdout": True, "stderr": True, **query}
+    if services:
+        print_service_logs(session.client, ServiceOrStackMatch(services, name), query)
+    else:
+        print_removed_logs(session.client, ApiError(404, f"nothing found in stack: {name}"), query, name)
+
+
+def is_search(query: dict[str, Any]) -> bool:
+    """Return whether the query selects lines by time or by content. Only such queries include the logs of removed tasks."""
+    return any(query.get(name) for name in ("grep", "since", "until"))
+
+
+def print_removed_logs(
+    client: DaemonClient, not_found: CliError, query: dict[str, Any], stack: str, *, names: Sequence[str] = ()
+) -> None:
+    """Search the logs of a stack that is not deployed, or of the stacks and services that `names` can mean in it.
+
+    Raises `not_found` if the query is not a search or no line is found.
+    """
+    if not is_search(query):
+        raise not_found
+    services = [*names, *(f"{stack}_{name}" for name in names if stack)]
+    prefixer = ComposeLogPrefixer(client, [], stack)
+    search = {**query, "follow": False, "details": True, "stack": [*names] or [stack], "service": services}
+    try:
+        stream_logs(client, SEARCH_PATH, search, prefixer, details=bool(query.get("details")))
+    except ApiError as error:
+        if error.status == 400:  # the pattern or a time is invalid
+            raise
+    if not prefixer.has_prefixed_task_line:
+        raise not_found
 
 
 def print_service_logs(
     client: DaemonClient, match: ServiceOrStackMatch, query: dict[str, Any], *, prefix: bool = True
 ) -> None:
     """Print the logs of a stack or of some services. `query` takes the same parameters as container logs."""
-    details, prefixer = bool(query.get("details")), ComposeLogPrefixer(client, match.services) if prefix else None
+    details = bool(query.get("details"))
+    prefixer = ComposeLogPrefixer(client, match.services, match.stack) if prefix else None
 
-    def print_stream(path: str, tty: bool) -> None:
+    def print_stream(path: str, tty: bool, **scope: list[str]) -> None:
         used = None if tty else prefixer
-        stream_logs(client, path, {**query, "details": details or used is not None}, used, details=details, tty=tty)
+        parameters = {**query, **scope, "details": details or used is not None}
+        stream_logs(client, path, parameters, used, details=details, tty=tty)
 
     def print_service(service: Service) -> None:
         template = service["Spec"]["TaskTemplate"].get("ContainerSpec") or {}
         print_stream(object_path("services", service["ID"], "logs"), bool(template.get("TTY")))
 
+    if is_search(query):
+        names = [service["Spec"]["Name"] for service in match.services]
+        try:
+            print_stream(SEARCH_PATH, False, **({"stack": [match.stack]} if match.stack else {"service": names}))
+            return
+        except ApiError as error:
+            if error.status not in (403, 404, 409):  # how managers of an earlier release respond
+                raise
+            if query.get("grep"):
+                raise CliError(f"--grep requires newer managers: upgrade the cluster ({error.reason})") from None
     if match.stack:
         print_stream(stack_api_path(match.stack, "logs"), False)
     elif query.get("follow") and len(match.services) > 1:

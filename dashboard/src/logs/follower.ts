@@ -13,7 +13,7 @@ const HISTORY_WAIT_MS = 2000; // ms to wait for the first historical lines, if t
 
 /**
  * Streams the log at the API path `path`, starting with the last `tail` lines of each task. When the server ends the
- * response, `isComplete` decides whether the log is complete or the follower reconnects.
+ * response, `isComplete` decides whether the log is complete or the follower reconnects. `parameters` extend or override the query.
  */
 export class LogFollower {
   readonly lines = signal<readonly LogLine[]>([]);
@@ -27,6 +27,7 @@ export class LogFollower {
     private readonly path: string,
     private readonly tail: number,
     private readonly isComplete: () => boolean,
+    private readonly parameters: Record<string, string> = {},
   ) {
     void this.run();
   }
@@ -69,7 +70,8 @@ export class LogFollower {
   }
 
   private url(): string {
-    const query = new URLSearchParams({ follow: "1", stdout: "1", stderr: "1", timestamps: "1", details: "1" });
+    const format = { stdout: "1", stderr: "1", timestamps: "1", details: "1" };
+    const query = new URLSearchParams({ follow: "1", ...format, ...this.parameters });
     const newest = [...this.newestByTask.values()].reduce((a, b) => (a > b ? a : b), "");
     if (newest) query.set("since", String(Date.parse(newest) / 1000 - OVERLAP_SECONDS));
     else query.set("tail", String(this.tail));

@@ -2,9 +2,14 @@
 import { type StyledText, parseAnsi } from "./ansi";
 import type { LogLine } from "./frames";
 
+const escapePattern = (text: string): string => text.replace(/[\\^$.*+?()[\]{}|/]/g, "\\$&");
+
+/** Returns the equivalent of `searchPattern` in the syntax of the server's search. */
+export const serverPattern = (text: string): string => `(?i)${escapePattern(text)}`;
+
 /** Returns a case-insensitive pattern for the literal `text`, or null if it is empty. */
 export function searchPattern(text: string): RegExp | null {
-  return text ? new RegExp(text.replace(/[\\^$.*+?()[\]{}|/]/g, "\\$&"), "gi") : null;
+  return text ? new RegExp(escapePattern(text), "gi") : null;
 }
 
 const matchCache = new WeakMap<LogLine, [RegExp, boolean]>(); // caches each line's match result

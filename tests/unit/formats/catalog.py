@@ -131,6 +131,7 @@ import worker.builder.runmounts
 import worker.builder.runstep
 import worker.builder.snapshot
 import worker.engine.bundle.exec_spec
+import worker.engine.container.log_archive
 import worker.engine.container.record
 import worker.engine.lifecycle.log_forwarding
 import worker.engine.lifecycle.update
@@ -341,6 +342,7 @@ FILES: dict[str, Any] = {
     "stand-in certificate file": worker.membership.stand_in.StandInCertificate,
     "store location file": manager.recovery.migration.store_location.StoreLocation,
     "usage history file": manager.dispatcher.usage.points.UsagePoint,
+    "archived log description": worker.engine.container.log_archive.ArchivedTask,
     "container record file": worker.engine.container.record.ContainerRecord,
     "container state file": worker.engine.container.record.ContainerState,
     "container launch file": worker.runtime.base.ContainerLaunchSpec,

@@ -9,6 +9,7 @@ from common.settings import DaemonSettings
 from worker.engine.container.background import BackgroundTasks
 from worker.engine.container.container import Container
 from worker.engine.container.index import ContainerIndex
+from worker.engine.container.log_archive import TaskLogArchive
 from worker.engine.container.store import ContainerStore
 from worker.host.events import EventBus
 from worker.host.userns import UserNamespace
@@ -30,6 +31,7 @@ class ContainerDeps:
     store: ContainerStore
     background: BackgroundTasks
     user_namespace: UserNamespace
+    log_archive: TaskLogArchive
 
     def publish_event(self, container: Container, action: str, attributes: Mapping[str, str] | None = None) -> None:
         self.events.publish("container", action, container.id, {**container.event_attributes, **(attributes or {})})

@@ -120,4 +120,5 @@ async def destroy_container(deps: ContainerDeps, record: ContainerRecord, *, vol
             if volumes and point.anonymous:
                 with suppress(NotFound, Conflict):
                     await deps.volumes.remove(point.name)
+    await deps.log_archive.add(record, deps.store.log_path(record.id))
     deps.store.remove(record.id)

@@ -50,11 +50,17 @@ class LogRotationLimits(NamedTuple):
     compress: bool = False
 
 
-def complete_log_config(requested: LogConfig, settings: DaemonSettings) -> LogConfig:
-    """Validate and complete a log config. The daemon's log options apply only to the default driver. Raises InvalidArgument."""
+def complete_log_config(requested: LogConfig, settings: DaemonSettings, *, rotate: bool = False) -> LogConfig:
+    """Validate and complete a log config. The daemon's log options apply only to the default driver. Raises InvalidArgument.
+
+    With `rotate`, json-file without a `max-size` gets the limits that the other drivers have by default.
+    """
     config = msgspec.structs.replace(requested, type=requested.type or settings.log_driver)
     if config.type == settings.log_driver != "none":
         config = msgspec.structs.replace(config, config={**settings.log_opts, **requested.config})
+    if rotate and config.type == "json-file" and "max-size" not in config.config:
+        defaults = {"max-size": f"{_LOCAL_MAX_SIZE >> 20}m", "max-file": str(_LOCAL_MAX_FILES)}
+        config = msgspec.structs.replace(config, config=defaults | config.config)
     if config.type not in _OPTIONS_BY_DRIVER:
         raise InvalidArgument(f"logger: no log driver named '{config.type}' is registered")
     for name, value in config.config.items():

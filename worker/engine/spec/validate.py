@@ -13,6 +13,7 @@ from common.errors import InvalidArgument, Unsupported
 from common.model.container import ContainerConfig, EndpointSettings, HostConfig, NetworkingConfig, RestartPolicy
 from common.settings import DaemonSettings
 from common.specs.container_checks import check_isolation
+from worker.engine.container.container import TASK_LABEL
 from worker.engine.spec import ports
 from worker.engine.spec.devices import check_devices
 from worker.engine.spec.health_config import health_warnings, validate_healthcheck
@@ -114,10 +115,10 @@ def complete_host_config(
         warnings.append("Published ports are discarded when using host network mode")
     if config.network_disabled:
         limited = msgspec.structs.replace(limited, network_mode="none")
-    return _with_defaults(limited, settings), warnings
+    return _with_defaults(limited, settings, is_task=TASK_LABEL in config.labels), warnings
 
 
-def _with_defaults(host: HostConfig, settings: DaemonSettings) -> HostConfig:
+def _with_defaults(host: HostConfig, settings: DaemonSettings, *, is_task: bool) -> HostConfig:
     mode = host.network_mode
     return msgspec.structs.replace(
         host,
@@ -125,7 +126,7 @@ def _with_defaults(host: HostConfig, settings: DaemonSettings) -> HostConfig:
         ipc_mode=host.ipc_mode or settings.default_ipc_mode,
         cgroupns_mode="private" if has_private_cgroupns(host, settings.default_cgroupns_mode) else "host",
         shm_size=host.shm_size or DEFAULT_SHM_SIZE,
-        log_config=complete_log_config(host.log_config, settings),
+        log_config=complete_log_config(host.log_config, settings, rotate=is_task),
         runtime=host.runtime or Path(settings.runtime).name,
         restart_policy=msgspec.structs.replace(host.restart_policy, name=host.restart_policy.name or "no"),
     )

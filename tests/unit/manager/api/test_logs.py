@@ -8,7 +8,7 @@ from typing import cast
 
 from common.model import Task
 from common.protocol.wire import LogChunk, LogRequest
-from manager.api.logs import MergedTaskLogs
+from manager.api.merged_logs import MergedTaskLogs
 from manager.context import Context
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store

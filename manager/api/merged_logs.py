@@ -1,0 +1,113 @@
+"""Merges the logs of several tasks, and the archived logs of several nodes, into one stream."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from datetime import UTC, datetime
+from functools import partial
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from common.errors import ShoalError, Unsupported
+from common.model import Node, Task, TaskState
+from common.model.feature_gates import LOG_SEARCH
+from common.protocol.log_details import format_task_details
+from common.protocol.wire import ArchiveSelector, LogRequest
+from manager.api.log_merge import IDLE_LOG_TIMEOUT, LogMerger
+from manager.api.log_reader import TaskLogReader
+from manager.context import Context
+from manager.store.base import CommitEvent
+
+STDERR = 2
+SEARCH_IDLE_TIMEOUT = 30.0  # seconds; a node sends nothing while it scans lines that do not match
+
+
+class TaskLogLine(NamedTuple):
+    details: bytes  # identifies the task
+    time: datetime
+    stream: int
+    data: bytes
+
+
+class MergedTaskLogs:
+    """Merges logs in timestamp order, including those of new tasks that `new_task_filter` accepts."""
+
+    def __init__(self, context: Context, options: LogRequest, new_task_filter: Callable[[Task], bool] | None) -> None:
+        self._context = context
+        self._options = options
+        self._new_task_filter = new_task_filter
+        is_search = bool(options.pattern) and not options.follow
+        self._merger = LogMerger[TaskLogLine](SEARCH_IDLE_TIMEOUT if is_search else IDLE_LOG_TIMEOUT)
+        self._started_task_ids: set[str] = set()
+
+    async def lines(
+        self, tasks: list[Task], archives: Sequence[ArchiveSelector] = ()
+    ) -> AsyncGenerator[TaskLogLine, None]:
+        events = self._context.store.watch()
+        try:
+            async with asyncio.TaskGroup() as group:
+                readers = [self._start_reader(group, task, self._options) for task in tasks]
+                readers += [self._start_archive_reader(group, archive) for archive in archives]
+                if self._new_task_filter:
+                    readers.append(
+                        group.create_task(
+                            self._watch_new_tasks(group, events, self._new_task_filter), name="watch new tasks"
+                        )
+                    )
+                while self._new_task_filter or not self._merger.is_finished:
+                    if self._merger.is_empty:
+                        await self._merger.wait_for_change()
+                    else:
+                        yield await self._merger.pop_oldest_line()
+                for reader in readers:
+                    reader.cancel()
+        except* GeneratorExit:  # the client disconnected during a yield
+            pass
+
+    def _start_reader(self, group: asyncio.TaskGroup, task: Task, options: LogRequest) -> asyncio.Task[None]:
+        self._started_task_ids.add(task.id)
+        self._merger.register_log(task.id)
+        return group.create_task(self._read(task, options), name=f"log of {task.id}")
+
+    def _start_archive_reader(self, group: asyncio.TaskGroup, archive: ArchiveSelector) -> asyncio.Task[None]:
+        """Read a node's archive, which is addressed like the log of a task that has the node's ID."""
+        options = replace(self._options, follow=False, archive=archive)
+        return self._start_reader(group, Task(id=archive.node_id, node_id=archive.node_id), options)
+
+    async def _read(self, task: Task, options: LogRequest) -> None:
+        ids = () if options.archive else (task.service_id, task.id)
+        details = format_task_details(task.node_id, *ids).encode()
+        try:
+            if options.pattern:
+                self._check_node_can_search(task.node_id)
+            async for time, stream, data in TaskLogReader(
+                partial(self._context.dispatcher.logs, task), options
+            ).lines():
+                source, text = data.split(b" ", 1) if options.archive else (details, data)
+                await self._merger.add(task.id, time, TaskLogLine(source, time, stream, text))
+        except ShoalError as error:
+            now, text = datetime.now(UTC), f"error from daemon in stream: {error.message}\n".encode()
+            await self._merger.add(task.id, now, TaskLogLine(details, now, STDERR, text))
+        self._merger.mark_log_ended(task.id)
+
+    def _check_node_can_search(self, node_id: str) -> None:
+        node = self._context.store.view().get(Node, node_id)
+        if node is not None and LOG_SEARCH not in node.description.features:
+            raise Unsupported(
+                f"node {node.description.hostname} runs an older release that cannot search logs: upgrade it"
+            )
+
+    async def _watch_new_tasks(
+        self, group: asyncio.TaskGroup, events: AsyncIterator[CommitEvent], accepts: Callable[[Task], bool]
+    ) -> None:
+        async for event in events:
+            for change in event.changes:
+                task = change.after
+                if isinstance(task, Task) and task.id not in self._started_task_ids and has_log(task) and accepts(task):
+                    self._start_reader(group, task, self._options)
+
+
+def has_log(task: Task) -> bool:
+    return bool(task.node_id) and task.status.state.order >= TaskState.STARTING.order

@@ -1,0 +1,54 @@
+"""Tests that searching a log's blocks finds exactly the lines that matching each parsed line finds."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from common.errors import InvalidArgument
+from worker.runtime.cri import CriLogParser
+from worker.runtime.log_search import LogPattern, MatchingLineParser
+
+PATTERNS = [LogPattern(expression) for expression in (
+    "ab", "^a", "b$", "^$", r"\Aab\z", "(?i)AB", "a|b P", "[^a]b", r"[$^]", r"\^a", r"\Qa$\E", r"\p{^L}a", "[[:^alpha:]]$", r"\bab\b",
+    "a.*b", r"a\sb", "stdout", "2026", "^a*$", "é",
+)]  # fmt: skip
+TEXTS = st.lists(st.sampled_from([b"a", b"b", b" ", b" P ", b"$", b"^", b"\r", b"\xff", "é".encode()]), max_size=4)
+RECORDS = st.lists(
+    st.tuples(st.sampled_from([b"stdout", b"stderr"]), st.sampled_from([b"F", b"F", b"P"]), TEXTS), max_size=12
+)
+
+
+def encode(records) -> bytes:
+    return b"".join(
+        b"2026-01-01T00:00:00.%09d+00:00 %s %s %s\n" % (number, stream, flag, b"".join(text))
+        for number, (stream, flag, text) in enumerate(records)
+    )
+
+
+def parse(parser: CriLogParser, data: bytes, block_size: int) -> list:
+    blocks = (data[start : start + block_size] for start in range(0, len(data), block_size))
+    return [line for block in blocks for line in parser.feed(block)] + parser.flush()
+
+
+@given(RECORDS, st.integers(1, 600))
+def test_search_equals_matching_every_line(records, block_size) -> None:
+    data = encode(records)
+    lines = parse(CriLogParser(), data, len(data) or 1)
+    for pattern in PATTERNS:
+        assert parse(MatchingLineParser(pattern), data, block_size) == [*filter(pattern.matches, lines)]
+
+
+@pytest.mark.parametrize(
+    ("pattern", "found"),
+    [("^timeout$", [b"timeout\n", b"timeout\r\n"]), ("a time", [b"a timeout\n"]), ("stdout|2026", [])],
+)
+def test_pattern_applies_to_the_text_of_whole_lines(pattern: str, found: list[bytes]) -> None:
+    parts = [(b"F", b"first"), (b"P", b"time"), (b"F", b"out"), (b"F", b"a timeout"), (b"F", b"timeout\r")]
+    data = encode((b"stdout", flag, [text]) for flag, text in parts)
+    assert [line.data for line in parse(MatchingLineParser(LogPattern(pattern)), data, len(data))] == found
+
+
+@pytest.mark.parametrize(("pattern", "message"), [("(", "invalid search pattern: missing"), ("a" * 501, "exceeds 500")])
+def test_invalid_pattern_is_rejected(pattern: str, message: str) -> None:
+    with pytest.raises(InvalidArgument, match=message):
+        LogPattern(pattern)
