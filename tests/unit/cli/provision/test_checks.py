@@ -1,0 +1,104 @@
+"""Tests the checks of a host's system, and the choice of its address."""
+
+import pytest
+
+from cli.provision import addresses, checks
+from cli.provision.addresses import ProbeResult, ProbeTarget
+from cli.provision.facts import Port
+from cli.provision.findings import WARNING
+from tests.unit.cli.provision.fakes import debian_host
+
+UBUNTU_22 = {
+    "os_id": "ubuntu",
+    "os_version": "22.04",
+    "os_name": "Ubuntu 22.04.4 LTS",
+    "default_python_version": "3.10.12",
+}
+RHEL_9 = {"os_id": "rhel", "os_version": "9.4", "package_manager": "dnf", "default_python_version": "3.9.18"}
+PUBLIC, PRIVATE = "93.184.216.34", "10.0.0.1"
+
+
+def system_errors(**changes: object) -> list[str]:
+    return [finding.text for finding in checks.check_system(debian_host(**changes))]
+
+
+def test_ubuntu_22_04_gets_the_versions_and_the_remedies() -> None:
+    python, crun = system_errors(**UBUNTU_22, python="")
+    assert python.startswith("Ubuntu 22.04.4 LTS has Python 3.10.12, but Shoal requires 3.11 or newer")
+    assert crun.startswith("Ubuntu 22.04.4 LTS provides only crun 0.17 or older")
+
+
+def test_ubuntu_22_04_passes_with_a_newer_python_and_crun() -> None:
+    assert "has crun 0.17," in system_errors(**UBUNTU_22, python="/usr/bin/python3.11", crun_version="0.17")[0]
+    assert system_errors(**UBUNTU_22, python="/usr/bin/python3.11", crun_version="1.14.1") == []
+
+
+@pytest.mark.parametrize(
+    ("changes", "packages"),
+    [
+        ({}, ["python3-venv", "ca-certificates"]),
+        ({"has_venv": True}, []),
+        ({"python": "", "default_python_version": "", "os_version": ""}, ["python3-venv", "ca-certificates"]),
+        ({"python": "/usr/bin/python3.12"}, ["python3.12-venv", "ca-certificates"]),
+        ({**RHEL_9, "python": ""}, ["python3.12"]),
+    ],
+)
+def test_missing_python_packages_are_installed(changes: dict[str, object], packages: list[str]) -> None:
+    assert (system_errors(**changes), checks.python_packages(debian_host(**changes))) == ([], packages)
+
+
+@pytest.mark.parametrize(
+    ("changes", "message"),
+    [
+        ({"kernel": "Darwin", "has_systemd": False}, "nodes require Linux"),
+        ({"has_systemd": False}, "systemd is not running"),
+        ({"package_manager": ""}, "neither apt-get nor dnf"),
+        ({"free_bytes": 90_000_000}, "has 90 MB free"),
+    ],
+)
+def test_unsuitable_system_is_rejected(changes: dict[str, object], message: str) -> None:
+    [error] = system_errors(**changes)
+    assert message in error
+
+
+def test_web_server_on_the_host_is_only_a_warning() -> None:
+    [finding] = checks.check_ports(debian_host(used_ports={Port(80, "tcp")}), [Port(7946, "tcp")])
+    assert finding.severity == WARNING
+
+
+def test_clocks_are_compared_with_each_other_and_allow_for_latency() -> None:
+    offsets = [(5000.0, 5001.0), (4990.0, 5010.0), (5030.0, 5031.0)]
+    [finding] = checks.check_clocks([debian_host(n, clock_offset=offset) for n, offset in enumerate(offsets)])
+    assert (finding.host, finding.severity) == ("admin@node2", WARNING)
+
+
+@pytest.mark.parametrize(
+    ("selector", "expected"),
+    [
+        ("", [PRIVATE, PUBLIC, "192.168.0.1"]),
+        ("eth1", ["192.168.0.1"]),
+        ("10.0.0.0/8", [PRIVATE]),
+        ("198.51.100.7", ["198.51.100.7"]),
+    ],
+)
+def test_candidates_include_the_nat_address_but_no_container_bridge(selector: str, expected: list[str]) -> None:
+    interfaces = (("docker0", "172.17.0.1"), ("eth1", "192.168.0.1"), ("eth0", PRIVATE))
+    facts = debian_host(interface_addresses=interfaces, server_address=PRIVATE, dialed_addresses=("127.0.0.1", PUBLIC))
+    assert addresses.list_candidates(facts, selector) == expected
+
+
+def probe_results(failures: dict[str, str]) -> list[ProbeResult]:
+    return [ProbeResult("b", ProbeTarget("a", address, Port(4789, "udp")), text) for address, text in failures.items()]
+
+
+@pytest.mark.parametrize(("failure", "expected"), [("", PRIVATE), ("another host responded", PUBLIC)])
+def test_private_address_is_preferred_if_all_hosts_reach_it(failure: str, expected: str) -> None:
+    results = probe_results({PUBLIC: "", PRIVATE: failure})
+    assert addresses.choose_address("a", [PUBLIC, PRIVATE], results) == (expected, [])
+
+
+def test_unreachable_host_names_the_source_and_the_port() -> None:
+    _, [error] = addresses.choose_address(
+        "a", [PUBLIC, PRIVATE], probe_results(dict.fromkeys([PUBLIC, PRIVATE], "timed out"))
+    )
+    assert str(error).startswith(f"a: b cannot reach 4789/udp at {PUBLIC} (timed out)")
