@@ -14,11 +14,11 @@ CONSTRAINTS := PIP_CONSTRAINT=packaging/constraints.txt
 
 # The directories of `make test`, and those with a target of their own. `make test-integration` runs all others.
 QUICK_SUITES := smoke lint simulation unit
-SEPARATE_SUITES := alerts ansible dashboard distributions node s3 traefik vms wheel
+SEPARATE_SUITES := alerts ansible dashboard distributions node s3 servers traefik vms wheel
 
 .PHONY: setup update-constraints demo demo-single dashboard lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-integration test-dashboard test-wheel test-vm-smoke
-.PHONY: test-release test-alerts test-ansible test-compose test-databases test-debian test-haproxy test-node test-platforms test-s3 test-traefik test-vms
+.PHONY: test-release test-alerts test-ansible test-compose test-databases test-debian test-haproxy test-node test-platforms test-s3 test-servers test-traefik test-vms
 # The targets share .venv, apt and the processors.
 .NOTPARALLEL:
 
@@ -61,7 +61,7 @@ test-all: test test-remainder
 test-remainder: test-integration test-dashboard test-wheel test-vm-smoke
 
 # Run before a release, in addition to test-all.
-test-release: test-platforms test-compose test-node test-ansible test-alerts test-debian test-haproxy test-databases test-s3 test-traefik test-vms
+test-release: test-platforms test-compose test-node test-ansible test-alerts test-debian test-haproxy test-databases test-s3 test-servers test-traefik test-vms
 
 # Compiles changed tests once, half of them on each processor. Otherwise every xdist worker would compile all of them.
 COMPILED := .venv/compiled
@@ -109,6 +109,9 @@ test-s3: setup
 # Finds functions in the client that macOS or Windows lack.
 test-platforms: setup
 	for platform in darwin win32; do .venv/bin/mypy --platform $$platform --no-warn-unreachable --cache-dir /dev/null -p cli || exit; done
+
+test-servers: setup
+	$(PYTEST) tests/servers
 
 test-traefik: setup
 	$(PYTEST) tests/traefik

@@ -7,12 +7,12 @@ installed wheel. The dependencies contain native code: each server gets them fro
 from __future__ import annotations
 
 import base64
+import email
 import hashlib
 import io
 import tomllib
 import zipfile
 from collections.abc import Iterator, Mapping
-from importlib import metadata
 from pathlib import Path
 from typing import NamedTuple
 
@@ -53,7 +53,8 @@ def _collect_wheel_files(root: Path) -> dict[str, bytes]:
         requirements = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))["project"]["dependencies"]
     else:
         directories = {"shoal": root}
-        requirements = [line for line in metadata.requires("shoal") or () if "extra ==" not in line]
+        installed = email.message_from_bytes((root.parent / _DIST_INFO / "METADATA").read_bytes())
+        requirements = [line for line in installed.get_all("Requires-Dist", ()) if "extra ==" not in line]
     headers = ["Metadata-Version: 2.1", "Name: shoal", f"Version: {VERSION}"]
     headers += [f"Requires-Dist: {requirement}" for requirement in sorted(requirements)]
     return {
@@ -75,7 +76,7 @@ def _read_tree(directory: Path) -> Iterator[tuple[str, bytes]]:
 def _read_dependencies(directory: Path) -> dict[str, bytes]:
     paths = [path for path in directory.iterdir() if path.suffix == ".whl" and not path.name.startswith("shoal-")]
     if not paths:
-        raise CliError(f"{directory} contains no wheels of Shoal's dependencies: fill it with `pip download`")
+        raise CliError(f"{directory} contains no wheels of Shoal's dependencies: fill it with `pip wheel`")
     return {path.name: path.read_bytes() for path in paths}
 
 

@@ -14,6 +14,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+import sysconfig
 import tomllib
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -24,6 +25,7 @@ from examples.lab.host import REPO, Host
 from examples.lab.hosts import Lab
 from examples.lab.layout import Blueprint, Folder
 from examples.lab.processes import load_factor, run
+from tests.harness.images import BUSYBOX
 
 SSHD_FILES = REPO / ".venv/sshd"  # unpacked by packaging/sshd
 _WHEEL_CACHE = Path("/var/tmp/shoal-test-wheels")  # lab hosts share /var/tmp with this machine
@@ -70,6 +72,21 @@ for manager in apt-get dpkg; do # they would change this machine
     printf '#!/bin/sh\necho "lab hosts cannot install packages" >&2; exit 100\n' | install /dev/stdin /usr/local/sbin/$manager
 done
 if [ -e /etc/systemd/system/shoald.service ]; then /usr/local/sbin/systemctl start shoald; fi
+"""
+_WEB_DOCKERFILE = """\
+FROM scratch
+COPY busybox /
+STOPSIGNAL SIGKILL
+CMD ["/busybox", "sh", "-c", "echo $NODE >/index.html; exec /busybox httpd -f -p 80 -h /"]
+"""
+_WEB_COMPOSE_FILE = """\
+name: shop
+services:
+  web:
+    build: .
+    environment: {NODE: "{{.Node.Hostname}}"}
+    ports: ["8080:80"]
+    deploy: {mode: global}
 """
 
 
@@ -160,6 +177,30 @@ class Servers:
     def address(self, host: Host, user: str = "root") -> str:
         return f"{user}@{host.ip}"
 
+    def deploy_web_service(self) -> None:
+        """Build and deploy a global service from the laptop. It serves its node's hostname on the published port 8080."""
+        project = self.laptop.directory
+        shutil.copy(BUSYBOX, project)
+        (project / ".dockerignore").write_text("*\n!busybox\n")
+        (project / "Dockerfile").write_text(_WEB_DOCKERFILE)
+        (project / "compose.yaml").write_text(_WEB_COMPOSE_FILE)
+        self.laptop.shoal("up", "--wait")
+
+    def responding_nodes(self, address: str) -> set[str]:
+        """Return the hostnames in the responses to several requests for that service at one node's address."""
+        command = [
+            "curl",
+            "--silent",
+            "--max-time",
+            "5",
+            "--header",
+            "Connection: close",
+            *[f"http://{address}:8080/"] * 9,
+        ]
+        return set(
+            subprocess.run(self.lab.rack.command(*command), capture_output=True, text=True, check=False).stdout.split()
+        )
+
     def boot(self, host: Host) -> None:
         """Power a host on, at first or after `host.kill()`. If Shoal is installed, it starts."""
         host.boot()
@@ -175,7 +216,6 @@ class Servers:
 def bare_servers(count: int) -> Iterator[Servers]:
     """Boot hosts named worker1, worker2 and so on. The names do not determine their roles."""
     folder = Folder(Path("/dev/shm") / f"shoal-lab-{os.urandom(3).hex()}")
-    dependency_wheels()
     lab = Lab.up(folder, Blueprint(managers=0, workers=count, disk=_DISK_SIZE), start=False)
     try:
         servers = Servers(lab, Laptop(lab))
@@ -185,17 +225,18 @@ def bare_servers(count: int) -> Iterator[Servers]:
         lab.down()
 
 
-def dependency_wheels() -> Path:
+def dependency_wheels(python_version: str = sysconfig.get_python_version()) -> Path:
     """Return a cached directory with the wheels of Shoal's dependencies, in the versions of packaging/constraints.txt."""
     requirements = tomllib.loads((REPO / "pyproject.toml").read_text())["project"]["dependencies"]
     constraints = REPO / "packaging/constraints.txt"
-    key = hashlib.sha256(repr((requirements, constraints.read_text(), sys.version_info[:2])).encode()).hexdigest()[:12]
+    key = hashlib.sha256(repr((requirements, constraints.read_text(), python_version)).encode()).hexdigest()[:12]
     wheels, partial = _WHEEL_CACHE / key, _WHEEL_CACHE / f"{key}.partial"
     _WHEEL_CACHE.mkdir(exist_ok=True)
     with open(_WHEEL_CACHE / "lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not wheels.exists():
             options = ["--quiet", "--only-binary=:all:", f"--constraint={constraints}", f"--dest={partial}"]
+            options.append(f"--python-version={python_version}")
             run(
                 "env",
                 "--unset=SSL_CERT_FILE",

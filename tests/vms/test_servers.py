@@ -1,0 +1,32 @@
+"""Tests the path from bare servers to a running application with real systemd, apt and cgroup v2."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.harness.servers import dependency_wheels
+from tests.harness.wait import until
+from tests.vms.servers import GUEST_PYTHON_VERSION, bare_server_vms
+
+pytestmark = pytest.mark.slow
+INSTALL_TIMEOUT = 3600  # seconds: without KVM, pip alone takes many minutes
+
+
+def test_bare_vms_become_a_cluster_that_survives_a_reboot(tmp_path: Path) -> None:
+    wheels = str(dependency_wheels(GUEST_PYTHON_VERSION))
+    with bare_server_vms(2, tmp_path) as (servers, vms):
+        laptop, names = servers.laptop, {vm.name for vm in vms}
+        hosts = [f"root@{vm.ip}" for vm in vms]
+        print(laptop.shoal("cluster", "create", "--wheels", wheels, *hosts, timeout=INSTALL_TIMEOUT))  # noqa: T201
+        for vm in vms:
+            assert vm.run("systemctl", "is-enabled", "shoald") == "enabled\n"
+            assert not vm.succeeds("systemctl", "is-enabled", "haproxy")
+
+        servers.deploy_web_service()
+        until(lambda: servers.responding_nodes(vms[0].ip) == names, "both nodes respond", timeout=300, every=1)
+
+        worker = vms[1]
+        boot_id = worker.boot_id()
+        worker.succeeds("systemctl", "reboot")
+        worker.wait(boot_id)
+        until(lambda: servers.responding_nodes(worker.ip) == names, "both nodes respond again", timeout=600, every=1)
