@@ -40,7 +40,8 @@ def test_cluster_guide_forms_a_cluster_with_remote_access() -> None:
         reader.run_through("shoal node promote")
         hosts.cluster.until(lambda: all(node.manager for node in hosts.cluster.nodes()), "all nodes are managers")
         assert reader.run_through("shoal --context prod node ls").count(" Ready ") == 3
-        assert WELCOME_PAGE in reader.run_through("shoal --context prod up")
+        reader.run("shoal context use prod")
+        assert WELCOME_PAGE in reader.run_block("shoal up --wait", {"203.0.113.2": hosts.workers[0].ip})
         assert len(hosts.cluster.running("shop_web")) == 3
 
 
