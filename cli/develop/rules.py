@@ -16,7 +16,7 @@ from cli.local_files import to_posix_path
 from cli.stack.build_config import ServiceImageBuild, plan_builds
 from common.compose.develop import REBUILD, SYNC_EXEC, DevelopWatchRule, parse_watch_rules
 from common.compose.errors import ComposeError
-from common.compose.mounts import expand_short_mount_syntax
+from common.compose.mount_syntax import expand_short_mount_syntax
 from common.compose.values import as_list, as_str
 from common.composefile.load import MergedComposeFiles
 from common.fs.dockerignore import IgnoreMatcher, parse_dockerignore

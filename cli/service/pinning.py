@@ -5,14 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError
-from cli.api.urls import percent_encode
 from cli.credentials import image_auth_headers
 from cli.flags import grammar
 from cli.flags.field import set_dotted_path
+from cli.image_digest import resolve_image_digest
 from cli.service.collections import get_dotted_path
 from cli.service.scalars import CONTAINER_SPEC
-from common.compose.images import pinned_image_from_distribution
 from common.errors import InvalidArgument
 from common.text.image_reference import parse_reference
 
@@ -34,16 +32,6 @@ def pin_image_digest(client: DaemonClient, spec: dict[str, Any]) -> None:
             set_dotted_path(spec, "TaskTemplate.Placement.Platforms", pin["Platforms"])
     else:
         warn_unpinned_image(image)
-
-
-def resolve_image_digest(client: DaemonClient, image: str) -> dict[str, Any]:
-    """Return an image's PinnedImage fields, as the daemon resolves them for stacks, or {} if the registry lookup fails."""
-    try:
-        path = f"/distribution/{percent_encode(image, b'/:')}/json"
-        with client.stream("GET", path, headers=image_auth_headers(image)) as response:
-            return pinned_image_from_distribution(response.json())
-    except ApiError:
-        return {}
 
 
 def warn_unpinned_image(image: str) -> None:

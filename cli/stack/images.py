@@ -13,7 +13,7 @@ from cli.api.urls import image_api_path as image_path
 from cli.build.request import stream_build
 from cli.compose.find import ComposeProject
 from cli.credentials import encode_auth_header
-from cli.service.pinning import resolve_image_digest
+from cli.image_digest import resolve_image_digest
 from cli.show.build import BuildDisplay, BuildStepProgress
 from cli.show.progress import format_progress_bar
 from cli.show.status_area import StatusLines

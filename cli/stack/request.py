@@ -14,7 +14,7 @@ from cli.api.urls import object_path, with_query
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, raise_compose_errors, reporting_compose_errors
 from cli.compose.find import ComposeProject
 from cli.credentials import image_auth_headers, stack_auth_headers
-from cli.service.pinning import resolve_image_digest
+from cli.image_digest import resolve_image_digest
 from cli.stack.backup_notes import find_backup_notes
 from cli.stack.client_mounts import find_client_mount_notes
 from cli.stack.node import DeployTargetNode

@@ -9,6 +9,7 @@ from typing import Any
 
 from common.compose.errors import ComposeError
 from common.compose.keys import check_compose_keys
+from common.compose.names import EXTENSION_KEY
 from common.compose.values import (
     ValueParser,
     as_bool,
@@ -127,7 +128,6 @@ SIMPLE_FIELDS: dict[str, tuple[str, ValueParser]] = {
     "post_start": ("PostStart", _hooks),
     "pre_stop": ("PreStop", _hooks),
 }
-EXTENSION_KEY = "x-shoal"
 SERVICE_EXTENSION_KEYS = (*_EXTENSION_FIELDS, "ordered_start", "schedule", "web")
 KEYS = {*SIMPLE_FIELDS, "blkio_config", "devices", "external_links", "gpus", "links", "pull_refresh_after"}
 

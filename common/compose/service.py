@@ -14,9 +14,8 @@ from common.compose.container import translate_container_spec
 from common.compose.dependencies import translate_dependencies
 from common.compose.develop import parse_watch_rules
 from common.compose.errors import ComposeError
-from common.compose.extensions import EXTENSION_KEY
 from common.compose.keys import check_compose_keys, require_compose_map, with_x_aliases
-from common.compose.names import IMAGE_LABEL, StackContext, is_compose_mode
+from common.compose.names import EXTENSION_KEY, IMAGE_LABEL, PINNED_NODE_KEY, StackContext, is_compose_mode
 from common.compose.ports import translate_ports
 from common.compose.resources import KEYS as RESOURCE_KEYS
 from common.compose.resources import translate_resources
@@ -52,7 +51,6 @@ from common.notation.rollouts import apply_rollout_defaults, parse_canary_wait
 from common.specs.volume_placement import single_writer_mounts
 
 Spec = dict[str, Any]
-PINNED_NODE_KEY = "x-shoal-place"  # {"id": node the service is pinned to, "reason": explanation}
 _DEPLOY_KEYS = (
     *("mode", "replicas", "endpoint_mode", "labels", "placement", "resources"),
     *("restart_policy", "update_config", "rollback_config", "autoscale"),

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from common.compose.keys import require_compose_map
-from common.compose.mounts import expand_short_mount_syntax
+from common.compose.mount_syntax import expand_short_mount_syntax
 from common.compose.values import as_labels, as_list, as_str
 from common.composefile.load import MergedComposeFiles
 

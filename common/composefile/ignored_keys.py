@@ -8,9 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
-from common.compose import volume_options
-from common.compose.extensions import EXTENSION_KEY, SERVICE_EXTENSION_KEYS
-from common.compose.names import SECTIONS
+from common.compose.names import EXTENSION_KEY, SECTIONS
 from common.notation.renamed import SERVICE_KEYS, UPDATE_KEYS, VOLUME_KEYS
 from common.text.suggest import is_near_miss
 
@@ -20,10 +18,6 @@ _SUPPORTED_KEYS = {
     "volumes.*": (EXTENSION_KEY,),
     "services.*.deploy": ("x-autoscale",),
     "services.*.deploy.update_config": ("x-canary", *UPDATE_KEYS.with_old_names(["x-promote_after"])),
-}
-_PARENT_BY_OPTION = {  # options that have no `x-` form
-    **dict.fromkeys(SERVICE_KEYS.with_old_names(SERVICE_EXTENSION_KEYS), "services.NAME.x-shoal"),
-    **dict.fromkeys(VOLUME_KEYS.with_old_names(volume_options.KEYS), "volumes.NAME.x-shoal"),
 }
 # Users choose the keys of these maps.
 _FREE_FORM_MAPS = {
@@ -96,7 +90,16 @@ def _explain(key: str, pattern: str) -> str:
     if hint := _placement_hint(EXTENSION_KEY if _resembles_extension_key(key) else key):
         return hint
     option = name.removeprefix("shoal-").removeprefix("shoal.").replace("-", "_")
-    return f"use {option} under {_PARENT_BY_OPTION[option]}" if option in _PARENT_BY_OPTION else ""
+    return f"use {option} under {parent}" if (parent := _find_option_parent(option)) else ""
+
+
+def _find_option_parent(option: str) -> str:
+    """Return the path of the map that holds an option without an `x-` form, or ""."""
+    from common.compose import extensions, volume_options  # these import the model, which would slow down every command
+
+    if option in VOLUME_KEYS.with_old_names(volume_options.KEYS):
+        return "volumes.NAME.x-shoal"
+    return "services.NAME.x-shoal" if option in SERVICE_KEYS.with_old_names(extensions.SERVICE_EXTENSION_KEYS) else ""
 
 
 def _placement_hint(key: str) -> str:

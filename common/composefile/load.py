@@ -12,7 +12,6 @@ from functools import cache
 from itertools import islice
 from typing import Any, NamedTuple
 
-from common.compose import container
 from common.compose.errors import MAX_ERRORS, ComposeError
 from common.compose.keys import check_compose_keys, require_compose_map
 from common.compose.names import SECTIONS
@@ -248,19 +247,23 @@ def _read(path: str) -> str:
 def _parse_sections(content: dict[str, Any]) -> dict[str, dict[str, dict[str, Any]]]:
     """Validate the top-level keys and return the objects of each section. Raises ComposeError."""
     for key, value in content.items():
-        if (
-            key not in _TOP_LEVEL_KEYS
-            and not key.startswith("x-")
-            and (key in container.KEYS or (isinstance(value, dict) and {"image", "build"} & {*value}))
-        ):
-            parent = "services: and a service name" if key in container.KEYS else "services:"
-            raise ComposeError("", f"{key!r} is not a top-level key: indent it under {parent}", at=key)
+        if key not in _TOP_LEVEL_KEYS and not key.startswith("x-"):
+            _reject_misplaced_key(key, value)
     check_compose_keys(content, _TOP_LEVEL_KEYS, "")
     reject_unsupported_keys(content, UNSUPPORTED_TOP_KEYS, "")
     sections = {name: _parse_section(content.get(name), name) for name in SECTIONS}
     if not sections["services"]:
         raise ComposeError("", "the compose file has no services", at="services")
     return sections
+
+
+def _reject_misplaced_key(key: str, value: Any) -> None:
+    """Raise ComposeError if an unknown top-level key is a service or one of its settings."""
+    from common.compose import container  # it imports the model, which would slow down every command
+
+    if key in container.KEYS or (isinstance(value, dict) and {"image", "build"} & {*value}):
+        parent = "services: and a service name" if key in container.KEYS else "services:"
+        raise ComposeError("", f"{key!r} is not a top-level key: indent it under {parent}", at=key)
 
 
 def _parse_section(value: Any, name: str) -> dict[str, dict[str, Any]]:

@@ -10,8 +10,7 @@ from copy import copy
 from typing import Any, NamedTuple
 
 from common.compose.errors import ComposeError
-from common.compose.names import Sections
-from common.compose.service import PINNED_NODE_KEY
+from common.compose.names import PINNED_NODE_KEY, Sections
 from common.compose.spelling import with_legacy_key_names
 from common.compose.values import as_command, as_str_list
 from common.composefile.bind_mounts import first_relative_bind_source, resolve_mounts, resolve_volumes

@@ -11,7 +11,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from common.compose.errors import ComposeError
-from common.compose.service import PINNED_NODE_KEY
+from common.compose.names import PINNED_NODE_KEY
 from common.model import Node, Service, TaskSpec
 from common.model.service import NodePin, Placement
 from common.specs.bind_mounts import writable_host_paths

@@ -1,6 +1,8 @@
 """Tests how `shoal compose`, and commands without an argument, select a project and its services."""
 
 import json
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -77,6 +79,12 @@ def test_project_directory_provides_the_name_and_variables(tmp_path: Path) -> No
     project = load_compose_project(ComposeProjectOptions(files=["bare.yaml"], directory="blog"))
     assert (project.name, project.compose["services"]["db"]["image"]) == ("blog", "postgres:18")
     assert project.compose.resolve_path("./data") == str(other / "data")
+
+
+def test_up_does_not_import_the_model() -> None:
+    """The model and msgspec would take a third of the command's time."""
+    program = "import sys, cli.commands.stack.up; sys.exit('msgspec' in sys.modules)"
+    subprocess.run([sys.executable, "-c", program], cwd=Path(__file__).parents[3], check=True)
 
 
 @pytest.mark.parametrize("line", ["pull -q", "compose pull -q"])

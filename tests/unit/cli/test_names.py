@@ -2,12 +2,13 @@
 
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from cli.main import main, run_command_line
-from cli.names.actions import sort_by_dependencies
+from cli.names.actions import sort_by_dependencies, stop_services_in_order
 from tests.unit.cli.fake import FakeDaemon, chunked_response, error_response, fake_daemon, frame, json_response
 
 STACK_LABEL = "com.docker.stack.namespace"
@@ -219,3 +220,17 @@ def test_error_for_task_on_another_node_is_shown_unchanged(
     daemon.responses["POST /containers/shop_web.1/pause"] = error_response(404, message)
     assert run_command_line(["pause", "shop_web.1"]) == 1
     assert capsys.readouterr().err == f"Error response from daemon: {message}\n"
+
+
+def test_services_stop_concurrently_but_after_their_dependents() -> None:
+    needs = {"proxy": ["web"], "web": ["db"], "worker": ["db"], "db": [], "a": ["b"], "b": ["a"]}
+    services = [
+        {"ID": name, "Spec": {"Name": name, "DependsOn": [{"Service": other} for other in others]}}
+        for name, others in needs.items()
+    ]
+    waves: list[list[str]] = []
+    client: Any = SimpleNamespace(
+        post=lambda path: None, get=lambda _, filters, status: waves.append(filters["id"]) or []
+    )
+    stop_services_in_order(client, services, None)
+    assert waves == [["a", "proxy", "worker"], ["b", "web"], ["db"]]

@@ -5,8 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL
-from common.compose.service import PINNED_NODE_KEY
+from common.compose.names import COMPOSE_MODE_LABEL, PINNED_NODE_KEY
 from common.model import (
     BackupTarget,
     Cluster,

@@ -7,8 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL, VOLUMES_RENEWED_LABEL
-from common.compose.service import PINNED_NODE_KEY
+from common.compose.names import COMPOSE_MODE_LABEL, PINNED_NODE_KEY, VOLUMES_RENEWED_LABEL
 from common.ids import options_fingerprint
 from common.model import (
     Config,

@@ -1,0 +1,35 @@
+"""Parses the short syntax of a compose service's `volumes`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from common.compose.errors import ComposeError
+from common.compose.values import as_str
+
+_MODES = {"ro", "rw", "nocopy", "z", "Z", "cached", "delegated", "consistent"}
+_PROPAGATIONS = {"private", "rprivate", "shared", "rshared", "slave", "rslave"}
+
+
+def expand_short_mount_syntax(value: Any, where: str) -> dict[str, Any]:
+    """Expand SOURCE:TARGET[:MODES], or the TARGET of an anonymous volume, to the long syntax."""
+    if isinstance(value, dict):
+        return value
+    text = as_str(value, where)
+    parts = text.split(":")
+    if len(parts) > 3 or not all(parts):
+        raise ComposeError(where, f"invalid volume {text!r}: expected SOURCE:TARGET[:MODES]")
+    if len(parts) == 1:
+        return {"type": "volume", "target": text}
+    is_path = parts[0].startswith(("/", ".", "~"))
+    mount: dict[str, Any] = {"type": "bind" if is_path else "volume", "source": parts[0], "target": parts[1]}
+    for mode in parts[2].split(",") if len(parts) == 3 else ():
+        if mode in _PROPAGATIONS and is_path:
+            mount["bind"] = {"propagation": mode}
+        elif mode not in _MODES:
+            raise ComposeError(where, f"unknown mode {mode!r} in {text!r}")
+        elif mode == "ro":
+            mount["read_only"] = True
+        elif mode == "nocopy":
+            mount["volume"] = {"nocopy": True}
+    return mount
