@@ -10,7 +10,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from worker.images.base import FileChange
-from worker.images.tar.extractor import OPAQUE_XATTR
+from worker.images.overlay_format import OPAQUE_XATTR
 from worker.runtime.syscalls import lstat_without_symlinks
 
 MODIFIED, ADDED, DELETED = 0, 1, 2

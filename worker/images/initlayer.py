@@ -13,8 +13,8 @@ from pathlib import Path
 from common.errors import ShoalError
 from worker.images.layout import ImageStorageLayout
 from worker.images.overlay import LayerMounter
+from worker.images.overlay_format import OPAQUE_XATTR
 from worker.images.rootfs import INIT_LINK
-from worker.images.tar.extractor import OPAQUE_XATTR
 
 _INIT_DIRECTORIES = ("dev", "dev/pts", "dev/shm", "etc", "proc", "sys")
 _INIT_FILES = (".dockerenv", "dev/console", "etc/hostname", "etc/hosts", "etc/resolv.conf")

@@ -18,6 +18,7 @@ from typing import Any
 
 from common.errors import InvalidArgument
 from worker.host.userns import UserNamespace
+from worker.images.overlay_format import OVERLAY_OPTIONS
 from worker.runtime.selinux import selinux_mount_option
 from worker.runtime.syscalls import (
     CLONE_FS,
@@ -32,7 +33,6 @@ from worker.runtime.syscalls import (
 )
 
 MAX_LAYERS = 500  # overlayfs's limit, including the init layer
-_OVERLAY_OPTIONS = "index=off,metacopy=off,redirect_dir=off"  # keeps the upper directory readable without overlayfs
 
 
 class LayerMounter:
@@ -53,7 +53,7 @@ class LayerMounter:
                 f"the image has {len(layers) - 1} layers, which exceeds the maximum of {MAX_LAYERS - 1}"
             )
         rel = os.path.relpath(directory, self._links)
-        options = f"lowerdir={':'.join(layers)},upperdir={rel}/upper,workdir={rel}/work,{_OVERLAY_OPTIONS}{selinux_mount_option(label)}"
+        options = f"lowerdir={':'.join(layers)},upperdir={rel}/upper,workdir={rel}/work,{OVERLAY_OPTIONS}{selinux_mount_option(label)}"
         await self._mount("overlay", directory / "merged", f"{rel}/merged", "overlay", 0, options)
 
     async def mount_idmapped(
@@ -72,7 +72,7 @@ class LayerMounter:
                     os.mkdir(f"{stage}/{point}")
                     move_mount(userns.open_idmapped_mount(source), f"{stage}/{point}")
                 os.chdir(stage)
-                options = f"lowerdir={':'.join(points)},upperdir=own/upper,workdir=own/work,{_OVERLAY_OPTIONS}{selinux_mount_option(label)}"
+                options = f"lowerdir={':'.join(points)},upperdir=own/upper,workdir=own/work,{OVERLAY_OPTIONS}{selinux_mount_option(label)}"
                 with as_fs_user(*userns.ids):
                     mount("overlay", str(directory / "merged"), "overlay", 0, options)
             finally:

@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from common.host.subids import SUBID_COUNT
+from common.host.subids import SUBID_COUNT, is_in_user_namespace
 from common.settings import DaemonSettings
 from worker.engine.bundle import bundle_mounts
 from worker.engine.container.record import MountPoint
@@ -25,7 +25,13 @@ def apply_user_namespace(
     users: UserNamespace | None,
     points: Iterable[MountPoint] = (),
 ) -> Iterator[None]:
-    """Add the user namespace and ID-mapped mounts to `spec`. Create the container inside the block. Does nothing if `users` is None."""
+    """Add the user namespace and ID-mapped mounts to `spec`. Create the container inside the block.
+
+    `users` is None for a container in the daemon's own user namespace.
+    """
+    sysctls = spec["linux"]["sysctl"]
+    if (users is not None or is_in_user_namespace()) and sysctls.get(_PING_GROUP_RANGE) == "0 2147483647":
+        spec["linux"]["sysctl"] = sysctls | {_PING_GROUP_RANGE: f"0 {SUBID_COUNT - 1}"}  # the highest mapped group
     if users is None:
         yield
         return
@@ -33,9 +39,6 @@ def apply_user_namespace(
     # the namespace already has these mappings, but runc requires them
     for kind, host_id in zip(("uid", "gid"), users.ids or (), strict=False):
         spec["linux"][f"{kind}Mappings"] = [{"containerID": 0, "hostID": host_id, "size": SUBID_COUNT}]
-    sysctls = spec["linux"]["sysctl"]
-    if sysctls.get(_PING_GROUP_RANGE) == "0 2147483647":
-        sysctls[_PING_GROUP_RANGE] = f"0 {SUBID_COUNT - 1}"  # the highest mapped group
     daemon_dirs = (f"{settings.root}/", f"{settings.state}/")
     # Image mounts are already ID-mapped in their layers. Newer kernels would map them twice, leaving all files unowned.
     images = {point.destination for point in points if point.type == "image"}

@@ -12,9 +12,9 @@ import time
 from collections.abc import Iterator
 
 from common.errors import InvalidArgument, TooLarge
+from worker.images.overlay_format import OPAQUE_XATTR
 from worker.images.tar.extractor import (
     OPAQUE_WHITEOUT,
-    OPAQUE_XATTR,
     RESERVED_PREFIX,
     WHITEOUT_PREFIX,
     TarExtractOptions,

@@ -13,12 +13,12 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from common.errors import InvalidArgument, TooLarge
+from worker.images.overlay_format import OPAQUE_XATTR
 from worker.images.tar.sparse import is_all_zeroes
 from worker.images.tar.tarformat import BLOCK_DEVICE, CHAR_DEVICE, DIRECTORY, FIFO, FILE, HARD_LINK, SYMLINK, TarEntry
 from worker.images.tar.tarread import DataReader, TarByteReader, read_tar_entries
 from worker.runtime.syscalls import open_in_root
 
-OPAQUE_XATTR = "trusted.overlay.opaque"
 WHITEOUT_PREFIX = ".wh."
 OPAQUE_WHITEOUT = ".wh..wh..opq"
 RESERVED_PREFIX = ".wh..wh."  # reserved by aufs

@@ -11,8 +11,9 @@ import stat
 from collections.abc import Collection, Iterator
 
 from common.fs import sparse_files
+from worker.images.overlay_format import OPAQUE_XATTR
 from worker.images.tar.compression import CHUNK_SIZE
-from worker.images.tar.extractor import OPAQUE_WHITEOUT, OPAQUE_XATTR, WHITEOUT_PREFIX
+from worker.images.tar.extractor import OPAQUE_WHITEOUT, WHITEOUT_PREFIX
 from worker.images.tar.sparse import ZERO_BUFFER, zero_filled_views
 from worker.images.tar.tarformat import (
     BLOCK_DEVICE,
