@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from common.host.subids import is_in_user_namespace
 
-OPAQUE_XATTR = "user.overlay.opaque" if is_in_user_namespace() else "trusted.overlay.opaque"
-# These keep the upper directory readable without overlayfs. `userxattr` also disables directory redirects.
-OVERLAY_OPTIONS = "index=off,metacopy=off," + ("userxattr" if is_in_user_namespace() else "redirect_dir=off")
+# The options keep the upper directory readable without overlayfs.
+if is_in_user_namespace():
+    OPAQUE_XATTR = "user.overlay.opaque"
+    OVERLAY_OPTIONS = "index=off,metacopy=off,userxattr"  # `userxattr` implies that directories are not redirected
+else:
+    OPAQUE_XATTR = "trusted.overlay.opaque"
+    OVERLAY_OPTIONS = "index=off,metacopy=off,redirect_dir=off"
