@@ -49,8 +49,8 @@ class ListenerKeeper:
     def __init__(self, pid_file: Path) -> None:
         self._pid_file = pid_file
 
-    def keep(self, listeners: Collection[socket.socket]) -> None:
-        """On Lima and WSL, start the process. The caller must then close its own descriptors."""
+    def hand_over(self, listeners: Collection[socket.socket]) -> None:
+        """Start the process if this is a Lima or WSL machine. The caller must then close its own descriptors."""
         if not listeners or not is_lima_or_wsl():
             return
         for sock in listeners:

@@ -154,7 +154,7 @@ class HostPortReservations:
             loopback.close()
         self._loopbacks.clear()
         holders = [*filter(None, self._reservations.values()), *self._inherited.values()]
-        self._keeper.keep([*filter(is_listening, holders)])
+        self._keeper.hand_over([*filter(is_listening, holders)])
         for holder in holders:
             holder.close()
         self._reservations.clear()
