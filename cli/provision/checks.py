@@ -15,6 +15,8 @@ _MIN_PYTHON_VERSION = (3, 11)
 _MIN_CRUN_VERSION = (1, 0)  # 0.17 cannot load the default seccomp profile
 # The first releases whose own packages of Python and crun are new enough.
 _MIN_OS_VERSIONS = {"debian": (12,), "ubuntu": (23, 4)}
+_RHEL_IDS = ("rhel", "almalinux", "centos", "ol", "rocky")
+_MIN_RHEL_VERSION = (9,)
 _SUPPORTED_SYSTEMS = "Debian 12, Ubuntu 24.04, RHEL 9 or newer"
 _DNF_PYTHON_PACKAGE = "python3.12"  # for RHEL 9, whose python3 is 3.9
 _OPTIONAL_PORTS = {
@@ -31,8 +33,7 @@ def check_system(facts: HostFacts) -> Iterator[Finding]:
         return
     if facts.architecture not in _ARCHITECTURES:
         yield Finding(facts.name, f"architecture {facts.architecture} is not supported: use x86_64 or aarch64")
-    if not facts.package_manager:
-        yield Finding(facts.name, f"{facts.os_name} has neither apt-get nor dnf: use {_SUPPORTED_SYSTEMS}")
+    yield from _check_distribution(facts)
     if not facts.has_systemd:
         yield Finding(
             facts.name, "systemd is not running: install Shoal manually, and join with `shoal swarm join` instead"
@@ -44,6 +45,16 @@ def check_system(facts: HostFacts) -> Iterator[Finding]:
         yield Finding(facts.name, f"/opt has {free} MB free, but the installation needs {needed} MB: free some space")
     yield from _check_python(facts)
     yield from _check_crun(facts)
+
+
+def _check_distribution(facts: HostFacts) -> Iterator[Finding]:
+    if not facts.package_manager:
+        yield Finding(facts.name, f"{facts.os_name} has neither apt-get nor dnf: use {_SUPPORTED_SYSTEMS}")
+    elif facts.os_id in _RHEL_IDS and _parse_version(facts.os_version) < _MIN_RHEL_VERSION:
+        yield Finding(facts.name, f"{facts.os_name} is too old: use {_SUPPORTED_SYSTEMS}")
+    elif facts.os_id not in (*_MIN_OS_VERSIONS, *_RHEL_IDS, "fedora"):
+        text = f"{facts.os_name} is not a known distribution: the installation fails unless it provides conmon and crun"
+        yield Finding(facts.name, text, WARNING)
 
 
 def _check_python(facts: HostFacts) -> Iterator[Finding]:

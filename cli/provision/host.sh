@@ -99,18 +99,24 @@ report() {
 }
 
 install_packages() {
+    prepare_apt
     report "installing $*"
     if has apt-get; then
-        repair_dpkg
         apt-get update
-        apt-get -o DPkg::Lock::Timeout=600 install --yes --no-install-recommends "$@"
+        apt-get install --yes --no-install-recommends "$@"
     else
         dnf install --assumeyes "$@"
     fi
 }
 
-# Finishes a package installation that a power failure interrupted.
-repair_dpkg() {
+# Waits for the automatic updates of a new server, for which `apt-get update` would not wait. Then finishes any package installation
+# that a power failure interrupted.
+prepare_apt() {
+    for _ in $(seq 300); do
+        lslocks --notruncate --output PATH | grep -qE '^/var/(lib/apt|lib/dpkg|cache/apt)/' || break
+        report "waiting for another apt process to finish"
+        sleep 2
+    done
     [ -z "$(ls /var/lib/dpkg/updates 2>/dev/null)" ] || dpkg --configure --pending || true
 }
 
@@ -137,8 +143,8 @@ stage() {
 
 # Starts a staged release. The link `current` changes last, so it proves that the setup has finished.
 activate() {
+    prepare_apt
     report "installing packages and starting shoald"
-    repair_dpkg
     "$BASE/releases/$1/bin/shoald" setup --yes
     mkdir -p /usr/local/bin
     replace_link "$BASE/current/bin/shoal" /usr/local/bin/shoal

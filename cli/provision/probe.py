@@ -1,4 +1,4 @@
-"""Tests connectivity between hosts before Shoal is installed. reachability.py runs this file on each host with any Python 3.
+"""Tests connectivity between hosts before Shoal is installed. reachability.py runs this file on each host with Python 3.8 or newer.
 
 The client sends two JSON lines, and receives one for each:
 
@@ -10,7 +10,7 @@ The host stops listening when its input ends, or after a time limit if the conne
 """
 
 import json
-import signal
+import os
 import socket
 import sys
 import threading
@@ -84,7 +84,9 @@ def _send(response: object) -> None:
 
 
 def main() -> None:
-    signal.alarm(_MAX_LIFETIME)
+    deadline = threading.Timer(_MAX_LIFETIME, os._exit, [1])
+    deadline.daemon = True
+    deadline.start()
     request = json.loads(sys.stdin.readline())
     listening = []
     for number, protocol in request["ports"]:

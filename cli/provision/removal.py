@@ -17,6 +17,7 @@ from cli.provision.progress import Report, wait_until
 from cli.provision.remote import RemoteHost
 
 _NODE_DATA_PATH = "shoal/v1/cluster/node-data"
+_VOLUMES_PATH = "/shoal/v1/cluster/volumes"
 _STOPPED_STATES = ("complete", "shutdown", "failed", "rejected", "remove", "orphaned")
 
 
@@ -85,15 +86,21 @@ def check_node_data(manager: DaemonClient, removal: NodeRemoval, *, force: bool)
 
 
 def drain_node(manager: DaemonClient, removal: NodeRemoval, report: Report) -> None:
-    """Wait until the node's tasks have stopped. This has no time limit, because their volumes move first."""
+    """Wait until the node's tasks have stopped and its volumes have moved. This has no time limit, because volumes can be large."""
     node_id = removal.node.id
 
-    def is_drained() -> bool:
+    def has_tasks() -> bool:
         tasks = manager.get("/tasks", filters={"node": [node_id]})
-        return (
-            all(task["Status"]["State"] in _STOPPED_STATES for task in tasks)
-            or not fetch_node(manager, node_id).is_ready
+        return any(task["Status"]["State"] not in _STOPPED_STATES for task in tasks)
+
+    def is_sending_volumes() -> bool:
+        """The final sync of a move starts after the tasks have stopped."""
+        return any(
+            volume["Moving"] and volume["Home"] == removal.node.hostname for volume in manager.get(_VOLUMES_PATH)
         )
+
+    def is_drained() -> bool:
+        return not fetch_node(manager, node_id).is_ready or not (has_tasks() or is_sending_volumes())
 
     update_node(manager, node_id, labels={SSH_ADDRESS_LABEL: removal.name}, Availability="drain")
     wait_until(is_drained, "tasks and their volumes to move to other nodes", report, timeout=float("inf"))

@@ -62,6 +62,7 @@ class FakeWorld:
         self.change_limit = float("inf")  # the connection is lost during this change, which still takes effect
         self.overlay_findings: list[dict[str, str]] = []
         self.node_data: list[str] = []
+        self.volume_states: list[dict[str, str]] = []  # one for each request
         self.lock = threading.RLock()
         self._install(monkeypatch)
 
@@ -168,6 +169,8 @@ class FakeHost:
         with world.lock:
             responses = {f"/nodes/{id}": node for id, node in world.nodes.items()} | {"/nodes": [*world.nodes.values()]}
         responses |= {"/swarm": {"JoinTokens": {"Worker": JOIN_TOKEN}}, "/tasks": []}
+        if path.endswith("/volumes"):
+            return [world.volume_states.pop(0)] if world.volume_states else []
         return {"Warnings": world.node_data} if "node-data" in path else responses[path]
 
     def post(self, path: str, body: Any, **_: object) -> Any:

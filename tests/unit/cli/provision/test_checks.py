@@ -53,10 +53,12 @@ def test_missing_python_packages_are_installed(changes: dict[str, object], packa
         ({"kernel": "Darwin", "has_systemd": False}, "nodes require Linux"),
         ({"has_systemd": False}, "systemd is not running"),
         ({"package_manager": ""}, "neither apt-get nor dnf"),
+        ({**RHEL_9, "os_version": "8.10"}, "is too old"),
+        ({"os_id": "amzn"}, "is not a known distribution"),
         ({"free_bytes": 90_000_000}, "has 90 MB free"),
     ],
 )
-def test_unsuitable_system_is_rejected(changes: dict[str, object], message: str) -> None:
+def test_unsuitable_system_is_reported(changes: dict[str, object], message: str) -> None:
     [error] = system_errors(**changes)
     assert message in error
 

@@ -222,3 +222,9 @@ def test_remove_needs_force_for_unique_data_or_an_unreachable_host(
     assert (code, world.changes) == (1, [])
     assert "--force" in output
     assert (cluster("remove", "--force", NODE2)[0], world.roles()) == (0, {"node1": "manager"})
+
+
+def test_remove_waits_for_the_final_sync_of_a_volume(world: FakeWorld, cluster: Cluster) -> None:
+    cluster("create", NODE1, NODE2)
+    world.volume_states = [{"Home": "node2", "Moving": "node1"}] * 5
+    assert (cluster("remove", "--force", NODE2)[0], world.volume_states) == (0, [])
