@@ -8,29 +8,22 @@ from contextlib import asynccontextmanager
 from aiohttp import ClientError, ClientResponse
 from yarl import URL
 
-from common.errors import Forbidden, InvalidArgument, NotFound
+from common.errors import InvalidArgument, NotFound
 from common.net.error_messages import describe_request_error
 from common.net.local_guard import LocalAddressBlocked, resolves_to_local_address
 from common.net.outbound import MAX_REDIRECTS, REDIRECT_STATUSES, create_outbound_session
 
 
 @asynccontextmanager
-async def fetch_url(url: str, prefix: str, *, block_local: bool = False) -> AsyncIterator[ClientResponse]:
-    """Yield the response to a GET request. With `block_local`, not even `url` itself may point to this host.
-
-    Raises InvalidArgument, NotFound or Forbidden, with a message that starts with the given prefix.
-    """
+async def fetch_url(url: str, prefix: str) -> AsyncIterator[ClientResponse]:
+    """Yield the response to a GET request. Raises InvalidArgument or NotFound, with a message that starts with the given prefix."""
     try:
-        async with _follow_redirects(_parse_url(url), block_local) as response:
+        async with _follow_redirects(_parse_url(url)) as response:
             if response.status != 200:
                 kind = NotFound if response.status == 404 else InvalidArgument
                 raise kind(f"{prefix}: the server responded with status {response.status}")
             yield response
     except LocalAddressBlocked as host:
-        if block_local:
-            raise Forbidden(
-                f"{prefix}: {host} is an address of this host, which only admins are allowed to use"
-            ) from None
         raise InvalidArgument(
             f"{prefix}: refusing to follow a redirect to {host}, an address of this host: if that is intended, use the address directly"
         ) from None
@@ -39,9 +32,9 @@ async def fetch_url(url: str, prefix: str, *, block_local: bool = False) -> Asyn
 
 
 @asynccontextmanager
-async def _follow_redirects(target: URL, block_local: bool) -> AsyncIterator[ClientResponse]:
+async def _follow_redirects(target: URL) -> AsyncIterator[ClientResponse]:
     """Follow redirects and yield the final response. A redirect may point to this host only if the original URL did."""
-    is_external = block_local or not await resolves_to_local_address(target.raw_host or "")
+    block_local, is_external = False, not await resolves_to_local_address(target.raw_host or "")
     for _ in range(MAX_REDIRECTS):
         async with (
             create_outbound_session(block_local=block_local) as session,

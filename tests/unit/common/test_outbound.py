@@ -12,9 +12,10 @@ import pytest
 import requests
 from aiohttp import web
 
-from common.errors import Forbidden, InvalidArgument
+from common.errors import InvalidArgument
 from common.net import outbound_adapter
-from common.net.outbound import outbound_request
+from common.net.local_guard import LocalAddressBlocked
+from common.net.outbound import create_outbound_session, outbound_request
 from common.net.outbound_adapter import configure_requests_session, intercept_requests_sessions
 from common.net.url_fetch import fetch_url
 from tests.harness.certificates import CertificateAuthority
@@ -69,8 +70,8 @@ async def server(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[FakeServer]:
         yield FakeServer(int(address.rpartition(":")[2]), received)
 
 
-async def fetch_text(url: str, *, block_local: bool = False) -> str:
-    async with fetch_url(url, "failed", block_local=block_local) as response:
+async def fetch_text(url: str) -> str:
+    async with fetch_url(url, "failed") as response:
         return await response.text()
 
 
@@ -98,8 +99,9 @@ async def test_local_addresses_are_blocked_with_and_without_a_proxy(
 ) -> None:
     monkeypatch.setenv("NO_PROXY", no_proxy)
     local = f"http://{host}:{server.port}/private"
-    with pytest.raises(Forbidden, match="is an address of this host"):
-        await fetch_text(local, block_local=True)
+    async with create_outbound_session(block_local=True) as session:
+        with pytest.raises(LocalAddressBlocked):
+            await session.get(local)
     assert server.targets == []
     with pytest.raises(InvalidArgument, match="refusing to follow a redirect"):
         await fetch_text(f"http://far.test/?to={local}")
@@ -107,7 +109,8 @@ async def test_local_addresses_are_blocked_with_and_without_a_proxy(
 
 
 async def test_guard_allows_a_proxy_on_loopback(server: FakeServer) -> None:
-    assert await fetch_text("http://far.test/file", block_local=True) == "content"
+    async with create_outbound_session(block_local=True) as session, session.get("http://far.test/file") as response:
+        assert await response.text() == "content"
     assert server.targets == ["http://far.test/file"]
 
 
