@@ -1,6 +1,7 @@
 """Tests `shoal up` and related commands on one daemon: build, push, deploy, logs, plan, rollback and down."""
 
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -112,11 +113,11 @@ class ComposeProject:
         )  # fmt: skip
 
     def shoal(self, *args: str, code: int = 0) -> str:
-        """Run `shoal`, assert that it exits with `code`, and return its stdout, or its stderr if stdout is empty."""
+        """Run `shoal`, assert that it exits with `code`, and return its stdout, or else its stderr without the target line."""
         process = self.start(*args)
         out, err = process.communicate(timeout=100)
         assert process.returncode == code, out + err
-        return out or err
+        return out or re.sub(r"\AStack \S+ on context .*\n", "", err)
 
     def tasks(self) -> set[str]:
         return {task["ID"] for name in ("web", "db") for task in self.services.running(f"shop_{name}")}

@@ -7,6 +7,7 @@ the user's stacks. The manager determines a repository's owner, because one stac
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 
 import msgspec
@@ -55,8 +56,9 @@ class DeployRoleImageAccess:
 
     async def _require_own_stack(self, name: str) -> str:
         image = parse_reference(name)
-        if is_local_registry(image.domain, self.settings.registry) and (stack := await self._find_owner(image)):
-            return stack
+        with suppress(Forbidden):  # the response must not reveal whether another stack exists
+            if is_local_registry(image.domain, self.settings.registry) and (stack := await self._find_owner(image)):
+                return stack
         raise Forbidden(f"role {DEPLOY} is not allowed to use the image name {name}: {self._naming_hint()}")
 
     async def _find_owner(self, image: ImageReference) -> str:
