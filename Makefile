@@ -18,7 +18,7 @@ SEPARATE_SUITES := alerts ansible dashboard distributions node s3 servers traefi
 
 .PHONY: setup update-constraints demo demo-single dashboard lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-integration test-dashboard test-wheel test-vm-smoke
-.PHONY: test-release test-alerts test-ansible test-compose test-databases test-debian test-haproxy test-node test-platforms test-s3 test-servers test-traefik test-vms
+.PHONY: test-release test-alerts test-ansible test-compose test-databases test-deploys test-debian test-haproxy test-node test-platforms test-s3 test-servers test-traefik test-vms
 # The targets share .venv, apt and the processors.
 .NOTPARALLEL:
 
@@ -61,7 +61,7 @@ test-all: test test-remainder
 test-remainder: test-integration test-dashboard test-wheel test-vm-smoke
 
 # Run before a release, in addition to test-all.
-test-release: test-platforms test-compose test-node test-ansible test-alerts test-debian test-haproxy test-databases test-s3 test-servers test-traefik test-vms
+test-release: test-platforms test-compose test-node test-ansible test-alerts test-debian test-haproxy test-databases test-deploys test-s3 test-servers test-traefik test-vms
 
 # Compiles changed tests once, half of them on each processor. Otherwise every xdist worker would compile all of them.
 COMPILED := .venv/compiled
@@ -131,6 +131,10 @@ test-haproxy:
 	$(PY) -m tests.distributions.haproxy .venv/haproxy
 	PATH=$(CURDIR)/.venv/haproxy:$$PATH $(PYTEST) tests/unit/worker/proxy tests/conformance/test_admitted_specs.py \
 	    $(patsubst %,tests/integration/test_web%.py,_access _lifecycle _log _settings _transparency) tests/integration/test_web.py
+
+# Deploys a changing image 200 times, and checks disk usage and rollbacks.
+test-deploys: setup
+	$(PY) -m tests.deploys
 
 # Replicates, fails over, moves and restores the volumes of databases under load, ROUNDS times each.
 ROUNDS := 3

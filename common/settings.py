@@ -94,6 +94,9 @@ class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", fo
     registry_mirrors: list[str] = []  # https://host for docker.io, or registry=https://host
     registry_certs: Path = Path("/etc/shoal/certs.d")  # HOST:PORT/*.crt, *.cert with *.key
     cache_size: int = 2048  # MiB
+    build_cache_size: str = "10%,10g"  # this and the next two are parsed in common/disk_settings.py
+    image_retention: str = "24h"
+    min_free_disk: str = "5%,2g"
     peers_port: int = 7946  # TCP, for the cluster's other nodes
     managers_reach: str = "tasks"  # containers on this node that managers can access: tasks or all
     # listen addresses of the cluster's registry, or off

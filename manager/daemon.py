@@ -14,6 +14,7 @@ from itertools import chain
 import structlog
 from aiohttp import web
 
+from common.disk_settings import parse_image_retention
 from common.errors import Conflict
 from common.identity import NodeIdentity
 from common.identity.manager_start import ManagerStartParams
@@ -107,9 +108,11 @@ async def _serve(
         )
         context = Context(store, dispatcher, vault, backend.group, identity.node_id, settings.overlay_address_pools)
         migration = StoreMigrationEndpoints(store, settings, identity.node_id)
+        retention = parse_image_retention(settings.image_retention)
+        loops = create_control_loops(vault=vault, heartbeat_age=dispatcher.heartbeat_age, image_retention=retention)
         driver = ControlLoopDriver(
             store,
-            histograms.instrument_loops(create_control_loops(vault=vault, heartbeat_age=dispatcher.heartbeat_age)),
+            histograms.instrument_loops(loops),
         )
         metrics = MetricsEndpoint(
             store, backend.group, dispatcher, driver, histograms, backend.raft_stats, backend.transport_stats

@@ -19,6 +19,7 @@ import msgspec
 
 from common import limits
 from common.auth.oidc_groups import parse_group_mapping as parse_grant
+from common.disk_settings import parse_disk_amount, parse_image_retention
 from common.errors import InvalidArgument
 from common.fs.textfiles import read_text
 from common.host import requirements
@@ -101,6 +102,15 @@ SETTING_HELP = {
     "registry_mirrors": "Preferred registry mirror: https://HOST for docker.io, or REGISTRY=https://HOST (repeatable)",
     "registry_certs": "Directory of registry CA certificates (HOST:PORT/*.crt) and client certificates (*.cert with *.key)",
     "cache_size": "Size in MiB of the LRU cache of unused image content, kept for other nodes and later pulls",
+    "build_cache_size": "Size limit of the build cache: a size, a percentage of the disk, or both for the smaller one",
+    "image_retention": (
+        "How long to keep the images of removed services, or forever to disable image collection. The leader's value "
+        "applies to the registry"
+    ),
+    "min_free_disk": (
+        "Free space below which the node is under disk pressure: a size, a percentage of the disk, or both for the "
+        "smaller one; 0 disables the check"
+    ),
     "peers_port": "TCP port on which nodes fetch image content and managers access task containers; another is chosen if it is in use",
     "managers_reach": "Containers on this node that manager nodes can access: tasks or all",
     "registry": "Listen address of the cluster registry, or off. Non-loopback addresses require TLS and authentication (repeatable)",
@@ -272,6 +282,9 @@ def validate_settings(settings: DaemonSettings) -> DaemonSettings:
         _parse_key_value("labels", label)
     parse_node_resources(settings.node_generic_resources)
     _check_registry(settings)
+    parse_disk_amount("build-cache-size", settings.build_cache_size)
+    parse_disk_amount("min-free-disk", settings.min_free_disk)
+    parse_image_retention(settings.image_retention)
     _check_oidc(settings)
     limits.parse_limits(settings.limits)
     if len(settings.bridge) > 15:

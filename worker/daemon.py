@@ -16,6 +16,7 @@ from aiohttp import web
 
 from common.aio.supervise import run_with_restarts
 from common.api.http import Handler
+from common.disk_settings import parse_disk_amount, parse_image_retention
 from common.settings import DaemonSettings
 from worker.agent.client import ManagerSession
 from worker.agent.connection import CurrentConnection
@@ -76,12 +77,15 @@ from worker.api.tunnel.server import run_tunnel_server
 from worker.builder.builder import LocalImageBuilder
 from worker.builder.layout import BuildDirectoryLayout
 from worker.builder.snapshot_store import BuildSnapshotStore
+from worker.disk.image_collector import UnusedImageCollector
+from worker.disk.pressure import DiskPressureMonitor
 from worker.engine.container.index import ContainerIndex
 from worker.engine.containers import ContainerManager, find_user_namespace
 from worker.engine.lifecycle.execs import ExecManager
 from worker.engine.resource_usage import UsageSampler
 from worker.host.events import EventBus
 from worker.host.userns import UserNamespace
+from worker.images.cluster_references import fetch_needed_image_ids
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.layers import LayerStore
 from worker.images.layout import ImageStorageLayout
@@ -176,6 +180,7 @@ class WorkerDaemon:
             stack.push_async_callback(close)
             await start_up()
         self._create_storage()
+        self._create_disk_maintenance()
         self._checker = NodeDoctor(self._settings, self._membership, extra_findings=self._backups.findings)
         self._session = self._create_session()
 
@@ -198,6 +203,21 @@ class WorkerDaemon:
         self._backups = BackupService(settings, self._events, volumes, quiescer, replicator, peers, self._membership)
         self._task_volumes = TaskVolumes(volumes, quiescer, replicator, self._node_id, self._backups.volume_states)
 
+    def _create_disk_maintenance(self) -> None:
+        settings, build_cache = self._settings, self._builder.cache
+        catalog, policy = self._images.components.catalog, parse_image_retention(settings.image_retention)
+        find_needed = partial(fetch_needed_image_ids, self._manager, catalog, ignore_pinned_tags=True)
+        self._image_collector = UnusedImageCollector(self._images, build_cache, find_needed, policy)
+        self._disk_monitor = DiskPressureMonitor(
+            settings.root,
+            parse_disk_amount("min-free-disk", settings.min_free_disk),
+            reclaimers=[
+                self._image_collector.reclaim_space,
+                build_cache.reclaim_space,
+                self._containers.log_archive.reclaim_space,
+            ],
+        )
+
     def _create_session(self) -> ManagerSession:
         hooks = LifecycleHooks(self._events, self._containers, self._execs)
         self._host = EngineTaskHost(
@@ -218,7 +238,7 @@ class WorkerDaemon:
             self._host,
             self._services,
             consumers=[self._registry, self._volume_remover, self._backups, self._proxy],
-            reporters=[self._volume_remover, self._task_volumes, self._proxy],
+            reporters=[self._volume_remover, self._task_volumes, self._proxy, self._disk_monitor],
             wait_for_proxy=self._proxy.wait_applied,
             current=self._connection,
             metrics=self._session_metrics,
@@ -269,6 +289,8 @@ class WorkerDaemon:
             group.create_task(run_with_restarts("blob cache", self._sharing.trim_cache_periodically), name="blob cache")
             group.create_task(self._registry.run([audit.record_request] if audit else [], users), name="registry")
             group.create_task(self._builder.cache.run(), name="build cache")
+            group.create_task(run_with_restarts("collect images", self._image_collector.run), name="collect images")
+            group.create_task(run_with_restarts("disk pressure", self._disk_monitor.run), name="disk pressure")
             group.create_task(relay_cluster_events(self._events, manager), name="cluster events")
             group.create_task(users.watch_user_updates(), name="users")
             group.create_task(self._backups.run(), name="backups")
@@ -303,6 +325,7 @@ class WorkerDaemon:
             manager,
             self._membership,
             self._session_metrics,
+            self._disk_monitor,
             self._render_volume_metrics,
         )
         return [

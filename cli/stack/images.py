@@ -159,7 +159,11 @@ def _reporting_build_errors(project: ComposeProject, service: str) -> Iterator[N
 
 def _build_image(client: DaemonClient, build: ServiceImageBuild, image: str, display: BuildDisplay) -> str:
     id = ""
-    with stream_build(client, build.query | {"t": [image, *build.query["t"]]}, build.sources) as events:
+    query = build.query | {
+        "t": [image, *build.query["t"]],
+        "collectible": not build.query["t"],
+    }  # other tags are the user's
+    with stream_build(client, query, build.sources) as events:
         for event in events:
             if event.get("error"):
                 raise CliError(str(event["error"]), EXIT_BUILD_FAILED)
@@ -171,7 +175,8 @@ def _build_image(client: DaemonClient, build: ServiceImageBuild, image: str, dis
 def _push_image(client: DaemonClient, image: str, service: str, lines: StatusLines) -> tuple[str, str]:
     repository, tag = split_image_reference(image)
     digest, parts = "", dict[str, Mapping[str, Any]]()
-    with client.stream("POST", image_path(repository, "push"), query={"tag": tag}, headers=_ANONYMOUS_AUTH) as response:
+    query = {"tag": tag, "collectible": True}
+    with client.stream("POST", image_path(repository, "push"), query=query, headers=_ANONYMOUS_AUTH) as response:
         for message in response.iter_json():
             if message.get("error"):
                 raise ApiError(500, f"failed to push {image}: {message['error']}", EXIT_BUILD_FAILED)
@@ -190,14 +195,14 @@ _ANONYMOUS_AUTH = {"X-Registry-Auth": encode_auth_header({})}
 
 def _tag_image(client: DaemonClient, source: str, image: str) -> None:
     repository, tag = split_image_reference(image)
-    client.post(image_path(source, "tag"), repo=repository, tag=tag)
+    client.post(image_path(source, "tag"), repo=repository, tag=tag, collectible=True)
 
 
 def _tag_with_image_id(client: DaemonClient, image: str, id: str) -> tuple[str, str]:
     """Tag a local image with its ID prefix, so that a changed image gets a new name. Return (name, "")."""
     repository, _ = split_image_reference(image)
     tag = id.partition(":")[2][:12]
-    client.post(image_path(image, "tag"), repo=repository, tag=tag)
+    client.post(image_path(image, "tag"), repo=repository, tag=tag, collectible=True)
     return f"{repository}:{tag}", ""
 
 

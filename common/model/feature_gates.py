@@ -53,6 +53,7 @@ ROUTE_OPTIONS = (
 CLUSTER_BACKUPS = "cluster backups"  # an older leader would not take the scheduled backups
 ONE_OFF = "one-off commands"  # an older node would not wait for the client, and an older leader would not clean up
 LOG_SEARCH = "log search"  # an older manager or node would drop the pattern, and has no archived logs
+IMAGE_COLLECTION = "image collection"  # an older manager would not record that a user pushed a collectible manifest
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -79,6 +80,7 @@ SUPPORTED_FEATURES = [
     CLUSTER_BACKUPS,
     ONE_OFF,
     LOG_SEARCH,
+    IMAGE_COLLECTION,
 ]
 # assumed for older nodes that join without a feature list
 LEGACY_FEATURES = (

@@ -86,6 +86,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `route_errors`: why its proxy has disabled a route or cannot use the route's certificate or error page, by route.
     - `free_space`: the approximate bytes available for volume replicas; None if not reported.
     - `devices`: the names of its CDI devices; None for an earlier release.
+    - `disk_pressure`: its disk is nearly full (worker/disk/pressure.py), so it is not given new tasks.
     - `from_backup`: the description was restored from a cluster backup, and the node has not connected since.
     """
 
@@ -117,6 +118,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     proxy_listen: ProxyListenConfig = ProxyListenConfig()
     haproxy_version: tuple[int, ...] = ()
     free_space: int | None = field(name="Room", default=None)
+    disk_pressure: bool = False
     from_backup: bool = False
     devices: list[str] | None = None
 

@@ -11,6 +11,7 @@ from datetime import datetime
 import msgspec
 
 from common.model.base import EPOCH, Object, Spec
+from common.model.image_collection import ImageCollectionState
 
 MAX_MANIFEST = 4 << 20  # bytes; the minimum that the distribution spec requires
 MAX_REFERENCES = 4096  # per manifest; keeps store log entries small
@@ -29,6 +30,7 @@ class RegistryManifest(Object, frozen=True, kw_only=True):
     """Stores a manifest. `blobs` holds its config and layer digests, and `children` holds the manifest digests of an index.
 
     `subject` is the digest of the manifest that this one refers to. `artifact_type` is shown in the subject's referrers list.
+    `collection` is set if only deploys have pushed the manifest, in which case it is deleted once nothing needs it.
     """
 
     repository: str
@@ -40,6 +42,7 @@ class RegistryManifest(Object, frozen=True, kw_only=True):
     children: list[str] = []
     subject: str = ""
     artifact_type: str = ""
+    collection: ImageCollectionState | None = None
 
 
 class RegistryBlob(Object, frozen=True, kw_only=True):

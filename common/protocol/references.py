@@ -18,7 +18,11 @@ class PruneCandidate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
 
 
 class ReferenceQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """Lists the resources to check. The response is a JSON list of the names that are still referenced."""
+    """Lists the resources to check. The response is a JSON list of the names that are still referenced.
+
+    With `ignore_pinned_tags`, a service that names a tag and a digest references only the digest.
+    """
 
     kind: Literal["volume", "image"] = "volume"
+    ignore_pinned_tags: bool = False
     candidates: list[PruneCandidate]

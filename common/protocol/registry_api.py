@@ -13,6 +13,7 @@ from common.model import RegistryConfig
 from common.protocol.wire import BlobSourceReply
 
 REPOSITORY_OWNER_PATH = "/shoal/v1/repository-owner"  # on the manager's UNIX socket
+COLLECTIBLE_HEADER = "X-Shoal-Collectible"  # on PUT /v2/…/manifests; sets `PutManifest.collectible`
 PREFIX = "/shoal/v1/registry/"
 FIND_MANIFEST, FIND_BLOB, PUT_MANIFEST, PUT_BLOB, MOUNT = (
     PREFIX + name for name in ("manifest", "blob", "put-manifest", "put-blob", "mount")
@@ -113,7 +114,10 @@ class MountBlob(RegistryMessage, frozen=True, kw_only=True):
 
 
 class PutManifest(RegistryMessage, frozen=True, kw_only=True):
-    """Adds a durably stored manifest and points `tags` to it. With `allow_missing`, it may reference missing blobs and children."""
+    """Adds a durably stored manifest and points `tags` to it. With `allow_missing`, it may reference missing blobs and children.
+
+    `collectible` means that a deploy pushed it, not a user.
+    """
 
     node_id: str
     repository: str
@@ -123,6 +127,7 @@ class PutManifest(RegistryMessage, frozen=True, kw_only=True):
     children: list[str] = []
     subject: str = ""
     allow_missing: bool = msgspec.field(name="lacking", default=False)
+    collectible: bool = False
 
 
 class MissingDigests(RegistryMessage, frozen=True, kw_only=True):

@@ -88,6 +88,14 @@ def check_nodes(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
             )
 
 
+def check_disk_pressure(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
+    for node in state.view.all(Node):
+        if node.description.disk_pressure and node.status.state == "ready":
+            text = "this node is under disk pressure: it takes no new tasks until it has more free space"
+            hint = "on that node, check usage with `shoal system df`, and remove unused data with `shoal system prune`"
+            yield DoctorFinding(level=ERROR, topic="disk", text=text, next=hint, node=node_name(node))
+
+
 def node_removal_commands(view: StoreView, node: Node) -> str:
     name = unique_node_name(view, node)
     demote = f"`shoal node demote {name}`, then " if node.spec.role == "manager" else ""
@@ -263,6 +271,7 @@ CHECKS: tuple[Check, ...] = (
     check_leader,
     check_quorum,
     check_nodes,
+    check_disk_pressure,
     check_versions,
     check_releases,
     check_certificates,

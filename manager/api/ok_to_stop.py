@@ -15,7 +15,12 @@ from common.model import SECOND, Node, RegistryContent, Service, Task, TaskState
 from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, WARNING, DoctorFinding, NodeStopImpact
 from manager.api.base import Endpoints
 from manager.api.cluster_checks import ClusterCheckInput
-from manager.scheduling.scheduler.filters import NodeFilterPipeline, is_schedulable, node_filters_for_task
+from manager.scheduling.scheduler.filters import (
+    DiskPressureFilter,
+    NodeFilterPipeline,
+    is_schedulable,
+    node_filters_for_task,
+)
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT
 from manager.state.disruption import find_unhealthy_sibling_task
@@ -129,9 +134,8 @@ def _runs_elsewhere(view: StoreView, service: Service, node: Node) -> bool:
 
 def _service_finding(view: StoreView, service: Service, task: Task, node: Node, loads: list[NodeLoad]) -> DoctorFinding:
     name, off_peak = service.spec.name, "stop the node during a maintenance window"
-    pipeline = NodeFilterPipeline(
-        node_filters_for_task(task, service.spec.task_template), filterfalse(is_schedulable, loads)
-    )
+    filters = (*node_filters_for_task(task, service.spec.task_template), DiskPressureFilter())
+    pipeline = NodeFilterPipeline(filters, filterfalse(is_schedulable, loads))
     text = (
         f"service {name} runs only on this node"
         if not is_job(service)

@@ -16,9 +16,9 @@ from common.protocol import references
 from common.protocol.references import PruneCandidate, ReferenceQuery
 from manager.api.base import Endpoints
 from manager.state.lookup import find_object
-from manager.state.references import STORED_RESOURCE_TYPES, find_references
+from manager.state.references import STORED_RESOURCE_TYPES, find_references, is_tag_needed
 from manager.store.base import StoreView
-from manager.store.resource_keys import TEMPLATED_VOLUME_KEY, ResourceKind
+from manager.store.resource_keys import TEMPLATED_VOLUME_KEY, ResourceKind, unpinned_tag_key
 
 PATH = "/shoal/v1/cluster/references"
 
@@ -77,12 +77,14 @@ def _select_resources(view: StoreView, kind: ResourceKind, name: str) -> Iterabl
 
 
 def _referenced_names(view: StoreView, query: ReferenceQuery) -> list[str]:
-    return [candidate.name for candidate in query.candidates if _is_referenced(view, query.kind, candidate)]
+    return [candidate.name for candidate in query.candidates if _is_referenced(view, query, candidate)]
 
 
-def _is_referenced(view: StoreView, kind: ResourceKind, candidate: PruneCandidate) -> bool:
+def _is_referenced(view: StoreView, query: ReferenceQuery, candidate: PruneCandidate) -> bool:
+    if query.ignore_pinned_tags and "@" not in candidate.name:
+        return is_tag_needed(view, unpinned_tag_key(candidate.name))
     if not candidate.service_id:
-        return bool(find_references(view, kind, candidate.name))
+        return bool(find_references(view, query.kind, candidate.name))
     # No spec names an anonymous volume. It belongs to its service until `up -V` replaces it.
     service = view.get(Service, candidate.service_id)
     if service is None or service.pending_delete:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from common.ids import random_object_id
+from common.model.image_collection import ImageRetentionPolicy
 from manager.loops.allocator import NetworkAllocationLoop
 from manager.loops.balance import TaskRebalancer
 from manager.loops.base import ControlLoop
@@ -14,6 +15,7 @@ from manager.loops.enforcer import ConstraintEnforcer
 from manager.loops.globals import GlobalServiceLoop
 from manager.loops.jobs import JobLoop
 from manager.loops.key_rotation import KeyRotationLoop
+from manager.loops.manifest_gc import ManifestGarbageCollector
 from manager.loops.one_offs import OneOffGarbageCollector
 from manager.loops.orphans import OrphanedTaskLoop
 from manager.loops.reaper import TaskReaper
@@ -38,6 +40,7 @@ def create_control_loops(
     ids: IdGenerator = random_object_id,
     vault: Vault | None = None,
     heartbeat_age: Callable[[str], float] = lambda node_id: 0.0,
+    image_retention: ImageRetentionPolicy | None = None,
 ) -> list[ControlLoop]:
     """Return one instance of each loop, in pipeline order. Key rotation is included only if there is a `vault`."""
     usage = NodeLoadCache()
@@ -63,6 +66,7 @@ def create_control_loops(
         RevisionOutcomeLoop(),
         RootCARotationLoop(),
         NodeRoleChangeLoop(),
+        ManifestGarbageCollector(image_retention),
         BlobReplicationLoop(),
         BlobGarbageCollector(),
         *([KeyRotationLoop(vault)] if vault else []),

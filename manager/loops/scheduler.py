@@ -20,6 +20,7 @@ from common.specs.bind_mounts import writable_host_paths
 from manager.loops.base import Requeue
 from manager.scheduling.scheduler.devices import device_requests, has_idle_gpus
 from manager.scheduling.scheduler.filters import (
+    DiskPressureFilter,
     NodeFilterPipeline,
     VolumeLocalityFilter,
     is_schedulable,
@@ -153,7 +154,9 @@ def _schedule_group(
     locality = _volume_locality_filter(view, first, spec, primaries)
     reservation = task_reservation(spec)
     filters = (*node_filters_for_task(first, spec), *([locality] if locality.volume_nodes else ()))
-    pipeline = NodeFilterPipeline(filters, filterfalse(is_schedulable, loads))
+    pressure = DiskPressureFilter()
+    pipeline = NodeFilterPipeline((*filters, pressure), filterfalse(is_schedulable, loads))
+    fits = NodeFilterPipeline(filters, ()).fits  # ignores disk pressure
     requeue = False
     faulty = failures.faulty_nodes(first.service_id, view.now)
     nodes = build_spread_tree(first.service_id, ready, spread_labels(spec), faulty)
@@ -164,14 +167,15 @@ def _schedule_group(
         if preferred is None and device_requests(spec):
             idle = [load for load in ready if load.node.id not in faulty and has_idle_gpus(load, spec)]
             idle_nodes = build_spread_tree(first.service_id, idle, spread_labels(spec), faulty)
-            preferred = idle_nodes.best_node(NodeFilterPipeline(filters, ()).fits)
-        load = preferred or nodes.best_node(pipeline.fits)
+            preferred = idle_nodes.best_node(NodeFilterPipeline((*filters, DiskPressureFilter()), ()).fits)
+        best = None if preferred else nodes.best_node(pipeline.fits)
+        load = preferred or best or next(filter(fits, _own_nodes_under_pressure(view, task, locality, pressure)), None)
         if load is not None:
             assigned = _assign_task(view, task, spec, load)
             load.add_task(assigned, reservation)
-            if preferred is None:
+            if best is not None:
                 nodes.record_placement()
-            else:
+            elif preferred is not None:
                 nodes = build_spread_tree(first.service_id, ready, spread_labels(spec), faulty)
             yield assigned
             for name in locality.volume_nodes.keys() - primaries.keys():
@@ -190,13 +194,27 @@ def _schedule_group(
         yield Requeue("pending", view.now + ERROR_REFRESH_INTERVAL)
 
 
+def _own_nodes_under_pressure(
+    view: StoreView, task: Task, locality: VolumeLocalityFilter, pressure: DiskPressureFilter
+) -> list[NodeLoad]:
+    """Return the nodes under disk pressure that have the task's volumes or ran its predecessor.
+
+    They take the task if no other node can, because a restart or an update would otherwise turn low disk space into an outage.
+    """
+    if not pressure.rejected_nodes:
+        return []
+    previous = previous_task_node(view, task)
+    ids = {*chain.from_iterable(locality.volume_nodes.values()), previous.id if previous else ""}
+    return [pressure.rejected_nodes[id] for id in sorted(ids) if id in pressure.rejected_nodes]
+
+
 def _node_with_data(
     view: StoreView, task: Task, spec: TaskSpec, ready: list[NodeLoad], faulty: frozenset[str]
 ) -> NodeLoad | None:
     """Return the preferred node for a task that can start without its data.
 
     The node that last held the slot's volume or writable bind mount is preferred. If there is no such record, any node qualifies that
-    has the volume and runs no other task of the service.
+    has the volume and runs no other task of the service. Disk pressure is ignored, because the task would otherwise start empty.
     """
     _, last_node = previous_volume_location(view, task, spec)
     if not last_node and writable_host_paths(spec) and (previous := previous_task_node(view, task)):

@@ -10,8 +10,9 @@ from common.model.registry import repository_object_id
 from common.protocol.registry_api import CollectGarbage, GarbageCollectionResult
 from manager.registry.mutations import delete_manifests
 from manager.registry.replication import registry_content_references
-from manager.state.references import find_references
+from manager.state.references import find_references, is_tag_needed
 from manager.store.base import Change, DeleteObject, StoreView
+from manager.store.resource_keys import UNPINNED_TAG_PREFIX
 
 BLOB_GRACE_PERIOD = timedelta(hours=24)  # time for an uploaded blob to be referenced by a manifest
 
@@ -42,6 +43,34 @@ def collect_garbage(view: StoreView, request: CollectGarbage) -> tuple[Sequence[
         | {object.id: (object.content, object.size) for object in unreachable},
     )
     return changes, GarbageCollectionResult(manifests=len(unreachable), blobs=len(idle), size=freed)
+
+
+def is_manifest_needed(view: StoreView, manifest: RegistryManifest) -> bool:
+    """Return whether a service or a revision names the manifest, or an index or a signature refers to it."""
+    tags = view.find(RegistryTag, "manifest", manifest.id)
+    return bool(
+        find_references(view, "image", f"@{manifest.digest}")
+        or any(is_tag_needed(view, UNPINNED_TAG_PREFIX + tag.id) for tag in tags)
+        or view.find(RegistryManifest, "names", manifest.id)
+        or view.find(RegistryManifest, "subject", manifest.id)
+    )
+
+
+def has_needed_successor(view: StoreView, manifest: RegistryManifest) -> bool:
+    """Return whether a later deploy pushed a manifest to the same repository that is still needed."""
+    return any(
+        other.collection and other.created_at > manifest.created_at and is_manifest_needed(view, other)
+        for other in view.find(RegistryManifest, "repository", manifest.repository)
+    )
+
+
+def delete_manifest_and_blobs(view: StoreView, manifest: RegistryManifest) -> Iterator[Change]:
+    """Delete a manifest, its tags and the blobs that only it references, without a grace period.
+
+    A concurrent push that relied on one of the blobs gets MANIFEST_BLOB_UNKNOWN, and uploads it again.
+    """
+    for change in delete_manifests(view, manifest):
+        yield DeleteObject(change.object)
 
 
 def is_unreferenced(view: StoreView, blob: RegistryBlob, deleted: set[str] | None = None) -> bool:

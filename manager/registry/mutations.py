@@ -8,6 +8,8 @@ from msgspec.structs import replace
 
 from common.errors import Forbidden
 from common.model import Node, RegistryBlob, RegistryContent, RegistryManifest, RegistryTag
+from common.model.feature_gates import IMAGE_COLLECTION
+from common.model.image_collection import ImageCollectionState
 from common.model.registry import repository_object_id, tag_id
 from common.protocol.registry_api import (
     Blob,
@@ -165,13 +167,22 @@ def _put_manifest(view: StoreView, request: PutManifest) -> Iterator[Change]:
         children=request.children,
         subject=request.subject,
         artifact_type=manifest.artifact_type,
+        collection=ImageCollectionState() if _is_collectible(view, request, existing) else None,
     )
     if existing is None:
         yield PutObject(record)
-    elif existing.media_type != manifest.media_type:
+    elif existing.media_type != manifest.media_type or existing.collection:
         yield PutObject(
             replace(record, version=existing.version, created_at=existing.created_at, updated_at=existing.updated_at)
         )
+
+
+def _is_collectible(view: StoreView, request: PutManifest, existing: RegistryManifest | None) -> bool:
+    """Return whether only deploys have pushed the manifest. An older manager would not record a later push by a user."""
+    if existing is not None:
+        return request.collectible and existing.collection is not None
+    managers = view.find(Node, "role", "manager")
+    return request.collectible and all(IMAGE_COLLECTION in node.description.features for node in managers)
 
 
 def _missing_references(view: StoreView, request: PutManifest) -> Iterator[str]:

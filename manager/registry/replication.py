@@ -68,9 +68,15 @@ def _desired_holders(view: StoreView, content: RegistryContent) -> list[str]:
     holders = [id for id in content.holders if view.get(Node, id) is not None]
     if not holders:  # there is no source to replicate from
         return []
-    candidates = [node.id for node in view.all(Node) if can_store_registry_blobs(node) and node.id not in holders]
-    candidates.sort(key=lambda id: (id not in content.assigned_nodes, _rendezvous_hash(content.id, id)))
-    return sorted([*holders, *candidates[: replicas - len(available)]])
+    candidates = [node for node in view.all(Node) if can_store_registry_blobs(node) and node.id not in holders]
+    candidates.sort(
+        key=lambda node: (
+            node.description.disk_pressure,
+            node.id not in content.assigned_nodes,
+            _rendezvous_hash(content.id, node.id),
+        )
+    )
+    return sorted([*holders, *(node.id for node in candidates[: replicas - len(available)])])
 
 
 def _available_holders(view: StoreView, content: RegistryContent) -> list[str]:

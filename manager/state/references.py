@@ -21,7 +21,7 @@ from common.model import Config, Network, Node, Secret, Service, ServiceSpec, St
 from common.specs.volume_labels import SLOT_TEMPLATE
 from manager.state.lookup import redact_if_hidden
 from manager.state.scoped_view import view_for_caller
-from manager.state.slots import should_task_run
+from manager.state.slots import should_task_run, stable_spec_version
 from manager.state.volumes import mounted_volume_names
 from manager.store.base import StoreView
 from manager.store.resource_keys import (
@@ -88,6 +88,11 @@ def find_references(view: StoreView, kind: ResourceKind, name: str) -> list[Refe
     return [*by_holder.values()]
 
 
+def is_tag_needed(view: StoreView, key: str) -> bool:
+    """Return whether a service or a revision would run whichever image has the tag now. `key` is an `unpinned_tag_key`."""
+    return any(_service_references(view, key)) or bool(view.find(Stack, "rollback", key))
+
+
 def referencing_services(references: Iterable[Reference], *reasons: ReferenceReason) -> list[Service]:
     """Return the services that hold one of the references for one of the reasons."""
     return [holder for holder, reason, _ in references if isinstance(holder, Service) and reason in reasons]
@@ -115,7 +120,9 @@ def _service_references(view: StoreView, key: str) -> Iterator[Reference]:
     for service in view.find(Service, "past_uses", key):
         versions = {index for index, past in service.past_templates.items() if key in template_resource_keys(past)}
         tasks = view.find(Task, "service", service.id)
-        if any(task.spec_version.index in versions and not task.status.state.terminal for task in tasks):
+        if stable_spec_version(service).index in versions or any(
+            task.spec_version.index in versions and not task.status.state.terminal for task in tasks
+        ):
             yield Reference(service, ReferenceReason.RUNNING)
     for service in view.find(Service, "rollback", key):
         if not service.pending_delete:

@@ -19,6 +19,8 @@ from common.web.service_routes import acme_hostnames, explicit_web_routes, route
 
 ResourceKind = Literal["volume", "image", "secret", "config", "network", "certificate"]
 TEMPLATED_VOLUME_KEY = "volume:{{"  # stands for every volume name that contains a template
+IMAGE_DIGEST_PREFIX = "image:@"
+UNPINNED_TAG_PREFIX = "unpinned tag:"
 _SECTION_KINDS: Mapping[str, ResourceKind] = {
     "volumes": "volume",
     "networks": "network",
@@ -30,11 +32,22 @@ _SECTION_KINDS: Mapping[str, ResourceKind] = {
 def resource_key(kind: ResourceKind, name: str) -> str:
     """Return the index key of a resource. An image is identified by its digest if `name` has one, and otherwise by its tag."""
     if kind == "image" and "@" in name:
-        return f"image:@{name.partition('@')[2]}"
+        return IMAGE_DIGEST_PREFIX + name.partition("@")[2]
     if kind == "image":
         with suppress(InvalidArgument):
             name = str(parse_reference(name).with_default_tag())
     return f"{kind}:{name}"
+
+
+def unpinned_tag_key(image: str) -> str:
+    """Return the index key of an image that is named without a digest.
+
+    The key ends with REPOSITORY:TAG and omits the registry, because the cluster's has addresses that managers do not know.
+    """
+    with suppress(InvalidArgument):
+        reference = parse_reference(image).with_default_tag()
+        image = f"{reference.path}:{reference.tag}"
+    return UNPINNED_TAG_PREFIX + image
 
 
 def spec_resource_keys(spec: ServiceSpec) -> Iterator[str]:
@@ -62,13 +75,21 @@ def template_resource_keys(template: TaskSpec) -> Iterator[str]:
 
 def revision_resource_keys(stack: str, revision: Revision) -> Iterator[str]:
     """Yield the keys of what a rollback to the revision cannot recreate: images, volumes, certificates and external objects, by name."""
-    yield from (resource_key("image", f"@{image.digest}") for image in revision.images.values() if image.digest)
-    for service in revision.project.get("services", {}).values():
-        yield from _image_keys(str(service.get("image") or ""))
+    yield from revision_image_keys(revision)
     yield from (resource_key("certificate", name) for name in revision.hostnames)
     for section, kind in _SECTION_KINDS.items():
         for name in _declared_names(stack, revision, section, external_only=kind != "volume"):
             yield _volume_key(name) if kind == "volume" else resource_key(kind, name.lower())
+
+
+def revision_image_keys(revision: Revision) -> Iterator[str]:
+    yield from (resource_key("image", f"@{image.digest}") for image in revision.images.values() if image.digest)
+    for name, service in revision.project.get("services", {}).items():
+        is_pinned = name in revision.images and bool(revision.images[name].digest)
+        yield from _image_keys(str(service.get("image") or ""), is_pinned)
+        for volume in service.get("volumes") or ():
+            if isinstance(volume, dict) and volume.get("type") == "image":
+                yield from _image_keys(str(volume.get("source") or ""))
 
 
 def revision_volume_names(stack: str, revision: Revision) -> Iterator[str]:
@@ -90,8 +111,9 @@ def _volume_key(source: str) -> str:
 
 
 @lru_cache(maxsize=10_000)  # every deploy indexes the images of all revisions again
-def _image_keys(image: str) -> tuple[str, ...]:
-    """Return the keys of the image's digest and tag, if present."""
+def _image_keys(image: str, is_pinned: bool = False) -> tuple[str, ...]:
+    """Return the keys of the image's digest and tag, if present. `is_pinned` means that its digest is recorded elsewhere."""
     name, _, digest = image.partition("@")
     has_tag = not digest or ":" in name.rpartition("/")[2]
-    return tuple(resource_key("image", text) for text in (digest and image, has_tag and name) if text)
+    keys = tuple(resource_key("image", text) for text in (digest and image, has_tag and name) if text)
+    return keys if digest or is_pinned or not name else (*keys, unpinned_tag_key(name))

@@ -128,6 +128,16 @@ groups:
             When the disk is full, image pulls, container writes and manager commits fail. Check the usage with `shoal system df`,
             and remove unused data with `shoal system prune`.
 
+      - alert: ShoalDiskPressure
+        expr: shoal_worker_disk_pressure == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Node {{ $labels.instance }} is under disk pressure and takes no new tasks
+          description: >-
+            The node deletes its build cache and unneeded images, but free space is still too low. Check the usage with
+            `shoal system df`, and remove unused images, containers or volumes.
+
       - alert: ShoalCertificateEnds
         expr: >-
           (shoal_worker_certificate_not_after_seconds - time() < 30 * 86400)

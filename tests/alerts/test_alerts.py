@@ -86,6 +86,7 @@ def test_alert_fires_for_full_disk(cluster_lab: ClusterLab, monitor: Prometheus)
     worker = cluster_lab.host("worker1")
     worker.fill()
     monitor.until_fires("ShoalDiskNearlyFull", instance="worker1")
+    monitor.until_fires("ShoalDiskPressure", instance="worker1")
     worker.unfill()
 
 

@@ -24,6 +24,10 @@ from tests.harness.wait import until
 
 REPO = Path(__file__).resolve().parents[2]
 TMPFS_DIR = Path("/dev/shm")
+_DAEMON_ENVIRONMENT = {
+    "RES_OPTIONS": "timeout:1 attempts:1",
+    "SHOAL_MIN_FREE_DISK": "0",  # tests must not depend on how full this machine is
+}
 
 
 class Daemon:
@@ -83,7 +87,7 @@ class Daemon:
                 stdout=log,
                 stderr=log,
                 cwd=REPO,
-                env={**os.environ, "PYTHONPATH": str(REPO), "RES_OPTIONS": "timeout:1 attempts:1", **(env or {})},
+                env={**os.environ, "PYTHONPATH": str(REPO), **_DAEMON_ENVIRONMENT, **(env or {})},
                 start_new_session=True,
             )
         if wait:

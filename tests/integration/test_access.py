@@ -160,7 +160,7 @@ async def test_every_api_route_requires_an_authorized_certificate(tmp_path: Path
     check = ApiAuthenticator(MagicMock(), tls).authenticate
     app = stub_handlers(
         api.create_api_app(
-            [*metrics.MetricsEndpoint(*[MagicMock()] * 10).routes(), *WorkerDaemon.shared_routes(MagicMock())], check
+            [*metrics.MetricsEndpoint(*[MagicMock()] * 11).routes(), *WorkerDaemon.shared_routes(MagicMock())], check
         )
     )
     patterns = {("GET" if method == "*" else method, path) for method, path in routes_of(app)}

@@ -6,6 +6,7 @@ from random import Random
 
 import msgspec
 
+from common.disk_settings import parse_image_retention
 from common.errors import VersionConflict
 from common.model import (
     Cluster,
@@ -27,6 +28,7 @@ from common.model import (
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import NodeResources
 from common.model.shared import Platform
+from common.settings import DaemonSettings
 from manager.loops.all import create_control_loops
 from manager.loops.invariants import find_invariant_violations, find_transition_violations
 from manager.loops.reaper import service_removal_changes
@@ -53,7 +55,7 @@ class Simulation:
         self.now = datetime(2026, 1, 1, tzinfo=UTC)
         self._machine = StoreStateMachine()
         self._id_counter = 0
-        self.queue = ReconcileQueue(create_control_loops(self.new_id, heartbeat_age=self.heartbeat_age))
+        self.queue = self._create_queue()
         self._lost: dict[str, datetime] = {}  # time of each lost node's last heartbeat
         self.fails: Callable[[Task], bool] = lambda task: False
         self.rejects: Callable[[Task], bool] = lambda task: False  # true if preparing the task fails
@@ -65,6 +67,12 @@ class Simulation:
         )
         self.queue.start(self.view)
 
+    def _create_queue(self) -> ReconcileQueue:
+        retention = parse_image_retention(DaemonSettings().image_retention)
+        return ReconcileQueue(
+            create_control_loops(self.new_id, heartbeat_age=self.heartbeat_age, image_retention=retention)
+        )
+
     def heartbeat_age(self, node_id: str) -> float:
         """Return the seconds since the node's last heartbeat."""
         since = self._lost.get(node_id)
@@ -72,7 +80,7 @@ class Simulation:
 
     def change_leader(self) -> None:
         """Discard everything that the control loops keep outside the store."""
-        self.queue = ReconcileQueue(create_control_loops(self.new_id, heartbeat_age=self.heartbeat_age))
+        self.queue = self._create_queue()
         self.queue.start(self.view)
 
     def new_id(self) -> str:

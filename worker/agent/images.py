@@ -45,7 +45,7 @@ async def _ensure_image(
     credentials: list[RegistryCredentials],
 ) -> None:
     try:
-        images.find(image)
+        images.components.catalog.record_use(images.find(image).id, collectible=True)
         if policy != "always" or reference.digest:
             return
         missing = f"failed to pull image {image} (pull policy is always)"
@@ -54,7 +54,7 @@ async def _ensure_image(
         if policy == "never":
             raise NotFound(f"{missing}, and its pull policy is never", ("image", image)) from None
     try:
-        await try_credentials(credentials, lambda auth: distribution.pull_quietly(reference, auth))
+        await try_credentials(credentials, lambda auth: distribution.pull_quietly(reference, auth, collectible=True))
     except ShoalError as error:
         login_hint = f"; run `shoal registry login {reference.domain}` to update the credentials for all nodes"
         hint = login_hint if credentials and isinstance(error, PullDenied) else ""

@@ -64,7 +64,7 @@ _RESOURCE_PARAMETERS |= {"cpuquota": "cpu_quota"}
 _IGNORED_PARAMETERS = ("version", "session", "buildid", "isolation")
 _KNOWN_PARAMETERS = {
     "dockerfile", "t", "extrahosts", "remote", "q", "nocache", "nocachefilter", "cachefrom", "pull", "cpusetcpus", "cpusetmems",
-    "buildargs", "shmsize", "squash", "labels", "networkmode", "platform", "target", "outputs", "ulimits",
+    "buildargs", "collectible", "shmsize", "squash", "labels", "networkmode", "platform", "target", "outputs", "ulimits",
     "cgroupparent", "securityopt", "contexts", "folder", "ssh", "rm", "forcerm", *_RESOURCE_PARAMETERS, *_IGNORED_PARAMETERS,
 }  # fmt: skip
 
@@ -402,6 +402,7 @@ def _parse_build_request(request: web.Request) -> BuildRequest:
         resources=_parse_resources(request),
         shm_size=http.query_int(request, "shmsize") or 0,
         squash=http.query_bool(request, "squash"),
+        collectible=http.query_bool(request, "collectible"),
     )
 
 

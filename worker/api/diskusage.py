@@ -11,6 +11,7 @@ from aiohttp import web
 from common.api import http
 from common.errors import InvalidArgument
 from worker.builder.builder import LocalImageBuilder
+from worker.disk.usage import measure_additional_usage
 from worker.engine.containers import ContainerManager
 from worker.images.store import LocalImageStore
 from worker.volumes.local import LocalVolumeStore
@@ -35,11 +36,13 @@ async def _disk_usage(
     """Report disk usage. With `verbose`, the item lists are nested in the totals.
 
     Without `verbose`, the lists are top-level fields in every API version, because docker-py requests the newest version but expects
-    the old layout.
+    the old layout. With `all`, `AdditionalUsage` lists the rest of the root directory.
     """
     types = set(request.query.getall("type", [])) or set(_OBJECT_TYPES)
     if unknown := types - set(_OBJECT_TYPES):
         raise InvalidArgument(f"unknown object type: {', '.join(sorted(unknown))}")
+    if (measure_all := http.query_bool(request, "all")) and "type" in request.query:
+        raise InvalidArgument("conflicting options: all and type cannot both be set")
     by_kind: dict[str, dict[str, Any]] = {}
     if "image" in types:
         by_kind["Image"] = images.views.disk_usage()
@@ -49,9 +52,14 @@ async def _disk_usage(
         by_kind["Volume"] = _volume_usage(await volumes.disk_usage())
     if "build-cache" in types:
         by_kind["BuildCache"] = _build_cache_usage(builder.cache.disk_usage())
-    if http.query_bool(request, "verbose"):
-        return http.json_response({f"{kind}Usage": usage for kind, usage in by_kind.items()})
-    return http.json_response(_legacy_layout(by_kind))
+    is_verbose = http.query_bool(request, "verbose")
+    response: dict[str, Any] = (
+        {f"{kind}Usage": usage for kind, usage in by_kind.items()} if is_verbose else _legacy_layout(by_kind)
+    )
+    if measure_all:
+        sizes = await measure_additional_usage(images.components, sum(usage["TotalSize"] for usage in by_kind.values()))
+        response["AdditionalUsage"] = [{"Type": category, "Size": size} for category, size in sizes.items()]
+    return http.json_response(response)
 
 
 def _legacy_layout(by_kind: Mapping[str, dict[str, Any]]) -> dict[str, Any]:

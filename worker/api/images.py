@@ -13,16 +13,15 @@ from common.errors import InvalidArgument, Unavailable
 from common.masking import mask_credentials
 from common.model.container import ContainerConfig
 from common.net.url_fetch import fetch_url
-from common.protocol.references import PruneCandidate, ReferenceQuery
 from common.text.image_reference import ImageReference, parse_reference
 from worker.api.deploy_images import DeployRoleImageAccess
-from worker.api.references import fetch_referenced_names
 from worker.api.registries import check_platform, json_line, pull_image, requested_platforms, stream_with_json_error
 from worker.api.uploads import stream_request_body
 from worker.builder.changes import apply_dockerfile_changes
 from worker.engine.containers import ContainerManager
 from worker.host.events import EventBus
 from worker.images.catalog import StoredImage
+from worker.images.cluster_references import fetch_needed_image_ids
 from worker.images.config import ImageConfig
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.distribution.platforms import matches_any_platform, parse_platform
@@ -118,7 +117,7 @@ class _ImageEndpoints:
         if reference is None:
             raise InvalidArgument("missing required parameter 'repo'")
         await self._access.check_image_name(str(reference))
-        self._images.tag(stored, reference)
+        self._images.tag(stored, reference, collectible=http.query_bool(request, "collectible"))
         return http.empty_response(201)
 
     async def remove(self, request: web.Request) -> web.Response:
@@ -152,11 +151,10 @@ class _ImageEndpoints:
 
         A prune must free a full disk even if no manager responds. It then keeps the tagged images that cannot be pulled again.
         """
-        references = {stored.id: self._images.components.catalog.references(stored.id) for stored in images}
-        ids_by_name = {str(name): id for id, names in references.items() for name in (id, *names)}
-        query = ReferenceQuery(kind="image", candidates=[PruneCandidate(name=name) for name in ids_by_name])
+        catalog = self._images.components.catalog
+        references = {stored.id: catalog.references(stored.id) for stored in images}
         try:
-            return {ids_by_name[name] for name in await fetch_referenced_names(self._manager, query) or ()}
+            return await fetch_needed_image_ids(self._manager, catalog, images) or set()
         except Unavailable:
             return {id for id, names in references.items() if names and not any(name.digest for name in names)}
 

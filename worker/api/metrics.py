@@ -19,6 +19,7 @@ from common.errors import ShoalError
 from common.settings import DaemonSettings
 from worker.agent.metrics import SessionMetrics
 from worker.api import container_metrics, web_metrics
+from worker.disk.pressure import DiskPressureMonitor
 from worker.engine.containers import ContainerManager
 from worker.images.store import LocalImageStore
 from worker.membership.manager_api import LocalManagerClient
@@ -45,6 +46,7 @@ class MetricsEndpoint:
     manager: LocalManagerClient
     membership: NodeMembership
     session_metrics: SessionMetrics
+    disk_monitor: DiskPressureMonitor
     render_volume_metrics: Callable[[], bytes]
 
     def __post_init__(self) -> None:
@@ -119,6 +121,9 @@ class MetricsEndpoint:
             "disk_free_bytes",
             "Free space on the file system that holds the root directory, in bytes",
             disk.f_bavail * disk.f_frsize,
+        )
+        page.add_gauge(
+            "disk_pressure", "Whether the node is under disk pressure (1) or not (0)", self.disk_monitor.has_pressure
         )
 
     def _add_certificate_metrics(self, page: MetricsPage) -> None:

@@ -51,7 +51,9 @@ class _DistributionEndpoints:
         await self.access.check_image_name(str(reference))
         credentials = credentials_from_headers(request.headers, reference.domain)
         platform = next(iter(requested_platforms(request)), None)
-        return await stream_json_messages(request, self.distribution.push(reference, credentials, platform))
+        collectible = http.query_bool(request, "collectible")
+        messages = self.distribution.push(reference, credentials, platform, collectible=collectible)
+        return await stream_json_messages(request, messages)
 
     async def describe(self, request: web.Request) -> web.Response:
         """Describe an image for a service. Try the client's credentials first, then the cluster's if this node is a manager."""

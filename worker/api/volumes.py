@@ -16,9 +16,9 @@ from common.errors import Unavailable, Unsupported
 from common.model.base import EngineSpec
 from common.protocol.references import PruneCandidate, ReferenceQuery
 from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
-from worker.api.references import fetch_referenced_names
 from worker.host.events import EventBus
 from worker.membership.manager_api import LocalManagerClient
+from worker.membership.references import fetch_referenced_names
 from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo
 from worker.volumes.local import LocalVolumeStore
 

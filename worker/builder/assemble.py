@@ -44,7 +44,9 @@ async def assemble_image(
         rootfs=RootFS(diff_ids=[layer.diff_id for layer in layers]),
         history=history,
     )
-    return await build.components.images.components.add_image(build.layer_pins, encode_image_config(image), layers)
+    return await build.components.images.components.add_image(
+        build.layer_pins, encode_image_config(image), layers, collectible=build.request.collectible
+    )
 
 
 async def _ensure_layers(build: RunningBuild, stack: LayerStack) -> list[Layer]:

@@ -63,6 +63,7 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
     * `squash`: merge everything added to the base image into one layer.
     * `cache_from`: images whose layers may be reused. With `cache_from_only`, all other steps are rebuilt.
     * `every_stage`: build all stages up to the target and make images of them, like Docker's classic builder.
+    * `collectible`: the build is for a service, so its image and any base images that it pulls may be deleted later.
     """
 
     dockerfile: str
@@ -83,6 +84,7 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
     shm_size: int = 0
     squash: bool = False
     every_stage: bool = False
+    collectible: bool = False
     contexts: Mapping[str, BuildContext | str] = {}
 
 

@@ -52,7 +52,9 @@ class BaseImageResolver:
             if image is None:
                 raise NotFound(f"{name}: no matching image for {platform or 'this machine'}", ("image", name))
             self._resolved.add(name)
-            self.layer_pins.add(*image.chains)
+            self.layer_pins.add(image.id, *image.chains)
+            if image.id in self.images.components.catalog:
+                self.images.components.catalog.record_use(image.id, collectible=self.request.collectible)
             return image
 
     async def _authorize(self, reference: ImageReference, confinement: BuildConfinement) -> None:
@@ -89,7 +91,8 @@ class BaseImageResolver:
     async def _pull(self, name: str, platform: str, reporter: BuildStepReporter) -> None:
         reference = _parse_image_name(name)
         credentials = await self.client.get_credentials(reference.domain)
-        async with aclosing(self.distribution.pull(reference, credentials, platform=platform)) as messages:
+        pull = self.distribution.pull(reference, credentials, platform=platform, collectible=self.request.collectible)
+        async with aclosing(pull) as messages:
             async for message in messages:
                 reporter.report_transfer(message)
 

@@ -203,7 +203,7 @@ class LocalImageBuilder:
                 result = await squash_stage(build, result)
             stored = await self._create_image(build, result, max_time)
             for name in names:
-                self._images.tag(stored, name)
+                self._images.tag(stored, name, collectible=build.request.collectible)
             reporter.result = stored.id.removeprefix("sha256:")[:12]
         return stored
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from datetime import datetime
 from pathlib import Path
 from typing import Any
@@ -14,6 +14,7 @@ import structlog
 
 from common.api.filters import QueryFilters
 from common.api.timestamps import parse_datetime
+from common.disk_settings import parse_disk_amount
 from common.errors import InvalidArgument, ShoalError
 from worker.builder.build_state import BuilderComponents
 from worker.builder.cachemounts import CACHE_MOUNT_KIND, LOCAL_SOURCE_KIND, CacheMount
@@ -26,7 +27,6 @@ log = structlog.get_logger()
 CACHE_FILTERS = ("until", "unused-for", "id", "parent", "type", "description", "inuse", "shared", "private")
 _MOUNT_DESCRIPTIONS = {CACHE_MOUNT_KIND: "cached mount", LOCAL_SOURCE_KIND: "local source"}
 _MAINTENANCE_DELAY = 0.2  # seconds; lets a fully cached build send its response first
-_DISK_SHARE_DIVISOR = 10  # the cache may use a tenth of the disk
 
 
 class BuildCacheRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -62,6 +62,7 @@ class BuildCacheRecord(msgspec.Struct, frozen=True, kw_only=True):
 class BuildCache:
     def __init__(self, components: BuilderComponents) -> None:
         self._components = components
+        self._budget = parse_disk_amount("build-cache-size", components.settings.build_cache_size)
         self._wake = asyncio.Event()
 
     def list_records(self) -> list[BuildCacheRecord]:
@@ -116,6 +117,25 @@ class BuildCache:
         removable = _prune_predicate(filters, prune_all)
         removed, space = await self._remove([row for row in self.list_records() if removable(row)], keep, free)
         return {"CachesDeleted": removed or None, "SpaceReclaimed": space}
+
+    async def reclaim_space(self, free_bytes: int) -> None:
+        """Remove the least recently used records until the disk has `free_bytes` available."""
+        await self.prune(QueryFilters(), prune_all=False, free=free_bytes)
+
+    def base_image_chains(self) -> set[tuple[str, ...]]:
+        """Return the chain IDs of each image that a cached build starts from."""
+        return {snapshot.base for snapshot in self._components.snapshots if snapshot.base}
+
+    async def release_layers(self, chains: Collection[str]) -> None:
+        """Evict the cached steps that produced these layers, unless an image or a running build uses them."""
+        rows: dict[str, BuildCacheRecord] = {}
+        for row in self.list_records():  # parents come first
+            if row.id in self._components.snapshots and not (row.shared or row.in_use):
+                snapshot = self._components.snapshots[row.id]
+                if snapshot.chain in chains or (snapshot.is_empty and snapshot.parent in rows):
+                    rows[row.id] = row
+        await self._remove(rows.values(), 0, 0)
+        self.schedule_maintenance()  # layers that no image shares any more count toward the budget
 
     async def _remove(self, rows: Iterable[BuildCacheRecord], keep: int, free: int) -> tuple[list[str], int]:
         """Remove records and return their ids and the bytes freed. A parent is removed only after all its children."""
@@ -202,7 +222,7 @@ class BuildCache:
 
     def _size_limit(self) -> int:
         status = os.statvfs(self._components.layout.snapshots)
-        return status.f_blocks * status.f_frsize // _DISK_SHARE_DIVISOR
+        return self._budget.resolve(status.f_blocks * status.f_frsize)
 
 
 def _prune_predicate(filters: QueryFilters, prune_all: bool) -> Callable[[BuildCacheRecord], bool]:

@@ -64,6 +64,11 @@ class BlobStore:
         """Keep the blob while space permits, even if nothing references it."""
         self._set_mode_bits(digest, CACHED_MODE_BIT)
 
+    def unmark_cached(self, digest: str) -> None:
+        path = self._layout.blob_path(digest)
+        with suppress(FileNotFoundError):
+            path.chmod(stat.S_IMODE(path.stat().st_mode) & ~CACHED_MODE_BIT)
+
     def touch(self, digest: str) -> None:
         with suppress(FileNotFoundError):
             os.utime(self._layout.blob_path(digest))

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import datetime
 
 import msgspec
 
-from common.errors import Conflict, NotFound
+from common.errors import Conflict, NoSpace, NotFound
 from common.fs.durable import write_file_atomically
 from common.model.container import ContainerConfig
+from common.model.image_collection import ImageCollectionState
 from common.text.image_reference import ImageReference, parse_reference
 from worker.images.base import Image
 from worker.images.config import ImageConfig, Manifest, now, parse_image_config, parse_manifest
@@ -28,13 +31,17 @@ class ImageCommitSource(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """Holds the image metadata that is not in its config. `manifest` is a blob digest and `parent` is an image id."""
+    """Holds the image metadata that is not in its config. `manifest` is a blob digest and `parent` is an image id.
+
+    `collection` is set while only deploys and tasks have pulled, built, tagged or pushed the image (worker/disk/image_collector.py).
+    """
 
     id: str
     manifest: str
     parent: str = ""
     tagged_at: datetime | None = None
     commit_source: ImageCommitSource | None = msgspec.field(name="committed", default=None)
+    collection: ImageCollectionState | None = None
 
 
 class StoredImage:
@@ -58,6 +65,7 @@ class ImageCatalog:
         self._images: dict[str, StoredImage] = {}
         self._tags: dict[str, str] = {}  # complete reference (with tag or digest) → image id
         self._references_by_image: dict[str, dict[str, ImageReference]] = {}  # image id → parsed references
+        self.collectible_image_added = asyncio.Event()
 
     def load_records(self) -> None:
         """Load records and tags from disk, deleting records whose blobs or layers are missing."""
@@ -93,15 +101,45 @@ class ImageCatalog:
 
     def add(self, stored: StoredImage) -> None:
         """Durably register a new image. Its blobs and layers must already be stored."""
-        with translate_disk_full("the image"):
-            write_file_atomically(self._layout.image_record_path(stored.id), msgspec.json.encode(stored.record))
+        self._write_record(stored.record)
         self._images[stored.id] = stored
+        if stored.record.collection:
+            self.collectible_image_added.set()
 
     def remove(self, image: str) -> None:
-        """Delete the record of an image that has no references left."""
+        """Delete an image's record and its remaining references. This works on a full disk."""
         self._layout.image_record_path(image).unlink(missing_ok=True)
         del self._images[image]
-        self._references_by_image.pop(image, None)
+        if names := self._references_by_image.pop(image, None):
+            for name in names:
+                del self._tags[name]
+            with suppress(NoSpace):  # `load_records` skips the references of missing images
+                self._write_tags(self._tags)
+
+    def record_use(self, image: str, *, collectible: bool) -> None:
+        """Record that an operation wants the image. Unless it is `collectible`, the image is the user's from now on."""
+        stored = self._images[image]
+        if stored.record.collection is None:
+            return
+        if not collectible:
+            record = msgspec.structs.replace(stored.record, collection=None)
+            self._write_record(record)
+            stored.record = record
+        elif stored.record.collection.unneeded_since is not None:
+            self.set_collection_state(image, ImageCollectionState())
+            self.collectible_image_added.set()
+
+    def set_collection_state(self, image: str, state: ImageCollectionState) -> None:
+        """Update a collectible image. On a full disk, which is when collection matters most, the state is kept in memory only."""
+        stored = self._images[image]
+        if state != stored.record.collection:
+            stored.record = msgspec.structs.replace(stored.record, collection=state)
+            with suppress(NoSpace):
+                self._write_record(stored.record)
+
+    def _write_record(self, record: ImageRecord) -> None:
+        with translate_disk_full("the image"):
+            write_file_atomically(self._layout.image_record_path(record.id), msgspec.json.encode(record))
 
     def references(self, image: str) -> list[ImageReference]:
         """Return the image's references: tags first, then digests, each sorted."""
@@ -119,16 +157,16 @@ class ImageCatalog:
         names = map(parse_reference, sorted(self._tags))
         return [name for name in names if name.name == parsed.name and not name.digest]
 
-    def tag(self, reference: ImageReference, image: str) -> None:
+    def tag(self, reference: ImageReference, image: str, *, collectible: bool = False) -> None:
         """Point a reference at an image, moving it from any image that had it."""
+        self.record_use(image, collectible=collectible)
         if self._tags.get(str(reference)) == image:
             return
         record = msgspec.structs.replace(self._images[image].record, tagged_at=now())
         self._write_tags({**self._tags, str(reference): image})
         self._index_reference(str(reference), image)
         self._images[image].record = record
-        with translate_disk_full("the image"):
-            write_file_atomically(self._layout.image_record_path(image), msgspec.json.encode(record))
+        self._write_record(record)
 
     def untag(self, reference: ImageReference) -> None:
         self._write_tags({name: image for name, image in self._tags.items() if name != str(reference)})

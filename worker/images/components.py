@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 import msgspec
 
+from common.model.image_collection import ImageCollectionState
 from worker.host.events import EventBus
 from worker.images.blobs import BlobStore
 from worker.images.catalog import ImageCatalog, ImageCommitSource, ImageRecord, StoredImage
@@ -38,22 +39,27 @@ class ImageStoreComponents:
         parent: str = "",
         manifest: bytes = b"",
         commit_source: ImageCommitSource | None = None,
+        collectible: bool = False,
     ) -> StoredImage:
         """Create an image from a config and its layers, or return the existing image with that config.
 
         Blobs are written first and the record last. `manifest` is kept only if it lists exactly the stored layer blobs.
+        `collectible` means that the image is for a service, and may be deleted once no service needs it.
         """
         image = digest_of(config)
-        if image in self.catalog:
-            return self.catalog[image]
-        if not manifest or not _manifest_matches_layers(manifest, layers):
-            manifest = _encode_manifest(image, config, layers)
-        await self.blobs.put(pins, config)
-        digest = await self.blobs.put(pins, manifest)
-        record = ImageRecord(id=image, manifest=digest, parent=parent, commit_source=commit_source)
-        stored = StoredImage(record, parse_image_config(config), parse_manifest(manifest))
-        self.catalog.add(stored)
-        return stored
+        if image not in self.catalog:
+            if not manifest or not _manifest_matches_layers(manifest, layers):
+                manifest = _encode_manifest(image, config, layers)
+            await self.blobs.put(pins, config)
+            digest = await self.blobs.put(pins, manifest)
+            if image not in self.catalog:  # a concurrent pull by a user must not become collectible
+                state = ImageCollectionState() if collectible else None
+                record = ImageRecord(
+                    id=image, manifest=digest, parent=parent, commit_source=commit_source, collection=state
+                )
+                self.catalog.add(StoredImage(record, parse_image_config(config), parse_manifest(manifest)))
+        self.catalog.record_use(image, collectible=collectible)
+        return self.catalog[image]
 
 
 def _manifest_matches_layers(manifest: bytes, layers: Sequence[Layer]) -> bool:

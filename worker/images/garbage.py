@@ -66,11 +66,11 @@ class ImageGarbageCollector:
 
     def cached_bytes(self) -> int:
         """Return the total bytes of unreferenced blobs that are kept as cache."""
-        return sum(blob.size for blob in self._cached_blobs(self._referenced_digests()))
+        return sum(blob.size for blob in self._cached_blobs(self.referenced_digests()))
 
     async def collect_if_needed(self) -> None:
         """Collect garbage if a pull lease has expired or the cache exceeds its limit."""
-        expired, cached = self.leases.expire(), self._cached_blobs(self._referenced_digests())
+        expired, cached = self.leases.expire(), self._cached_blobs(self.referenced_digests())
         if expired or sum(blob.size for blob in cached) > self._cache_budget(cached):
             await self.collect()
 
@@ -92,7 +92,7 @@ class ImageGarbageCollector:
 
     def _detach_blobs(self, *, include_cache: bool) -> list[Path]:
         """Rename dead blobs for later removal, because unlinking a large file is slow."""
-        leased, live = self.leases.leased_digests(), self._referenced_digests()
+        leased, live = self.leases.leased_digests(), self.referenced_digests()
         cached = [] if include_cache else self._cached_blobs(live)
         retained, budget = set[Path](), self._cache_budget(cached)
         for blob in cached:
@@ -105,7 +105,8 @@ class ImageGarbageCollector:
         dead += [path for digest, path in self.layout.all_partial_blobs() if not self._is_needed(digest, leased)]
         return [blob.rename(self.layout.temp_blob_path()) for blob in dead]
 
-    def _referenced_digests(self) -> set[str]:
+    def referenced_digests(self) -> set[str]:
+        """Return the blobs that images, layers, unfinished pulls and the registry need."""
         return {*self._live_blobs(), *self.leases.leased_digests()}
 
     def _cached_blobs(self, live: set[str]) -> list[_CachedBlob]:

@@ -63,6 +63,19 @@ class ImageRemover:
             await self._delete(stored, outcome, force=False, prune=False)
         return outcome
 
+    def unregister_if_unused(self, stored: StoredImage) -> bool:
+        """Remove an image with all its references, unless a container, a child image or a running operation uses it.
+
+        The caller collects garbage afterwards. This never awaits, so the image cannot gain a user after the check.
+        """
+        if stored.id in self._components.pins or self._containers_using(stored.id) or self._has_children(stored.id):
+            return False
+        for reference in self._catalog.references(stored.id):
+            self._publish_event("untag", stored.id, reference.familiar_reference)
+        self._publish_event("delete", stored.id, stored.id)
+        self._catalog.remove(stored.id)
+        return True
+
     def _untag_unused(self, stored: StoredImage, used: Collection[ImageReference], outcome: ImageRemovalResult) -> None:
         """Remove the tags that no container was created from, but always keep at least one tag."""
         tags = [reference for reference in self._catalog.references(stored.id) if reference.tag]

@@ -198,8 +198,8 @@ class LocalImageStore:
         self.publish_event("import", stored.id, reference.familiar_reference if reference else stored.id)
         return self.components.catalog.to_image(stored)
 
-    def tag(self, stored: StoredImage, reference: ImageReference) -> None:
-        self.components.catalog.tag(reference, stored.id)
+    def tag(self, stored: StoredImage, reference: ImageReference, *, collectible: bool = False) -> None:
+        self.components.catalog.tag(reference, stored.id, collectible=collectible)
         self.publish_event("tag", stored.id, reference.familiar_reference)
 
     def publish_event(self, action: str, image: str, name: str) -> None:

@@ -21,7 +21,7 @@ from common.text.sizes import format_size
 @grammar.option("-v", "--verbose", is_flag=True, help="Show detailed information on space usage")
 @grammar.pass_session
 def df(session: CliSession, form: str, verbose: bool) -> None:
-    usage = session.client.get("/system/df")
+    usage = session.client.get("/system/df", all=True)
     if verbose and not form:
         _print_verbose(usage)
     else:
@@ -35,6 +35,7 @@ _COLUMNS: Columns = {
     "Size": ("SIZE", lambda r: format_size(r["Size"])),
     "Reclaimable": ("RECLAIMABLE", lambda r: _format_reclaimable(r["Size"], r["Reclaimable"])),
 }
+_UNCOUNTED = {"Total": "-", "Active": "-", "Reclaimable": None}
 
 
 def summarize_disk_usage(usage: dict[str, Any]) -> list[dict[str, Any]]:
@@ -52,7 +53,8 @@ def summarize_disk_usage(usage: dict[str, Any]) -> list[dict[str, Any]]:
         _summarize_kind(
             "Local Volumes", volumes, lambda v: _volume_usage(v, "RefCount") > 0, lambda v: _volume_usage(v, "Size")
         ),
-        _summarize_kind("Build Cache", usage.get("BuildCache") or [], lambda b: b["InUse"], lambda b: b["Size"]),
+        _summarize_kind("Build Cache", usage.get("BuildCache") or [], lambda b: b["InUse"], _unshared_cache_size),
+        *(row | _UNCOUNTED for row in usage.get("AdditionalUsage") or []),
     ]
 
 
@@ -69,11 +71,18 @@ def _writable_layer_size(container: dict[str, Any]) -> int:
     return int(container.get("SizeRw") or 0)
 
 
+def _unshared_cache_size(record: dict[str, Any]) -> int:
+    """Return the size of a build cache record, or 0 if it is already counted as an image layer."""
+    return 0 if record.get("Shared") else int(record["Size"])
+
+
 def _volume_usage(volume: dict[str, Any], name: str) -> int:
     return max(int((volume.get("UsageData") or {}).get(name, 0)), 0)
 
 
-def _format_reclaimable(total: int, free: int) -> str:
+def _format_reclaimable(total: int, free: int | None) -> str:
+    if free is None:
+        return "-"
     return f"{format_size(free)} ({100 * free // total}%)" if total else format_size(free)
 
 
@@ -87,3 +96,6 @@ def _print_verbose(usage: dict[str, Any]) -> None:
     print_list(usage.get("Containers") or [], container_columns(True), visible)
     print("\nLocal Volumes space usage:\n")
     print_list(usage.get("Volumes") or [], VOLUME_COLUMNS, ["Name", "Links", "Size"])
+    if additional := usage.get("AdditionalUsage"):
+        print("\nAdditional space usage:\n")
+        print_list(additional, _COLUMNS, ["Type", "Size"])

@@ -13,6 +13,7 @@ from manager.api.cluster_checks import (
     check_accounts,
     check_certificates,
     check_cluster_backups,
+    check_disk_pressure,
     check_nodes,
     check_quorum,
     check_web,
@@ -43,6 +44,15 @@ SERVICES, NODES, QUORUM, CERTIFICATES, DISK, WEB, BACKUPS, UPDATES, ACCOUNTS, LO
 SERVICE_TOPICS = (SERVICES, UPDATES)
 VOLUME_TOPICS = (LOSSES, REPLICATION)
 NODE_TOPICS = (CERTIFICATES, DISK, BACKUPS)  # topics that only the node itself can check
+_CLUSTER_CHECKS = (
+    check_quorum,
+    check_nodes,
+    check_disk_pressure,
+    check_certificates,
+    check_web,
+    check_accounts,
+    check_cluster_backups,
+)
 _MAX_TEXT_LENGTH = 500  # characters
 _RESOLUTION_MESSAGES = {
     NODES: "back online",
@@ -59,7 +69,7 @@ _RESOLUTION_MESSAGES = {
 
 def cluster_alerts(view: StoreView, uses_raft: bool) -> Iterator[Alert]:
     state = ClusterCheckInput(view, uses_raft=uses_raft)
-    for check in (check_quorum, check_nodes, check_certificates, check_web, check_accounts, check_cluster_backups):
+    for check in _CLUSTER_CHECKS:
         yield from _alerts_from_findings(check(state))
     for placement in view.all(VolumePlacement):
         yield from _volume_alerts(view, placement)

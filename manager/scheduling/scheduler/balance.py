@@ -19,7 +19,7 @@ from common.model import Service, ServiceSpec, Task, TaskState, UpdateConfig
 from common.model.service import Reservation
 from common.model.shared import Mount
 from common.specs.volume_placement import is_shared_storage
-from manager.scheduling.scheduler.filters import is_schedulable, node_filters_for_task
+from manager.scheduling.scheduler.filters import DiskPressureFilter, is_schedulable, node_filters_for_task
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.scheduling.scheduler.usage import NodeLoad, task_reservation
 from manager.state.slots import awaits_dependencies, desired_replicas, service_mode_name
@@ -211,7 +211,7 @@ def _best_move(
                 done.add(branch)  # later nodes in this branch are no better
                 if not branch:
                     break
-            elif all(f.accepts_node(target) for f in node_filters_for_task(task, template)):
+            elif all(f.accepts_node(target) for f in (*node_filters_for_task(task, template), DiskPressureFilter())):
                 return TaskMove(service, task, target.node.id)
     return None
 

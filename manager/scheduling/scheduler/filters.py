@@ -26,6 +26,7 @@ from manager.scheduling.scheduler.usage import (
     port_keys,
     task_reservation,
 )
+from manager.state.lookup import node_name, summarize_names
 
 _UNCONSTRAINED = Placement()
 
@@ -213,6 +214,24 @@ class MaxReplicasFilter:
     def explain_rejection(self, count: int, *, alone: bool) -> str:
         tasks = "1 task" if self._limit == 1 else f"{self._limit} tasks"
         return f"max replicas per node limit reached: {_format_node_count(count)} {'has' if count == 1 else 'have'} {tasks}"
+
+
+class DiskPressureFilter:
+    """Rejects nodes whose disk is nearly full. Run it last, so that `rejected_nodes` holds only nodes that are otherwise suitable."""
+
+    fixed = True
+
+    def __init__(self) -> None:
+        self.rejected_nodes: dict[str, NodeLoad] = {}
+
+    def accepts_node(self, load: NodeLoad) -> bool:
+        if load.node.description.disk_pressure:
+            self.rejected_nodes[load.node.id] = load
+        return not load.node.description.disk_pressure
+
+    def explain_rejection(self, count: int, *, alone: bool) -> str:
+        names = sorted(node_name(load.node) for load in self.rejected_nodes.values())
+        return f"disk pressure on {summarize_names(names)}: not enough free space"
 
 
 def placement_filters(spec: TaskSpec) -> Iterator[NodeFilter]:

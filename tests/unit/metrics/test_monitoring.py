@@ -13,6 +13,7 @@ import yaml
 from aiohttp.test_utils import make_mocked_request
 
 from common.api import http
+from common.disk_settings import DiskAmount
 from common.identity.identity import NodeIdentity
 from common.model import Autoscale, BackupSchedule, Cluster, Node, Service, ServiceMode, ServiceSpec, Task, TaskState
 from common.model.node import NodeDescription, NodeStatus
@@ -34,6 +35,7 @@ from tests.harness.certificates import CertificateAuthority
 from tests.harness.webproxy import LoopbackNetwork
 from worker.agent.metrics import SessionMetrics as SessionMeasures
 from worker.api import metrics as workers
+from worker.disk.pressure import DiskPressureMonitor
 from worker.proxy.proxy import WebProxy
 from worker.storage.backups import status
 from worker.storage.backups.scheduler import ActiveBackupPlan
@@ -89,6 +91,7 @@ async def node_metrics(directory: Path, identity: NodeIdentity, refused: int = 0
         manager=manager,
         membership=membership,
         session_metrics=SessionMeasures(),
+        disk_monitor=DiskPressureMonitor(Path("/"), DiskAmount(size=0), []),
         render_volume_metrics=status.backup_metrics(BACKUP_STATUS).render,
     )
     body = (await endpoint.scrape(make_mocked_request("GET", "/metrics", app=app))).body

@@ -32,6 +32,9 @@ from worker.runtime.rotation import log_paths_newest_first
 
 MAX_ARCHIVED_LOGS = 20_000  # every search reads all descriptions
 MIN_TRIM_INTERVAL, MAX_TRIM_INTERVAL = 60.0, 3600.0  # seconds
+DISK_PRESSURE_SHARE = (
+    0.1  # of the size budget remains under disk pressure, because logs may explain what filled the disk
+)
 _DESCRIPTION_FILE, _LOG_FILE = "task.json", "log"
 _BLOCK_SIZE = 4096  # bytes that a directory or a small file occupies
 
@@ -58,7 +61,7 @@ class ArchivedLog(NamedTuple):
 
 
 class TaskLogArchive:
-    """Stores logs for `task-log-days` within `task-log-size`. All methods but `add` and `run` block."""
+    """Stores logs for `task-log-days` within `task-log-size`. Methods that are not coroutines block."""
 
     def __init__(self, settings: DaemonSettings) -> None:
         self.directory = settings.root / "task-logs"
@@ -111,6 +114,9 @@ class TaskLogArchive:
             await asyncio.to_thread(self.trim)
             await asyncio.sleep(MIN_TRIM_INTERVAL)
             await wait_event(MAX_TRIM_INTERVAL, self._grown)
+
+    async def reclaim_space(self, _free_bytes: int) -> None:
+        await asyncio.to_thread(self.trim, int(self._max_size * DISK_PRESSURE_SHARE))
 
     def trim(self, max_size: int | None = None) -> None:
         """Delete leftovers and expired logs, then more logs until the rest fits into `max_size`, by default the configured size."""

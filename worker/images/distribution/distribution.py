@@ -61,21 +61,34 @@ class RegistryOperations:
         *,
         platform: str = "",
         all_tags: bool = False,
+        collectible: bool = False,
     ) -> AsyncGenerator[ProgressMessage, None]:
         """Pull an image, yielding Docker's progress messages. Closing the generator cancels the pull, which can resume later."""
         return stream_progress(
-            lambda progress: self._puller.pull(reference, credentials, progress, platform=platform, all_tags=all_tags)
+            lambda progress: self._puller.pull(
+                reference, credentials, progress, platform=platform, all_tags=all_tags, collectible=collectible
+            )
         )
 
     async def pull_quietly(
-        self, reference: ImageReference, credentials: RegistryCredentials = ANONYMOUS, *, platform: str = ""
+        self,
+        reference: ImageReference,
+        credentials: RegistryCredentials = ANONYMOUS,
+        *,
+        platform: str = "",
+        collectible: bool = False,
     ) -> None:
-        async with aclosing(self.pull(reference, credentials, platform=platform)) as messages:
+        async with aclosing(self.pull(reference, credentials, platform=platform, collectible=collectible)) as messages:
             async for _ in messages:
                 pass
 
     def push(
-        self, reference: ImageReference, credentials: RegistryCredentials, platform: Platform | None = None
+        self,
+        reference: ImageReference,
+        credentials: RegistryCredentials,
+        platform: Platform | None = None,
+        *,
+        collectible: bool = False,
     ) -> AsyncGenerator[ProgressMessage, None]:
         """Push one tag, or every tag of the repository if the reference has none.
 
@@ -99,7 +112,9 @@ class RegistryOperations:
                 f"image with reference {mismatched[0].familiar_reference} was found but does not provide the "
                 f"specified platform ({platform})"
             )
-        return stream_progress(lambda progress: self._pusher.push(selected, credentials, progress))
+        return stream_progress(
+            lambda progress: self._pusher.push(selected, credentials, progress, collectible=collectible)
+        )
 
     async def describe(self, reference: ImageReference, credentials: RegistryCredentials) -> dict[str, Any]:
         """Return the descriptor and platforms of a reference at its registry, for GET /distribution/{name}/json.

@@ -62,13 +62,17 @@ class ImagePuller:
         *,
         platform: str = "",
         all_tags: bool = False,
+        collectible: bool = False,
     ) -> None:
-        """Pull one image, or every tag of a repository. Raises NotFound, Forbidden, Unavailable, InvalidArgument."""
+        """Pull one image, or every tag of a repository. Raises NotFound, Forbidden, Unavailable, InvalidArgument.
+
+        `collectible` means that the pull is for a service, not for a user.
+        """
         if reference.digest and not reference.digest.startswith("sha256:"):
             raise Unsupported(f"{reference.familiar_reference}: only sha256 digests are supported")
         target = platforms.parse_platform(platform) if platform else None
         if not all_tags:
-            await self._pull_one(reference.with_default_tag(), credentials, progress, target)
+            await self._pull_one(reference.with_default_tag(), credentials, progress, target, collectible)
             return
         origin = ImagePullSource(
             self.sharing, self.transport, reference, credentials, self.images.components, self.cluster_registry
@@ -79,7 +83,7 @@ class ImagePuller:
         except RegistryError as error:
             raise pull_error(error, reference) from None
         for tag in tags:
-            await self._pull_one(reference._replace(tag=tag), credentials, progress, target)
+            await self._pull_one(reference._replace(tag=tag), credentials, progress, target, collectible)
 
     async def _pull_one(
         self,
@@ -87,22 +91,29 @@ class ImagePuller:
         credentials: RegistryCredentials,
         progress: TransferProgressReporter,
         platform: Platform | None,
+        collectible: bool,
     ) -> None:
         origin = ImagePullSource(
             self.sharing, self.transport, reference, credentials, self.images.components, self.cluster_registry
         )
         try:
             async with origin.open():
-                await _ImagePull(self.images, self._layer_puller, origin, progress).run(platform)
+                await _ImagePull(self.images, self._layer_puller, origin, progress, collectible).run(platform)
         except RegistryError as error:
             raise pull_error(error, reference) from None
 
 
 class _ImagePull:
     def __init__(
-        self, images: LocalImageStore, layers: LayerPuller, origin: ImagePullSource, progress: TransferProgressReporter
+        self,
+        images: LocalImageStore,
+        layers: LayerPuller,
+        origin: ImagePullSource,
+        progress: TransferProgressReporter,
+        collectible: bool,
     ) -> None:
         self._images = images
+        self._collectible = collectible
         self._components = images.components
         self._layer_puller = layers
         self._origin = origin
@@ -111,8 +122,11 @@ class _ImagePull:
 
     async def run(self, wanted: Platform | None) -> None:
         reference = self._reference
-        local = self._find_local(str(reference))
+        if local := self._find_local(str(reference)):
+            self._components.catalog.record_use(local.id, collectible=True)  # keeps it during the check
         if digest := await self._digest_if_up_to_date(local, wanted):
+            up_to_date = self._images.find(str(_digest_reference(reference, digest)))
+            self._components.catalog.record_use(up_to_date.id, collectible=self._collectible)
             self._progress.report_status(f"Pulling from {reference.path}", reference.tag or reference.digest)
             self._report_result(digest, newer=False)
             return
@@ -176,7 +190,9 @@ class _ImagePull:
             blobs = [layer.digest for layer in manifest.layers]
             self._components.garbage.leases.acquire(image, [*chains, *blobs])
         layers = await self._pull_layers(pins, manifest, diff_ids, chains, image)
-        stored = await self._components.add_image(pins, config, layers, manifest=fetched.data)
+        stored = await self._components.add_image(
+            pins, config, layers, manifest=fetched.data, collectible=self._collectible
+        )
         self._components.garbage.leases.release(image)
         if platform and not matches_platform(stored, platform):
             self._progress.report_status(
@@ -216,8 +232,10 @@ class _ImagePull:
 
     def _add_references(self, stored: StoredImage, digest: str) -> None:
         if self._reference.tag:
-            self._components.catalog.tag(self._reference._replace(digest=""), stored.id)
-        self._components.catalog.tag(_digest_reference(self._reference, digest), stored.id)
+            self._components.catalog.tag(self._reference._replace(digest=""), stored.id, collectible=self._collectible)
+        self._components.catalog.tag(
+            _digest_reference(self._reference, digest), stored.id, collectible=self._collectible
+        )
 
     def _report_result(self, digest: str, *, newer: bool) -> None:
         self._progress.report_status(f"Digest: {digest}")

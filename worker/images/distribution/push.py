@@ -11,6 +11,7 @@ from pathlib import Path
 from yarl import URL
 
 from common.errors import NotFound, ShoalError
+from common.protocol.registry_api import COLLECTIBLE_HEADER
 from common.text.image_reference import ImageReference
 from worker.host.registry_errors import RegistryError, translate_registry_error
 from worker.images.catalog import StoredImage
@@ -44,21 +45,30 @@ class ImagePusher:
         self._cluster_registry = cluster_registry
 
     async def push(
-        self, references: list[ImageReference], credentials: RegistryCredentials, progress: TransferProgressReporter
+        self,
+        references: list[ImageReference],
+        credentials: RegistryCredentials,
+        progress: TransferProgressReporter,
+        *,
+        collectible: bool = False,
     ) -> None:
-        """Push local images by their tags, which must all be in one repository. Raises ShoalError."""
+        """Push local images by their tags, which must all be in one repository. Raises ShoalError.
+
+        `collectible` means that the push is part of a deploy, so the cluster registry may delete the image later.
+        """
         name = references[0].name
         progress.report_status(f"The push refers to repository [{name}]")
         try:
             async with open_registry_repository(self._transport, references[0], credentials, "pull,push") as repository:
                 for reference in references:
                     stored = self._images.find(str(reference))
+                    self._images.components.catalog.record_use(stored.id, collectible=collectible)
                     registry = (
                         self._cluster_registry
                         if self._cluster_registry is not None and self._cluster_registry.serves_domain(reference.domain)
                         else None
                     )
-                    await _ImagePush(self._images, repository, stored, progress, registry).run(reference)
+                    await _ImagePush(self._images, repository, stored, progress, registry, collectible).run(reference)
         except RegistryError as error:
             raise translate_registry_error(error) from None
 
@@ -70,6 +80,7 @@ class _ImagePush:
     stored: StoredImage
     progress: TransferProgressReporter
     cluster_registry: ClusterRegistry | None
+    collectible: bool
 
     def __post_init__(self) -> None:
         self._components = self.images.components
@@ -105,11 +116,15 @@ class _ImagePush:
     async def _push_manifest(self, reference: ImageReference) -> None:
         data = self._components.blobs.read(self.stored.record.manifest)
         headers = {"Content-Type": self.stored.manifest.media_type}
+        if self.collectible and self.cluster_registry is not None:
+            headers[COLLECTIBLE_HEADER] = "1"
         url = f"{self.repository.base_url}/manifests/{reference.tag}"
         await self.repository.request_with_retry("PUT", url, data=data, headers=headers)
         digest, size = self.stored.record.manifest, len(data)
         if self.stored.id in self._components.catalog:  # it may have been removed concurrently
-            self._components.catalog.tag(reference._replace(tag="", digest=digest), self.stored.id)
+            self._components.catalog.tag(
+                reference._replace(tag="", digest=digest), self.stored.id, collectible=self.collectible
+            )
         self.images.publish_event("push", self.stored.id, reference.familiar_reference)
         self.progress.report_status(f"{reference.tag}: digest: {digest} size: {size}")
         self.progress.report_aux({"Tag": reference.tag, "Digest": digest, "Size": size})

@@ -10,7 +10,7 @@ from aiohttp import web
 from common.aio.backoff import Backoff
 from common.api import http
 from common.model.registry import MAX_MANIFEST
-from common.protocol.registry_api import Manifest, PutManifest
+from common.protocol.registry_api import COLLECTIBLE_HEADER, Manifest, PutManifest
 from worker.images.config import digest_of
 from worker.images.registry import manifest_parser, names
 from worker.images.registry.blob_response import is_not_modified
@@ -84,6 +84,7 @@ class RegistryManifestEndpoints:
                 blobs=info.blobs,
                 children=info.children,
                 subject=info.subject,
+                collectible=COLLECTIBLE_HEADER in request.headers,
             )
         )
         if missing:

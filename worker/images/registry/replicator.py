@@ -20,6 +20,7 @@ from worker.images.retention import RetainedBlobs
 MAX_CONCURRENT_FETCHES = 4
 RETRY_BACKOFF = (0.25, 30.0)  # initial and maximum delay in seconds
 GRACE_PERIOD = 600.0  # seconds that a new blob is kept without being assigned
+WITHDRAWN_GRACE_PERIOD = 60.0  # the same for a blob whose assignment has just ended, in case it is being pushed again
 RESYNC_INTERVAL = 60.0
 
 log = structlog.get_logger()
@@ -41,11 +42,13 @@ class BlobReplicator:
         self._changed = asyncio.Event()
         self._fetches = KeyedTasks("replicate", self._replicate)
         self._confirmed: set[str] = set()  # recently confirmed to be on disk
+        self._withdrawn: set[str] = set()  # no longer assigned since the last release
         self._slots = asyncio.Semaphore(MAX_CONCURRENT_FETCHES)
         self.grace_period = GRACE_PERIOD
 
     def set_desired(self, assignments: Mapping[str, BlobAssignment]) -> None:
         if assignments != self._desired:
+            self._withdrawn.update(digest for digest in self._desired or () if digest not in assignments)
             self._desired = assignments
             self._changed.set()
 
@@ -85,11 +88,16 @@ class BlobReplicator:
         desired = self._desired
         if desired is None:
             return
+        grace = dict.fromkeys(self._withdrawn, min(self.grace_period, WITHDRAWN_GRACE_PERIOD))
+        self._withdrawn.clear()
         stale = [
-            name for name in self._retained if name not in desired and self._retained.age(name) > self.grace_period
+            name
+            for name in self._retained
+            if name not in desired and self._retained.age(name) > grace.get(name, self.grace_period)
         ]
         self._confirmed.difference_update(stale)
         for digest in stale:
+            self._components.blobs.unmark_cached(digest)
             await asyncio.to_thread(self._retained.remove, digest)
         if stale:
             await self._components.garbage.collect()

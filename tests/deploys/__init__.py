@@ -1,0 +1,1 @@
+"""Deploys a changing image many times on a lab cluster, and checks that disk usage stays flat and rollbacks work."""

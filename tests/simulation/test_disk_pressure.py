@@ -1,0 +1,97 @@
+"""Tests scheduling and alerts for nodes under disk pressure, in virtual time."""
+
+import pytest
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.model import ContainerSpec, Node, ServiceMode, ServiceSpec, TaskSpec, TaskState
+from common.model.service import Global, Replicated
+from common.model.shared import Mount
+from manager.controllers.notifications.alert_rules import cluster_alerts
+from manager.store.base import PutObject
+from tests.simulation.cluster import Simulation
+
+REASON = "no suitable node (disk pressure on node0: not enough free space)"
+
+
+@pytest.fixture
+def cluster() -> Simulation:
+    simulation = Simulation()
+    simulation.add_node("node0")
+    return simulation
+
+
+def spec(replicas: int = 1, image: str = "web:1", volume: str = "") -> ServiceSpec:
+    mounts = [Mount(type="volume", source=volume, target="/data")] if volume else []
+    template = TaskSpec(container_spec=ContainerSpec(image=image, mounts=mounts))
+    return ServiceSpec(name="web", task_template=template, mode=ServiceMode(replicated=Replicated(replicas=replicas)))
+
+
+def describe_node(cluster: Simulation, **fields: object) -> None:
+    node = cluster.view.get(Node, "node0")
+    assert node is not None
+    cluster.commit(PutObject(replace(node, description=replace(node.description, **fields))))
+    cluster.advance(1)
+
+
+def running_nodes(cluster: Simulation) -> list[str]:
+    cluster.advance(60)
+    return sorted(task.node_id for task in cluster.running("web"))
+
+
+def pending_reasons(cluster: Simulation) -> list[str]:
+    return [task.status.err for task in cluster.tasks("web") if task.status.state is TaskState.PENDING]
+
+
+@pytest.mark.parametrize("mode", [ServiceMode(replicated=Replicated(replicas=1)), ServiceMode(global_=Global())])
+def test_new_task_waits_with_a_reason_until_the_pressure_ends(cluster: Simulation, mode: ServiceMode) -> None:
+    describe_node(cluster, disk_pressure=True)
+    cluster.create("web", replace(spec(), mode=mode))
+    assert (running_nodes(cluster), pending_reasons(cluster)) == ([], [REASON])
+    assert [(alert.topic, alert.subject) for alert in cluster_alerts(cluster.view, True)] == [("disk", "node0")]
+    describe_node(cluster, disk_pressure=False)
+    assert running_nodes(cluster) == ["node0"]
+    assert not [*cluster_alerts(cluster.view, True)]
+
+
+def test_running_tasks_stay_and_their_replacements_go_elsewhere(cluster: Simulation) -> None:
+    cluster.create("web", spec(2))
+    cluster.add_node("node1")
+    describe_node(cluster, disk_pressure=True)
+    assert running_nodes(cluster) == ["node0", "node0"]
+    cluster.update("web", spec(3, "web:2"))
+    assert running_nodes(cluster) == ["node1"] * 3
+
+
+@pytest.mark.parametrize("mode", [ServiceMode(replicated=Replicated(replicas=1)), ServiceMode(global_=Global())])
+def test_task_is_restarted_and_updated_in_place_if_no_other_node_fits(cluster: Simulation, mode: ServiceMode) -> None:
+    cluster.create("web", replace(spec(), mode=mode))
+    describe_node(cluster, disk_pressure=True)
+    cluster.report(cluster.running("web")[0], TaskState.FAILED)
+    assert running_nodes(cluster) == ["node0"]
+    cluster.update("web", replace(spec(image="web:2"), mode=mode))
+    assert running_nodes(cluster) == ["node0"]
+    assert cluster.running("web")[0].spec_version == cluster.service("web").spec_version
+
+
+def test_additional_replica_is_not_placed_next_to_a_running_one(cluster: Simulation) -> None:
+    cluster.create("web", spec())
+    describe_node(cluster, disk_pressure=True)
+    cluster.update("web", spec(2))
+    assert (running_nodes(cluster), pending_reasons(cluster)) == (["node0"], [REASON])
+
+
+@pytest.mark.parametrize("labels", [{COMPOSE_MODE_LABEL: ""}, {}], ids=["pinned", "unpinned"])
+def test_stateful_task_stays_with_its_volume(cluster: Simulation, labels: dict[str, str]) -> None:
+    def database(replicas: int) -> ServiceSpec:
+        return replace(spec(replicas, volume="data"), labels=labels)
+
+    cluster.create("web", database(1))
+    cluster.add_node("node1")
+    describe_node(cluster, disk_pressure=True, volumes=["data"])
+    cluster.report(cluster.running("web")[0], TaskState.FAILED)
+    assert running_nodes(cluster) == ["node0"]
+    cluster.update("web", database(0))
+    assert running_nodes(cluster) == []
+    cluster.update("web", database(1))
+    assert running_nodes(cluster) == ["node0"]

@@ -1,0 +1,85 @@
+"""Detects that the disk is nearly full, reports it to the managers, and frees space while it lasts."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+
+import structlog
+from msgspec.structs import replace
+
+from common.aio.supervise import describe_failure
+from common.disk_settings import DiskAmount
+from common.errors import ShoalError
+from common.model import NodeDescription
+
+POLL_INTERVAL = 2.0  # seconds
+RECLAIM_INTERVAL = 15.0  # seconds between attempts to free space
+RECOVERY_FACTOR = 1.5  # pressure ends at this multiple of the minimum, so that the state does not flap
+MIN_FREE_INODES = DiskAmount(percentage=5, size=50_000)
+
+log = structlog.get_logger()
+
+# Deletes data that can be spared. The argument is the number of free bytes at which it may stop.
+SpaceReclaimer = Callable[[int], Awaitable[object]]
+
+
+def has_disk_pressure(disk: os.statvfs_result, min_free: DiskAmount, *, had_pressure: bool) -> bool:
+    """Return whether bytes or inodes are short. A minimum of zero bytes disables both checks."""
+    factor, min_bytes = RECOVERY_FACTOR if had_pressure else 1, min_free.resolve(disk.f_blocks * disk.f_frsize)
+    lacks_bytes = disk.f_bavail * disk.f_frsize < min_bytes * factor
+    lacks_inodes = disk.f_favail < MIN_FREE_INODES.resolve(disk.f_files) * factor  # btrfs reports 0 of 0
+    return min_bytes > 0 and (lacks_bytes or lacks_inodes)
+
+
+class DiskPressureMonitor:
+    """Watches the file system of `root`. Under pressure, it calls the `reclaimers` in order until there is enough space."""
+
+    def __init__(self, root: Path, min_free: DiskAmount, reclaimers: Sequence[SpaceReclaimer]) -> None:
+        self._root = root
+        self._min_free = min_free
+        self._reclaimers = reclaimers
+        self._pressure = asyncio.Event()
+        self._check_disk()
+
+    @property
+    def has_pressure(self) -> bool:
+        return self._pressure.is_set()
+
+    def describe(self, node: NodeDescription) -> NodeDescription:
+        return replace(node, disk_pressure=self.has_pressure)
+
+    async def run(self) -> None:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._reclaim_under_pressure(), name="reclaim disk space")
+            while True:
+                await asyncio.sleep(POLL_INTERVAL)
+                self._check_disk()
+
+    def _check_disk(self) -> os.statvfs_result:
+        disk = os.statvfs(self._root)
+        has_pressure = has_disk_pressure(disk, self._min_free, had_pressure=self.has_pressure)
+        if has_pressure and not self.has_pressure:
+            log.warning("disk pressure started", free_bytes=disk.f_bavail * disk.f_frsize, free_inodes=disk.f_favail)
+            self._pressure.set()
+        elif self.has_pressure and not has_pressure:
+            log.info("disk pressure ended", free_bytes=disk.f_bavail * disk.f_frsize)
+            self._pressure.clear()
+        return disk
+
+    async def _reclaim_under_pressure(self) -> None:
+        while await self._pressure.wait():
+            for reclaim in self._reclaimers:
+                disk = self._check_disk()
+                if not self.has_pressure:
+                    break
+                min_bytes = self._min_free.resolve(disk.f_blocks * disk.f_frsize)
+                # If only inodes are short, each round still frees something.
+                target = max(int(min_bytes * RECOVERY_FACTOR), disk.f_bavail * disk.f_frsize + min_bytes // 10)
+                try:
+                    await reclaim(target)
+                except (ShoalError, OSError) as error:
+                    log.warning("failed to free disk space", error=describe_failure(error))
+            await asyncio.sleep(RECLAIM_INTERVAL)

@@ -1,0 +1,44 @@
+"""Measures the data under `--root` that Docker's GET /system/df has no section for."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Iterable, Mapping
+from itertools import chain
+from pathlib import Path
+
+from common.errors import ShoalError
+from worker.images.components import ImageStoreComponents
+
+
+async def measure_additional_usage(images: ImageStoreComponents, reported_bytes: int) -> dict[str, int]:
+    """Return bytes by category. Together with the `reported_bytes` of Docker's sections, they add up to the root directory."""
+    root, layout = images.layout.root, images.layout
+    registry_blobs = {layout.blob_path(digest) for digest in images.garbage.retained}
+    image_blobs = {layout.blob_path(digest) for digest in images.garbage.referenced_digests()} - registry_blobs
+    paths: Mapping[str, Iterable[Path]] = {
+        "Image Archives": [*image_blobs, layout.partial_blobs, layout.uploads],
+        "Registry": [*registry_blobs, root / "registry"],
+        "Logs": chain(root.glob("containers/*/*.log*"), [root / "task-logs"]),
+        "Volume Replicas": [root / "volumes" / ".copies"],
+        "Backups": [root / "backups"],
+        "Cluster State": [root / "raft", root / "session", root / "usage"],
+    }
+    sizes = {category: await measure_allocated_bytes(members) for category, members in paths.items()}
+    return sizes | {"Other": max(await measure_allocated_bytes([root]) - reported_bytes - sum(sizes.values()), 0)}
+
+
+async def measure_allocated_bytes(paths: Iterable[Path]) -> int:
+    """Return the disk space of files and directory trees, without crossing file systems. Missing paths count as empty."""
+    names = await asyncio.to_thread(lambda: b"".join(os.fsencode(path) + b"\0" for path in paths))
+    if not names:
+        return 0
+    pipe = asyncio.subprocess.PIPE
+    options = "--summarize", "--total", "--one-file-system", "--block-size=1", "--null", "--files0-from=-"
+    process = await asyncio.create_subprocess_exec("du", *options, stdin=pipe, stdout=pipe, stderr=pipe)
+    stdout, stderr = await process.communicate(names)
+    total = stdout.rstrip(b"\0").rpartition(b"\0")[2].partition(b"\t")[0]
+    if not total.isdigit():  # the exit status is also 1 if a file was deleted during the scan
+        raise ShoalError(f"failed to measure disk usage with du: {stderr.decode(errors='replace').strip()}")
+    return int(total)
