@@ -74,6 +74,34 @@ def test_lines_do_not_overlap_at_any_width(page: Page) -> None:
     assert page.locator("[data-line] .logs-text").last.bounding_box()["width"] > 300
 
 
+def test_history_search_finds_lines_of_removed_tasks(page: Page, shoald: Daemon) -> None:
+    create = (
+        "service",
+        "create",
+        "--detach",
+        "--no-resolve-image",
+        "--name",
+        "again",
+        "--stop-signal",
+        "KILL",
+        "busybox",
+    )
+    shoald.docker(*create, "sh", "-c", "echo 'Timeout (old)'; echo other; sleep 100000")
+    until(lambda: "other" in shoald.docker("service", "logs", "again"), "the first task has logged")
+    shoald.docker("service", "rm", "again")
+    until(lambda: not shoald.docker("ps", "-aq", "--filter", "name=again"), "its container is removed")
+    shoald.docker(*create, "sh", "-c", "echo current; sleep 100000")
+    select_by_label(page, "Service", "again")
+    lines = page.locator(".logs-text").filter(has_not_text="00000")  # the view measures a row of zeros
+    expect(lines).to_have_text(["current"])
+    page.get_by_label("Search logs").fill("timeout (")
+    button(page, "Search history").click()
+    expect(lines).to_have_text(["Timeout (old)"])
+    expect(page.locator(".logs-task", has_text="again.1")).to_be_visible()
+    button(page, "Back to live").click()
+    expect(lines).to_have_text(["current"])
+
+
 def test_search_highlights_and_filters_lines(page: Page) -> None:
     select_by_label(page, "Service", "talk")
     search = page.get_by_label("Search logs")

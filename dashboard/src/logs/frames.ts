@@ -4,7 +4,7 @@ import { type LogLevel, NONE, formatJsonLine, detectLevel } from "./levels";
 
 export interface LogLine {
   at: string; // RFC 3339 in UTC with nine fractional digits, so string order is time order
-  task: string; // task ID
+  task: string; // task ID, or SERVICE.SLOT.ID for a task that has been removed
   isStderr: boolean; // written to standard error
   level: LogLevel;
   text: string; // raw text without the line ending; for JSON, the formatted fields
@@ -117,7 +117,10 @@ export class LineAssembler {
 
   private taskId(labels: string): string {
     let id = this.tasks.get(labels);
-    if (id === undefined) this.tasks.set(labels, (id = /task\.id=(\w+)/.exec(labels)?.[1] ?? ""));
+    if (id === undefined) {
+      id = (/task\.name=([\w.-]+)/.exec(labels) ?? /task\.id=(\w+)/.exec(labels))?.[1] ?? "";
+      this.tasks.set(labels, id);
+    }
     return id;
   }
 }

@@ -58,5 +58,6 @@ function resolveLogTarget(stack: string, service: string, task: string, containe
   if (task) return { name: matching[0]?.name ?? task, path: logPath("tasks", task), services: [], isComplete };
   if (!matching.length) return null;
   const path = stack ? logPath("shoal", "v1", "cluster", "stacks", stack) : logPath("services", service);
-  return { name: stack || matching[0]!.name, path, services: matching, isComplete: () => false };
+  const name = stack || matching[0]!.name;
+  return { name, path, services: matching, scope: stack ? { stack } : { service: name }, isComplete: () => false };
 }

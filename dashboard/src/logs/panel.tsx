@@ -8,28 +8,34 @@ import { downloadLog } from "./download";
 import { LogFollower } from "./follower";
 import type { LogLine } from "./frames";
 import { ERROR, INFO, type LogLevel, NONE, WARN } from "./levels";
-import { lineMatches, searchPattern } from "./search";
+import { lineMatches, searchPattern, serverPattern } from "./search";
 import { LogStatus } from "./status";
 import { LogView } from "./view";
 import { shortName, createSourceLookup } from "./sources";
 
 const INITIAL_LINES = 10_000; // historical lines to load, across all tasks
+const SEARCH_PATH = "/shoal/v1/cluster/logs";
 
 export interface LogTarget {
   name: string; // used to name downloads
   path: string; // API path of the log
   /** The services whose tasks write to this log. Empty if there is a single source. */
   services: readonly Service[];
+  /** Selects the same stack or service in a search of the history. */
+  scope?: { stack: string } | { service: string };
   isComplete: () => boolean; // whether the log can receive no more lines
 }
 
 /** Shows a log with its search and filter controls. */
-export function LogPanel({ name, path, services, isComplete }: LogTarget) {
+export function LogPanel({ name, path, services, scope, isComplete }: LogTarget) {
+  const [historyText, setHistoryText] = useState(""); // while set, search results replace the live log
   const follower = useMemo(() => {
+    if (historyText)
+      return new LogFollower(SEARCH_PATH, -1, () => true, { ...scope, follow: "0", grep: serverPattern(historyText) });
     const tasks = services.reduce((sum, { id }) => sum + (tasksByService.peek().get(id)?.length ?? 0), 0);
     return new LogFollower(path, Math.max(20, Math.floor(INITIAL_LINES / Math.max(tasks, 1))), isComplete);
-  }, []);
-  useEffect(() => () => follower.close(), []);
+  }, [historyText]);
+  useEffect(() => () => follower.close(), [follower]);
 
   const [text, setText] = useState("");
   const [matchesOnly, setMatchesOnly] = useState(false);
@@ -61,6 +67,11 @@ export function LogPanel({ name, path, services, isComplete }: LogTarget) {
   const hasSlots = services.every(({ mode }) => mode.startsWith("replicated"));
   const longest = Math.max(...services.map((service) => shortName(service).length));
   const nameWidth = hasSlots ? longest + 4 : 16;
+  const isShowingHistory = historyText !== "" && (text === historyText || !text);
+  const toggleHistory = (): void => {
+    setPaused(null);
+    setHistoryText(isShowingHistory ? "" : text);
+  };
   const onFilterField = (field: string): void => {
     setText(field);
     setMatchesOnly(true);
@@ -115,6 +126,9 @@ export function LogPanel({ name, path, services, isComplete }: LogTarget) {
             </div>
           )}
         </form>
+        {scope && (text || historyText) && (
+          <button onClick={toggleHistory}>{isShowingHistory ? "Back to live" : "Search history"}</button>
+        )}
         <Checkbox label="Matches only" value={matchesOnly} onChange={setMatchesOnly} />
         <Checkbox label="Timestamps" value={showTimestamps} onChange={setShowTimestamps} />
         <Checkbox label="Wrap" value={wrap} onChange={setWrap} />

@@ -7,6 +7,12 @@ const HUE_COUNT = 7;
 /** Returns the service name without its stack prefix. */
 export const shortName = ({ name, stack }: Service): string => (stack ? name.replace(`${stack}_`, "") : name);
 
+/** Labels a removed task from its full name, such as `shop_web.1.ID`. */
+function removedTaskSource(taskName: string): LogSource {
+  const text = taskName.replace(/^[^._]*_|\.\w+$/g, "");
+  return { name: text, text, title: `Removed task ${taskName}`, hue: 0 };
+}
+
 /**
  * Returns a function that labels a task by its slot, or by its node for global services. `hasManyServices` is true if the log
  * combines several services.
@@ -17,6 +23,7 @@ export function createSourceLookup(hasManyServices: boolean): (id: string) => Lo
   return (id) => {
     const cached = cache.get(id);
     if (cached) return cached;
+    if (id.includes(".")) return removedTaskSource(id);
     const task = tasks.peek().get(id);
     const service = services.peek().get(task?.service ?? "");
     const node = nodes.peek().get(task?.node ?? "")?.name ?? "?";

@@ -232,14 +232,14 @@ async def test_lists_and_filters_exclude_other_stacks(cluster: TwoStackCluster) 
     for method, path in cluster.routes():
         if method != "GET" or "{" in path or path in STREAMING_PATHS:
             continue
-        status, reply = await cluster.call_as(ALICE, method, path)
+        status, reply = await cluster.call_as(ALICE, method, path, stdout="1")
         if (roles := ROUTE_POLICY.get(f"GET {path}")) is not None:
             assert status == (200 if DEPLOY in roles else 403), path
         assert not [text for text in identifiers if text in reply], path
         for name in ("service", *filters) if status == 200 else ():
 
             async def request_with_name(text: str) -> StatusAndBody:
-                params = {"service": text} if name == "service" else {}  # noqa: B023
+                params = {"stdout": "1", **({"service": text} if name == "service" else {})}  # noqa: B023
                 return await cluster.call_as(ALICE, "GET", path, filters=json.dumps({name: [text]}), **params)  # noqa: B023
 
             for text in ("blog_it", next(object.id for object in others if isinstance(object, Service))):
