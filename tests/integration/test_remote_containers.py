@@ -313,6 +313,14 @@ def test_one_off_command_runs_on_another_node(manager: Host, tmp_path: Path) -> 
     manager.shoal(*compose, "down")
 
 
+def test_log_of_a_removed_task_is_searched_on_another_node(lab: ClusterLab, manager: Host) -> None:
+    lab.cluster.ask(*CREATE, "--name", "gone", "busybox", "sh", "-c", "echo fine; echo failed; exec sleep 100000")
+    until(lambda: "failed" in manager.shoal("logs", "gone"), "the task has logged")
+    manager.shoal("service", "rm", "gone")
+    until(lambda: not lab.host("worker1").docker("ps", "-aq", "-f", "name=gone"), "the container is removed")
+    assert manager.shoal("logs", "--grep", "^fail", "gone") == "gone.1 | failed\n"
+
+
 def test_port_is_forwarded_to_another_node(manager: Host) -> None:
     manager.shoal("exec", "-d", "web", "nc", "-ll", "-p", "7", "-e", "cat")
     command = [sys.executable, "-m", "shoal", "-H", manager.url, "port-forward", "web", ":7"]
