@@ -26,16 +26,15 @@ _FILES = {"Dockerfile": b"FROM busybox\nARG number\nCOPY file /\n" + b"RUN true\
 _build_counter = count()
 
 
-def main() -> list[BenchResult]:
+def main() -> Iterator[BenchResult]:
     with build_clients() as run, run_shoald() as (ours, _), run_dockerd() as theirs:
         for name, content in _FILES.items():
             (run.project_dir / name).write_bytes(content)
         peers = [ours] + ([theirs] if theirs else [])
-        return [
-            *_measure_classic(run, peers),
-            _measure_api(peers),
-            *(_measure_buildx(run, peers) if has_plugin("buildx") else ()),
-        ]
+        yield from _measure_classic(run, peers)
+        yield _measure_api(peers)
+        if has_plugin("buildx"):
+            yield from _measure_buildx(run, peers)
 
 
 def _build_args(number: object = "warm") -> tuple[str, ...]:

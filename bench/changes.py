@@ -8,6 +8,7 @@ reach its VIP.
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
 from datetime import datetime
 from statistics import median
 from typing import Any
@@ -25,17 +26,15 @@ WAIT_TIMEOUT = 60.0  # seconds
 NETWORK = "mesh"  # a name that tests/joins recognizes
 
 
-def main() -> list[BenchResult]:
+def main() -> Iterator[BenchResult]:
     with run_shoald() as (ours, _):
         overlay, plain = _measure_starts(ours.client)
+    yield BenchResult(name="task_start_overlay", value=overlay, unit="ms", peer="without", peer_value=plain)
+    yield BenchResult(name="task_start_overlay_more", value=overlay - plain, unit="ms")
     with lab(managers=1, workers=2) as testbed:
         named, reached = _measure_removals(testbed)
-    return [
-        BenchResult(name="task_start_overlay", value=overlay, unit="ms", peer="without", peer_value=plain),
-        BenchResult(name="task_start_overlay_more", value=overlay - plain, unit="ms"),
-        BenchResult(name="gone_everywhere_dns_ms", value=named, unit="ms"),
-        BenchResult(name="gone_everywhere_vip_ms", value=reached, unit="ms"),
-    ]
+    yield BenchResult(name="gone_everywhere_dns_ms", value=named, unit="ms")
+    yield BenchResult(name="gone_everywhere_vip_ms", value=reached, unit="ms")
 
 
 def _measure_starts(client: ApiClient) -> tuple[float, float]:

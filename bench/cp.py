@@ -30,7 +30,7 @@ _SHOAL = str(Path(sys.executable).with_name("shoal"))
 _BUFFER_SIZE = 1 << 20
 
 
-def main() -> list[BenchResult]:
+def main() -> Iterator[BenchResult]:
     with (
         journaled_disk() as disk,
         run_shoald(disk=disk) as (peer, daemon),
@@ -40,32 +40,26 @@ def main() -> list[BenchResult]:
         file, back = _create_sparse_file(Path(name, "disk")), Path(name, "back")
         daemon.docker("run", "-d", "--name", "box", "--network", "none", IMAGE, "sleep", "100000")
         into, out = ("cp", str(file), "box:/tmp/"), ("cp", "box:/tmp/disk", str(back))
-        figures = []
         for way, words in (("in", into), ("out", out)):
             (ours,) = interleaved_medians(
                 ROUNDS,
                 lambda words=words: _time_command(back, _SHOAL, "-H", peer.url, *words),  # type: ignore[misc]
             )
             theirs, floor = (_time_command(back, "docker", "-H", url, *words) for url in (peer.url, stub_url))
-            figures += [
+            yield from [
                 BenchResult(name=f"cp_{way}", value=ours, unit="s"),
                 BenchResult(
                     name=f"cp_{way}_docker_client", value=theirs, unit="s", peer="client alone", peer_value=floor
                 ),
             ]
         blocks = int(daemon.docker("exec", "box", "stat", "-c", "%b", "/tmp/disk"))
-        figures.append(
-            BenchResult(name="cp_stored", value=blocks * 512 / 1e6, unit="MB", peer="data", peer_value=DATA / 1e6)
-        )
+        yield (BenchResult(name="cp_stored", value=blocks * 512 / 1e6, unit="MB", peer="data", peer_value=DATA / 1e6))
         for figure, command in (
             ("export", ("export", "box")),
             ("commit", ("commit", "box", "holes")),
             ("fill_volume", ("run", "--rm", "--network", "none", "-v", "/tmp", "holes", "true")),
         ):
-            figures.append(
-                BenchResult(name=figure, value=_time_command(back, _SHOAL, "-H", peer.url, *command), unit="s")
-            )
-        return figures
+            yield (BenchResult(name=figure, value=_time_command(back, _SHOAL, "-H", peer.url, *command), unit="s"))
 
 
 def _create_sparse_file(path: Path) -> Path:

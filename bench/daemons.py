@@ -78,8 +78,10 @@ def run_dockerd(disk: Path = _TMPFS, shared_netns: str = "") -> Iterator[BenchDa
     )
     try:
         peer = _wait_until_ready(directory, process)
-        yield peer
-        _remove_containers(peer)
+        try:
+            yield peer
+        finally:
+            _remove_containers(peer)
     finally:
         process.send_signal(signal.SIGTERM)
         process.wait(60)
@@ -117,6 +119,7 @@ def _wait_until_ready(directory: Path, process: subprocess.Popen[bytes]) -> Benc
 
 
 def _remove_containers(peer: BenchDaemon) -> None:
+    peer.client.close()  # an interruption may have left half a response on the connection
     for container in peer.client.get("/containers/json?all=1"):
         peer.client.delete(f"/containers/{container['Id']}?force=1&v=1")
     peer.client.close()

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import statistics
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 
 import msgspec
+
+_ROW_FORMAT = "{:<36} {:>9} {:<6}  {:<18} {:>9} {:>6}"
+TABLE_HEADER = _ROW_FORMAT.format("figure", "value", "unit", "peer", "peer's", "ratio")
 
 
 class BenchResult(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -29,16 +32,11 @@ def format_json_line(figure: BenchResult) -> str:
     return msgspec.json.encode(fields).decode()
 
 
-def format_table(figures: Sequence[BenchResult]) -> str:
-    rows = [("figure", "value", "unit", "peer", "peer's", "ratio")]
-    for f in figures:
-        ratio = "" if f.ratio is None else f"{f.ratio:.2f}"
-        peer_value = "" if f.peer_value is None else f"{f.peer_value:.1f}"
-        rows.append((f.name, f"{f.value:.1f}", f.unit, f.peer, peer_value, ratio))
-    widths = [max(len(row[column]) for row in rows) for column in range(len(rows[0]))]
-    return "\n".join(
-        "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip() for row in rows
-    )
+def format_table_row(figure: BenchResult) -> str:
+    """Return the figure's row. Columns have fixed widths, because each row is printed as it is measured."""
+    ratio = "" if figure.ratio is None else f"{figure.ratio:.2f}"
+    peer_value = "" if figure.peer_value is None else f"{figure.peer_value:.1f}"
+    return _ROW_FORMAT.format(figure.name, f"{figure.value:.1f}", figure.unit, figure.peer, peer_value, ratio).rstrip()
 
 
 def interleaved_medians(count: int, *measurements: Callable[[], float]) -> list[float]:

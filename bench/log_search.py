@@ -6,7 +6,7 @@ import random
 import re
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from urllib.parse import urlencode
@@ -23,14 +23,13 @@ _RARE_LINE = "ERROR connection refused after a timeout\n"
 _RARE_LINE_INTERVAL = 20_000
 
 
-def main() -> list[BenchResult]:
+def main() -> Iterator[BenchResult]:
     with run_shoald(new=True) as (ours, daemon):
         source, archive = daemon.root.parent / "access.log", daemon.root / "task-logs"
         _write_access_log(source)
         _run_and_remove_tasks(ours, source, archive)
         megabytes = sum(path.stat().st_size for path in archive.glob("*/log*")) / 1e6
         resident = _reset_peak_memory(ours.main_pid)
-        results = []
         for name, pattern in PATTERNS.items():
             query = urlencode({"service": "web", "stdout": 1, "grep": pattern})
             search = [
@@ -42,7 +41,7 @@ def main() -> list[BenchResult]:
             ]
             grep = ["grep", "-rhE", pattern, str(archive)]
             own, peer = interleaved_medians(ROUNDS, partial(_time_search, search), partial(_time_search, grep))
-            results.append(
+            yield (
                 BenchResult(
                     name=f"log_search_{name}",
                     value=megabytes / own,
@@ -52,7 +51,7 @@ def main() -> list[BenchResult]:
                 )
             )
         growth = _memory_field(ours.main_pid, "VmHWM") - resident
-        return [*results, BenchResult(name="log_search_memory_growth", value=growth, unit="MB")]
+        yield BenchResult(name="log_search_memory_growth", value=growth, unit="MB")
 
 
 def _write_access_log(path: Path) -> None:

@@ -1,6 +1,6 @@
 """Implements the command line of bench/run.
 
-Each NAME is a module of this package with a `main() -> list[BenchResult]`. `--nodes` and `--tasks` are passed to those that
+Each NAME is a module of this package whose `main()` returns or yields BenchResults. `--nodes` and `--tasks` are passed to those that
 accept them.
 """
 
@@ -10,14 +10,17 @@ import argparse
 import importlib
 import inspect
 import logging
+import signal
 import sys
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
+from contextlib import closing, nullcontext
 
 import structlog
 
-from bench.figure import BenchResult, format_json_line, format_table
+from bench.figure import TABLE_HEADER, format_json_line, format_table_row
 from bench.requirements import missing_programs
 
+_STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 BENCHMARKS = (
     "start",
     "restart",
@@ -63,16 +66,26 @@ def main(arguments: Sequence[str]) -> int:
         return 1
     log_to_stderr()
     sizes = {name: value for name in ("nodes", "tasks") if (value := getattr(given, name)) is not None}
-    figures: list[BenchResult] = []
+    format_figure = format_json_line if given.json else format_table_row
+    for number in _STOP_SIGNALS:
+        signal.signal(number, _exit_after_cleanup)
+    if not given.json:
+        print(TABLE_HEADER, flush=True)
     for name in names:
         measure = importlib.import_module(f"bench.{name}").main
-        found: list[BenchResult] = measure(**sizes) if inspect.signature(measure).parameters else measure()
-        figures += found
-        if given.json:
-            print("\n".join(map(format_json_line, found)), flush=True)
-    if not given.json:
-        print(format_table(figures))
+        figures = measure(**sizes) if inspect.signature(measure).parameters else measure()
+        with closing(figures) if isinstance(figures, Generator) else nullcontext():
+            for figure in figures:
+                print(format_figure(figure), flush=True)
     return 0
+
+
+def _exit_after_cleanup(number: int, _frame: object) -> None:
+    """Unwind the benchmark, whose context managers remove its daemons and mounts. Further signals must not interrupt that."""
+    for other in _STOP_SIGNALS:
+        signal.signal(other, lambda *_: None)  # unlike SIG_IGN, this is not inherited by the cleanup commands
+    print("bench/run: interrupted, waiting for daemons to stop", file=sys.stderr)
+    raise SystemExit(128 + number)
 
 
 def log_to_stderr() -> None:

@@ -48,9 +48,10 @@ class VolumeLayout(NamedTuple):
 LAYOUTS = (VolumeLayout("one_file", 1), VolumeLayout("small_files", VOLUME_SIZE // BLOCK_SIZE))
 
 
-def main() -> list[BenchResult]:
+def main() -> Iterator[BenchResult]:
     with lab(1, 1, new=True, disk=4 * VOLUME_SIZE, disks=DISK) as testbed:
-        return [measure(testbed, layout) for layout in LAYOUTS]
+        for layout in LAYOUTS:
+            yield measure(testbed, layout)
 
 
 def measure(made: ClusterLab, shape: VolumeLayout) -> BenchResult:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import statistics
 import time
+from collections.abc import Iterator
 from ipaddress import ip_address, ip_network
 
 from bench.figure import BenchResult
@@ -30,23 +31,24 @@ PEERS = 1000
 _ENDPOINTS = (("a", 1), ("b", 2))  # the two ends of the manual setups
 
 
-def main() -> list[BenchResult]:
+def main() -> Iterator[BenchResult]:
     with lab(managers=1, workers=1) as testbed:
-        rates, trips = _measure_unencrypted(testbed)
-        overlay, by_hand, vip, direct = rates
+        (overlay, by_hand, vip, direct), trips = _measure_unencrypted(testbed)
+        yield BenchResult(
+            name="tcp_ratio", value=overlay / 1e9, unit="Gbit/s", peer="by hand", peer_value=by_hand / 1e9
+        )
+        yield BenchResult(name="vip_ratio", value=vip / 1e9, unit="Gbit/s", peer="direct", peer_value=direct / 1e9)
+        yield BenchResult(name="latency_us", value=trips[0] * 1e6, unit="us", peer="by hand", peer_value=trips[1] * 1e6)
+        yield BenchResult(
+            name="vip_latency_us", value=trips[2] * 1e6, unit="us", peer="direct", peer_value=trips[3] * 1e6
+        )
         encrypted, tunnel = _measure_encrypted(testbed)
-    many, one_more = asyncio.run(_measure_programming())
-    return [
-        BenchResult(name="tcp_ratio", value=overlay / 1e9, unit="Gbit/s", peer="by hand", peer_value=by_hand / 1e9),
-        BenchResult(name="vip_ratio", value=vip / 1e9, unit="Gbit/s", peer="direct", peer_value=direct / 1e9),
-        BenchResult(name="latency_us", value=trips[0] * 1e6, unit="us", peer="by hand", peer_value=trips[1] * 1e6),
-        BenchResult(name="vip_latency_us", value=trips[2] * 1e6, unit="us", peer="direct", peer_value=trips[3] * 1e6),
-        BenchResult(
+        yield BenchResult(
             name="encrypted_ratio", value=encrypted / 1e9, unit="Gbit/s", peer="tunnel by hand", peer_value=tunnel / 1e9
-        ),
-        BenchResult(name="program_1k_s", value=many, unit="s"),
-        BenchResult(name="program_one_more_ms", value=one_more * 1e3, unit="ms"),
-    ]
+        )
+    many, one_more = asyncio.run(_measure_programming())
+    yield BenchResult(name="program_1k_s", value=many, unit="s")
+    yield BenchResult(name="program_one_more_ms", value=one_more * 1e3, unit="ms")
 
 
 def _measure_unencrypted(testbed: ClusterLab) -> tuple[list[float], list[float]]:

@@ -37,16 +37,15 @@ _COMPRESSORS: dict[str, Callable[[bytes], bytes]] = {
 }
 
 
-def main() -> list[BenchResult]:
+def main() -> Iterator[BenchResult]:
     tars = _make_layers()
-    figures = []
     with journaled_disk() as disk:
         for form, suffix in (("auto", ""), ("files", "_files")):
             with run_shoald("--layer-format", form, disk=disk) as (_, daemon), docker_registry(daemon, 5000):
-                figures += [_measure(daemon, kind, tars, disk, suffix) for kind in _COMPRESSORS]
+                for kind in _COMPRESSORS:
+                    yield _measure(daemon, kind, tars, disk, suffix)
                 if form == "auto":
-                    figures += _compare_with_docker(daemon, disk)
-    return figures
+                    yield from _compare_with_docker(daemon, disk)
 
 
 def _compare_with_docker(daemon: Daemon, disk: Path) -> list[BenchResult]:

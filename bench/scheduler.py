@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import statistics
 import time
+from collections.abc import Iterator
 
 from bench.figure import BenchResult
 from common.model import (
@@ -36,12 +37,10 @@ BATCH_SIZE = 10_000  # objects per commit during setup
 CONSTRAINTS = ["node.labels.zone == 1", "node.role == worker", "node.labels.missing != x"]
 
 
-def main() -> list[BenchResult]:
-    return [
-        *measure_scenario("place_10k_1k", 10_000, 1_000, []),
-        *measure_scenario("place_100k_1k", 100_000, 1_000, []),
-        *measure_scenario("constraints_100k_5k", 100_000, 5_000, CONSTRAINTS),
-    ]
+def main() -> Iterator[BenchResult]:
+    yield from measure_scenario("place_10k_1k", 10_000, 1_000, [])
+    yield from measure_scenario("place_100k_1k", 100_000, 1_000, [])
+    yield from measure_scenario("constraints_100k_5k", 100_000, 5_000, CONSTRAINTS)
 
 
 def measure_scenario(name: str, tasks: int, nodes: int, constraints: list[str]) -> list[BenchResult]:

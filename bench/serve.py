@@ -38,14 +38,15 @@ _SHOAL_REGISTRY_PORT, _DOCKER_REGISTRY_PORT = 5001, 5000
 _PEER_PORT, _NGINX_PORT = 7946, 7947
 
 
-def main() -> list[BenchResult]:
+def main() -> Iterator[BenchResult]:
     with (
         run_shoald("--registry", f"localhost:{_SHOAL_REGISTRY_PORT}") as (_, daemon),
         docker_registry(daemon, _DOCKER_REGISTRY_PORT),
         _temp_dir() as directory,
     ):
         blob = _create_blob(directory)
-        return [*_measure_registries(daemon, blob), _measure_mutual_tls(daemon, directory, blob)]
+        yield from _measure_registries(daemon, blob)
+        yield _measure_mutual_tls(daemon, directory, blob)
 
 
 def _measure_registries(daemon: Daemon, blob: Path) -> list[BenchResult]:

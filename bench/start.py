@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -18,12 +19,11 @@ CONCURRENT_STARTS = 16
 REPO = Path(__file__).resolve().parents[1]
 
 
-def main() -> list[BenchResult]:
+def main() -> Iterator[BenchResult]:
     with run_shoald() as (ours, daemon), run_dockerd() as theirs:
-        figures = _against_bare(ours, bare_runtime.BorrowedBundle(ours, daemon.state))
+        yield from _against_bare(ours, bare_runtime.BorrowedBundle(ours, daemon.state))
         if theirs is not None:
-            figures += _against_docker(ours, theirs)
-        return figures
+            yield from _against_docker(ours, theirs)
 
 
 def _against_bare(ours: BenchDaemon, bundle: bare_runtime.BorrowedBundle) -> list[BenchResult]:

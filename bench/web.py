@@ -52,7 +52,7 @@ backend shop
 """
 
 
-def main() -> list[BenchResult]:
+def main() -> Iterator[BenchResult]:
     with run_shoald() as (peer, daemon):
         directory = daemon.directory / "bench"
         directory.mkdir()
@@ -63,12 +63,10 @@ def main() -> list[BenchResult]:
         with _run_baseline_proxy(daemon, directory, _task_addresses(peer)):
             for port in (SHOAL_PORT, BASELINE_PORT):
                 poll_until(lambda port=port: _is_serving(daemon, port))  # type: ignore[misc]
-            return [
-                _compare_rates(daemon, "web_kept_per_s", "-k", "-c8", "-n2000"),
-                _compare_rates(daemon, "web_one_client_per_s", "-k", "-c1", "-n300"),
-                _compare_rates(daemon, "web_new_per_s", "-c8", "-n60"),
-                _compare_rates(daemon, "web_100_kb_per_s", "-k", "-c8", "-n400", path="large"),
-            ]
+            yield _compare_rates(daemon, "web_kept_per_s", "-k", "-c8", "-n2000")
+            yield _compare_rates(daemon, "web_one_client_per_s", "-k", "-c1", "-n300")
+            yield _compare_rates(daemon, "web_new_per_s", "-c8", "-n60")
+            yield _compare_rates(daemon, "web_100_kb_per_s", "-k", "-c8", "-n400", path="large")
 
 
 def _compare_rates(daemon: Daemon, name: str, *options: str, path: str = "") -> BenchResult:

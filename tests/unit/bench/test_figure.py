@@ -2,7 +2,7 @@
 
 import json
 
-from bench.figure import BenchResult, format_json_line, format_table, interleaved_medians
+from bench.figure import TABLE_HEADER, BenchResult, format_json_line, format_table_row, interleaved_medians
 
 WITHOUT_PEER = BenchResult(name="idle_pss_mb", value=80.0, unit="MB")
 WITH_PEER = BenchResult(name="create_start_bridge", value=30.0, unit="ms", peer="docker", peer_value=120.0)
@@ -19,8 +19,8 @@ def test_json_omits_peer_fields_if_there_is_no_peer() -> None:
 
 
 def test_the_table_has_a_row_per_figure() -> None:
-    header, row_without_peer, row_with_peer = format_table([WITHOUT_PEER, WITH_PEER]).splitlines()
-    assert header.split()[:2] == ["figure", "value"]
+    row_without_peer, row_with_peer = map(format_table_row, (WITHOUT_PEER, WITH_PEER))
+    assert row_with_peer.index("docker") == TABLE_HEADER.index("peer")
     assert row_without_peer.split() == ["idle_pss_mb", "80.0", "MB"]
     assert row_with_peer.split() == ["create_start_bridge", "30.0", "ms", "docker", "120.0", "0.25"]
 
