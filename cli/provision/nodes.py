@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import Any
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError
+from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 
 SSH_ADDRESS_LABEL = "shoal.ssh-address"  # on a node: the SSH address with which it was added
@@ -44,6 +44,8 @@ class ClusterFacts:
 
 def gather_cluster_facts(client: DaemonClient) -> ClusterFacts:
     nodes, swarm = list_nodes(client), client.get("/swarm")
+    if not (swarm.get("JoinTokens") or {}).get("Worker"):
+        raise CliError("only administrators can change the cluster's nodes: use a context with the role admin")
     before = time.time()
     now = datetime.fromisoformat(client.get("/info")["SystemTime"]).timestamp()
     return ClusterFacts(

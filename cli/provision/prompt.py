@@ -1,15 +1,13 @@
-"""Shows a plan and asks for approval."""
+"""Shows a plan and prompts for confirmation."""
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterable, Sequence
 
-from cli.api.errors import SilentExit
 from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.provision.findings import NOTHING_CHANGED, Finding
-from cli.show.prompt import is_interactive
+from cli.show.prompt import confirm, is_interactive
 from cli.show.table import print_table
 
 
@@ -26,10 +24,5 @@ def print_warnings(warnings: Iterable[Finding]) -> None:
 
 
 def confirm_plan(*, yes: bool) -> None:
-    """Ask on a terminal, unless `yes`. Scripts continue. Raises SilentExit if the user declines."""
-    if yes or not is_interactive():
-        return
-    print("Continue? [y/N] ", end="", flush=True)
-    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
-        grammar.echo(NOTHING_CHANGED, err=True)
-        raise SilentExit(1)
+    """Prompt on a terminal, unless `yes`. Scripts continue. Raises SilentExit if the user declines."""
+    confirm(yes or not is_interactive(), "This changes the hosts as listed above.", NOTHING_CHANGED)

@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
-from cli.api.ssh import SshDestination, parse_ssh_destination
-from cli.provision import addresses, checks, plan
-from cli.provision.addresses import ProbeResult, ProbeTarget
-from cli.provision.facts import HostFacts, Port, gather_facts
-from cli.provision.findings import NOTHING_CHANGED, WARNING, Finding, raise_errors
+from cli.api.ssh import SshDestination
+from cli.provision import checks, plan
+from cli.provision.facts import HostFacts, gather_facts
+from cli.provision.findings import NOTHING_CHANGED, Finding, raise_errors
+from cli.provision.network_survey import NetworkSurvey
 from cli.provision.nodes import ClusterFacts, gather_cluster_facts
 from cli.provision.plan import HostPlan
 from cli.provision.progress import map_concurrently
-from cli.provision.reachability import Prober, probe_reachability
-from cli.provision.remote import RemoteHost, log_in, run_over_ssh
+from cli.provision.remote import RemoteHost, log_in
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -75,7 +73,8 @@ def survey_hosts(request: JoinRequest, outcome: str = NOTHING_CHANGED) -> Survey
     findings += checks.check_clocks(all_facts, cluster.clock_offset)
     raise_errors(findings, outcome)
 
-    chosen, network_findings = _choose_addresses(request, hosts, all_facts, cluster, ports)
+    network = NetworkSurvey(all_facts, cluster, ports, request.manager_login)
+    chosen, network_findings = network.choose_addresses(request.address_selectors)
     raise_errors(network_findings, outcome)
     plans = []
     for facts in all_facts:
@@ -95,72 +94,3 @@ def _find_own_cluster(
         if plan.is_resumable(all_facts, cluster):
             return cluster
     return ClusterFacts()
-
-
-def _choose_addresses(
-    request: JoinRequest,
-    hosts: Mapping[str, RemoteHost],
-    all_facts: Sequence[HostFacts],
-    cluster: ClusterFacts,
-    ports: Mapping[str, Sequence[Port]],
-) -> tuple[dict[str, str], list[Finding]]:
-    """Return each host's address, and what is wrong with the network. `ports` has an entry for each host that is not a node yet."""
-    names = {facts.node_id: facts.name for facts in all_facts}
-    node_targets = [
-        t for node in cluster.nodes for t in addresses.list_node_targets(node, names.get(node.id, node.hostname))
-    ]
-    candidates = addresses.keep_common_family(
-        {f.name: addresses.list_candidates(f, request.address_selectors.get(f.name, "")) for f in all_facts},
-        [target.address for target in node_targets],
-    )
-    if errors := [*_check_candidates(candidates, request.address_selectors)]:
-        return {}, errors
-
-    probers = {
-        f.name: Prober(hosts[f.name].destination, f.probe_python, ports.get(f.name, ()))
-        for f in all_facts
-        if f.probe_python
-    }
-    findings = [
-        Finding(facts.name, "has no Python yet, so its network is tested after Python is installed", WARNING)
-        for facts in all_facts
-        if not facts.probe_python
-    ]
-    results: list[ProbeResult] = []
-    if ports and len(all_facts) + len(cluster.nodes) > 1:
-        if cluster.nodes and len(ports) == len(all_facts):
-            probers |= _find_manager_prober(request, cluster)
-        new_targets = [ProbeTarget(name, a, port) for name in ports for a in candidates[name] for port in ports[name]]
-        results = probe_reachability(probers, [*node_targets, *new_targets])
-
-    chosen = {name: options[0] for name, options in candidates.items()}
-    for name in ports:
-        chosen[name], errors = addresses.choose_address(name, candidates[name], results)
-        findings += errors
-    for name in dict.fromkeys(target.host for target in node_targets):
-        findings += addresses.describe_failures(name, [r for r in results if r.target.is_served and r.source in ports])
-    if len(all_facts) + len(cluster.nodes) > 1 and any(addresses.is_public(chosen[name]) for name in ports):
-        text = (
-            f"the nodes use public addresses, and overlay traffic is not authenticated: allow {cluster.data_path_port}/udp "
-            "only between the nodes"
-        )
-        findings.append(Finding("", text, WARNING))
-    return chosen, findings
-
-
-def _check_candidates(candidates: Mapping[str, Sequence[str]], selectors: Mapping[str, str]) -> Iterator[Finding]:
-    for name in (name for name, options in candidates.items() if not options):
-        wanted = f"matches --advertise-addr {selectors[name]} and " if selectors.get(name) else ""
-        yield Finding(
-            name, f"has no address that {wanted}has the IP version of the other nodes: check `ip address` on it"
-        )
-
-
-def _find_manager_prober(request: JoinRequest, cluster: ClusterFacts) -> dict[str, Prober]:
-    """Return a manager from which to probe the new hosts. Without SSH access to one, only the overlay test covers this direction."""
-    recorded = (node.ssh_address for node in cluster.nodes if node.is_reachable_manager and node.ssh_address)
-    with suppress(CliError):
-        destination = request.manager_login or parse_ssh_destination(next(recorded, ""))
-        run_over_ssh(destination, ["python3", "--version"])
-        return {str(destination): Prober(destination, "python3")}
-    return {}
