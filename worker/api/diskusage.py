@@ -52,14 +52,17 @@ async def _disk_usage(
         by_kind["Volume"] = _volume_usage(await volumes.disk_usage())
     if "build-cache" in types:
         by_kind["BuildCache"] = _build_cache_usage(builder.cache.disk_usage())
-    is_verbose = http.query_bool(request, "verbose")
-    response: dict[str, Any] = (
-        {f"{kind}Usage": usage for kind, usage in by_kind.items()} if is_verbose else _legacy_layout(by_kind)
-    )
-    if measure_all:
-        sizes = await measure_additional_usage(images.components, sum(usage["TotalSize"] for usage in by_kind.values()))
-        response["AdditionalUsage"] = [{"Type": category, "Size": size} for category, size in sizes.items()]
-    return http.json_response(response)
+    additional = {"AdditionalUsage": await _additional_usage(images, by_kind)} if measure_all else {}
+    if http.query_bool(request, "verbose"):
+        return http.json_response({f"{kind}Usage": usage for kind, usage in by_kind.items()} | additional)
+    return http.json_response(_legacy_layout(by_kind) | additional)
+
+
+async def _additional_usage(images: LocalImageStore, by_kind: Mapping[str, dict[str, Any]]) -> list[Row]:
+    reported = sum(usage["TotalSize"] for usage in by_kind.values())
+    mount_points = [row["Mountpoint"] for row in by_kind["Volume"]["Items"] if row["UsageData"]["Size"] < 0]
+    sizes = await measure_additional_usage(images.components, reported, mount_points)
+    return [{"Type": category, "Size": size} for category, size in sizes.items()]
 
 
 def _legacy_layout(by_kind: Mapping[str, dict[str, Any]]) -> dict[str, Any]:

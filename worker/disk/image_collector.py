@@ -87,7 +87,7 @@ class UnusedImageCollector:
             for id, record in records.items():
                 await asyncio.sleep(0)  # each image may need a disk write
                 if id not in self._catalog or self._catalog[id].record is not record or record.collection is None:
-                    continue  # it was used or removed after the check began
+                    continue  # it was used or removed after the check started
                 stored, now = self._catalog[id], self._clock()
                 state = record.collection.after_check(now, is_needed=id in needed)
                 names = self._catalog.references(id)
@@ -110,7 +110,8 @@ class UnusedImageCollector:
     async def _find_needed_ids(self, images: Sequence[StoredImage]) -> set[str] | None:
         """Return the IDs of the images that a container, a cached build or the cluster needs, or None if that is unknown."""
         bases = self._build_cache.base_image_chains()
-        used = {*self._images.containers_by_image(), *(stored.id for stored in images if (*stored.chains,) in bases)}
+        tagged = (stored for stored in images if any(name.tag for name in self._catalog.references(stored.id)))
+        used = {*self._images.containers_by_image(), *(stored.id for stored in tagged if (*stored.chains,) in bases)}
         try:
             needed = await self._find_needed([stored for stored in images if stored.id not in used])
         except Unavailable:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import glob
 import os
 from collections.abc import Iterable, Mapping
 from itertools import chain
@@ -12,8 +13,13 @@ from common.errors import ShoalError
 from worker.images.components import ImageStoreComponents
 
 
-async def measure_additional_usage(images: ImageStoreComponents, reported_bytes: int) -> dict[str, int]:
-    """Return bytes by category. Together with the `reported_bytes` of Docker's sections, they add up to the root directory."""
+async def measure_additional_usage(
+    images: ImageStoreComponents, reported_bytes: int, mount_points: Iterable[str]
+) -> dict[str, int]:
+    """Return bytes by category. Together with the `reported_bytes` of Docker's sections, they add up to the root directory.
+
+    The `mount_points` of volumes are never accessed, because their server may be down.
+    """
     root, layout = images.layout.root, images.layout
     registry_blobs = {layout.blob_path(digest) for digest in images.garbage.retained}
     image_blobs = {layout.blob_path(digest) for digest in images.garbage.referenced_digests()} - registry_blobs
@@ -26,17 +32,19 @@ async def measure_additional_usage(images: ImageStoreComponents, reported_bytes:
         "Cluster State": [root / "raft", root / "session", root / "usage"],
     }
     sizes = {category: await measure_allocated_bytes(members) for category, members in paths.items()}
-    return sizes | {"Other": max(await measure_allocated_bytes([root]) - reported_bytes - sum(sizes.values()), 0)}
+    total = await measure_allocated_bytes([root], excluded=mount_points)
+    return sizes | {"Other": max(total - reported_bytes - sum(sizes.values()), 0)}
 
 
-async def measure_allocated_bytes(paths: Iterable[Path]) -> int:
+async def measure_allocated_bytes(paths: Iterable[Path], excluded: Iterable[str] = ()) -> int:
     """Return the disk space of files and directory trees, without crossing file systems. Missing paths count as empty."""
     names = await asyncio.to_thread(lambda: b"".join(os.fsencode(path) + b"\0" for path in paths))
     if not names:
         return 0
     pipe = asyncio.subprocess.PIPE
     options = "--summarize", "--total", "--one-file-system", "--block-size=1", "--null", "--files0-from=-"
-    process = await asyncio.create_subprocess_exec("du", *options, stdin=pipe, stdout=pipe, stderr=pipe)
+    exclusions = (f"--exclude={glob.escape(path)}" for path in excluded)
+    process = await asyncio.create_subprocess_exec("du", *options, *exclusions, stdin=pipe, stdout=pipe, stderr=pipe)
     stdout, stderr = await process.communicate(names)
     total = stdout.rstrip(b"\0").rpartition(b"\0")[2].partition(b"\t")[0]
     if not total.isdigit():  # the exit status is also 1 if a file was deleted during the scan

@@ -119,13 +119,13 @@ class ImageCatalog:
     def record_use(self, image: str, *, collectible: bool) -> None:
         """Record that an operation wants the image. Unless it is `collectible`, the image is the user's from now on."""
         stored = self._images[image]
-        if stored.record.collection is None:
+        if (state := stored.record.collection) is None:
             return
         if not collectible:
             record = msgspec.structs.replace(stored.record, collection=None)
             self._write_record(record)
             stored.record = record
-        elif stored.record.collection.unneeded_since is not None:
+        elif state.unneeded_since is not None:
             self.set_collection_state(image, ImageCollectionState())
             self.collectible_image_added.set()
 

@@ -3,6 +3,7 @@
 import asyncio
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -19,14 +20,16 @@ def pulled_images(image: str, policy: str, *local_images: str, confined: bool = 
     """Return the images that are pulled for a task on a node that already has the given local images."""
     pulled: list[str] = []
 
-    def find(name: str) -> None:
+    def find(name: str) -> Mock:
         if name not in local_images:
             raise NotFound(f"No such image: {name}")
+        return Mock()
 
-    async def pull_quietly(reference: ImageReference, *_: Any) -> None:
+    async def pull_quietly(reference: ImageReference, *_: Any, collectible: bool) -> None:
+        assert collectible
         pulled.append(reference.familiar_reference)
 
-    images: Any = SimpleNamespace(find=find)
+    images: Any = Mock(find=find)
     distribution: Any = SimpleNamespace(pull_quietly=pull_quietly)
     test_task = replace(task(image=image, pull_policy=policy), confined=confined)
     asyncio.run(ensure_task_images(images, distribution, test_task, make_assignments(test_task)))
