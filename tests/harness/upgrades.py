@@ -1,0 +1,47 @@
+"""Provides the releases for tests of `shoal cluster upgrade`: newer ones for the laptop, and the previous one for the servers."""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from examples.lab.host import REPO
+from examples.lab.processes import run
+from tests.harness.release import PREVIOUS_RELEASE
+from tests.harness.servers import Laptop
+
+_PACKAGES = ("shoal", "manager", "worker", "common", "cli")
+# Creates what `pipx install` does with PIPX_HOME=/opt/pipx and PIPX_BIN_DIR=/usr/local/bin, and runs setup. $1 is the wheel.
+MANUAL_INSTALL_SCRIPT = """
+python3 -m venv /opt/pipx/venvs/shoal
+/opt/pipx/venvs/shoal/bin/pip install --quiet "$1"
+ln -s /opt/pipx/venvs/shoal/bin/shoal /opt/pipx/venvs/shoal/bin/shoald /usr/local/bin
+shoald setup --yes
+"""
+
+
+def write_newer_client(laptop: Laptop, *, broken_on: str = "") -> list[str]:
+    """Return the command that runs a client whose code differs from all others. Its daemon crashes on the host `broken_on`."""
+    source = laptop.directory.with_name(f"client-{os.urandom(4).hex()}")
+    for package in _PACKAGES:
+        shutil.copytree(REPO / package, source / package)
+    shutil.copy(REPO / "pyproject.toml", source)
+    with (source / "shoal/daemon.py").open("a") as module:
+        condition = (
+            f"os.uname().nodename == {broken_on!r} and '--check' not in sys.argv and '--version' not in sys.argv"
+        )
+        module.write(f"\nimport os, sys  # {source.name}\nif {condition}:\n    sys.exit('this release is broken')\n")
+    return laptop.command(f"PYTHONPATH={source}", sys.executable, "-m", "shoal")
+
+
+def build_previous_wheel(directory: Path) -> Path:
+    source = directory / "source"
+    source.mkdir()
+    git = ["git", "-c", f"safe.directory={REPO}", "-C", str(REPO)]
+    paths = [*_PACKAGES, "packaging", "pyproject.toml", "README.md", "LICENSE"]
+    archive = subprocess.run([*git, "archive", PREVIOUS_RELEASE, *paths], capture_output=True, check=True).stdout
+    subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
+    pip = ["env", "--unset=SSL_CERT_FILE", sys.executable, "-m", "pip"]
+    run(*pip, "wheel", "--quiet", "--no-deps", "--wheel-dir", str(directory), str(source), timeout=600)
+    return next(directory.glob("shoal-*.whl"))

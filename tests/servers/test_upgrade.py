@@ -1,0 +1,176 @@
+"""Tests `shoal cluster upgrade` through a real sshd, while requests arrive at every node."""
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from examples.lab.host import Host
+from tests.harness.images import busybox_archive
+from tests.harness.lab import call_host_api
+from tests.harness.load import load
+from tests.harness.servers import Servers, bare_servers
+from tests.harness.upgrades import MANUAL_INSTALL_SCRIPT, build_previous_wheel, write_newer_client
+from tests.harness.wait import until
+
+pytestmark = pytest.mark.slow
+SERVE = ("sh", "-c", "mkdir /www; echo ok >/www/index.html; exec httpd -f -p 80 -h /www")
+HEARTBEAT_PERIOD = 20 * 10**9  # not the default, and long enough for a busy machine
+
+
+def run_upgrade(client: Sequence[str], *arguments: str, kill_at: str = "") -> tuple[int, str]:
+    """Return the exit code and the output. Kill the client and its ssh processes as soon as a line matches `kill_at`."""
+    command = [*client, "cluster", "upgrade", *arguments]
+    with subprocess.Popen(
+        command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, process_group=0
+    ) as process:
+        output = ""
+        for line in process.stdout:
+            output += line
+            if kill_at and re.search(kill_at, line):
+                os.killpg(process.pid, signal.SIGKILL)
+                break
+    print(output)  # noqa: T201
+    assert not kill_at or process.returncode == -signal.SIGKILL
+    return process.returncode, output
+
+
+def running_installation(host: Host) -> str:
+    """Return the directory of the virtual environment from which the host's daemon runs."""
+    return host.run("sh", "-c", "cat /proc/$(cat /run/shoald.pid)/cmdline").partition("/bin/")[0]
+
+
+@contextmanager
+def undisturbed_service(servers: Servers) -> Iterator[None]:
+    """Assert that no request to a published port or a route fails during the block, and that no task is replaced."""
+    manager, count = servers.hosts[0], len(servers.hosts)
+    manager.docker("swarm", "update", "--dispatcher-heartbeat", f"{HEARTBEAT_PERIOD}ns")
+    servers.lab.each(lambda host: host.docker("load", "--quiet", "-i", str(busybox_archive())))
+    options = ["--publish", "8080:80", "--label", "shoal.web=http://shop.example.com", "--label", "shoal.web.port=80"]
+    manager.docker(
+        "service",
+        "create",
+        "--name",
+        "web",
+        "--quiet",
+        "--no-resolve-image",
+        f"--replicas={count}",
+        *options,
+        "busybox",
+        *SERVE,
+    )
+    for host in servers.hosts:
+        curl = ["curl", "-s", "--noproxy", "*", "--max-time", "5", "-H", "Host: shop.example.com", f"http://{host.ip}/"]
+        command = servers.lab.rack.command(*curl)
+        until(
+            lambda c=command: subprocess.run(c, capture_output=True, check=False).stdout == b"ok\n",
+            "the route works",
+            every=0.5,
+        )
+
+    def list_tasks() -> set[tuple[str, str, int]]:
+        tasks = call_host_api(manager, "/tasks")
+        return {(t["ID"], t["Status"]["State"], t["Status"]["ContainerStatus"]["PID"]) for t in tasks}
+
+    before = list_tasks()
+    routed_request = "GET / HTTP/1.0\r\nHost: shop.example.com"
+    with (
+        load(servers.lab, 8080, concurrency=1) as direct,
+        load(servers.lab, 80, concurrency=1, request=routed_request) as routed,
+    ):
+        yield
+    assert (direct.failures, routed.failures) == ({}, {})
+    assert min(direct.count, routed.count) > 100
+    assert list_tasks() == before
+    assert sum(len(host.docker("ps", "--quiet").split()) for host in servers.hosts) == count
+    spec = call_host_api(manager, "/swarm")["Spec"]
+    assert spec["Dispatcher"]["HeartbeatPeriod"] == HEARTBEAT_PERIOD
+    assert not [label for label in spec.get("Labels") or () if "upgrade" in label]
+
+
+def install_previous_release(servers: Servers, wheel: Path) -> None:
+    """Install every host manually, and form a cluster with up to three managers."""
+
+    def install(host: Host) -> None:
+        shutil.copy(wheel, host.root / "tmp")
+        host.run(
+            "env",
+            "-i",
+            "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin",
+            "sh",
+            "-ec",
+            MANUAL_INSTALL_SCRIPT,
+            "sh",
+            f"/tmp/{wheel.name}",
+            timeout=600,
+        )
+        until(host.answers, "the daemon responds", timeout=120, every=0.5)
+
+    servers.lab.each(install)
+    first, *others = servers.hosts
+    first.docker("swarm", "init", "--advertise-addr", first.ip)
+    for index, host in enumerate(others):
+        token = first.docker("swarm", "join-token", "--quiet", "manager" if index < 2 else "worker").strip()
+        host.docker("swarm", "join", "--token", token, "--advertise-addr", host.ip, first.ip)
+
+
+def test_manually_installed_previous_release_is_reverted_resumed_and_upgraded(tmp_path: Path) -> None:
+    with bare_servers(4) as servers:
+        install_previous_release(servers, build_previous_wheel(tmp_path))
+        first, second, third, worker = servers.hosts
+        hosts = [servers.address(host, "admin" if host is second else "root") for host in servers.hosts]
+        client = servers.laptop.shoal_command()
+        assert "too old for ssh://" in servers.laptop.try_shoal("-H", f"ssh://{hosts[0]}", "ps").stdout
+        with undisturbed_service(servers):
+            assert run_upgrade(client, "--dry-run", *hosts)[1].count("(manual)") == 4
+            assert first.run("ls", "/opt") == "pipx\n"
+
+            code, output = run_upgrade(
+                write_newer_client(servers.laptop, broken_on=second.name), "--timeout=45s", *hosts
+            )
+            assert code == 1
+            assert "It was reverted, and is healthy again" in output
+            assert "this release is broken" in output
+            assert ["pipx" in running_installation(host) for host in servers.hosts] == [True, True, True, False]
+            assert "pipx" in second.run("readlink", "/usr/local/bin/shoal")
+
+            run_upgrade(client, *hosts, kill_at=f"{worker.ip}.*starting shoald")
+            run_upgrade(client, *hosts, kill_at=f"{third.ip}.*stays healthy")
+            code, output = run_upgrade(client, *hosts)
+            assert code == 0
+        [installation] = {running_installation(host) for host in servers.hosts}
+        assert installation.startswith("/opt/shoal/releases/")
+        path, holder = re.search(r"The backup is (\S+) on \w+@(\S+)\.", output).groups()
+        next(host for host in servers.hosts if host.ip == holder).run("/usr/local/bin/shoal", "cluster", "verify", path)
+        code, output = run_upgrade([*client, "-H", f"ssh://{hosts[1]}"])
+        assert (code, output.count("up to date")) == (0, 4)
+
+
+def test_single_autolocked_manager_is_upgraded_and_recovers_from_an_interrupted_broken_release() -> None:
+    with bare_servers(1) as servers:
+        [host], laptop = servers.hosts, servers.laptop
+        laptop.shoal("cluster", "create", servers.address(host))
+        with undisturbed_service(servers):
+            broken = write_newer_client(laptop, broken_on=host.name)
+            run_upgrade(broken, kill_at="waiting: ")
+            assert "list the hosts" in run_upgrade(broken)[1]
+            assert "was reverted" in run_upgrade(broken, servers.address(host))[1]
+            until(lambda: laptop.try_shoal("node", "ls").returncode == 0, "the manager is back", every=0.5)
+
+            laptop.shoal("swarm", "update", "--autolock")
+            client = write_newer_client(laptop)
+            (host.root / "etc/systemd/system/shoald.service.d").mkdir()
+            override = host.root / "etc/systemd/system/shoald.service.d/flags.conf"
+            override.write_text("[Service]\nExecStart=\nExecStart=/usr/local/bin/shoald --debug\n")
+            assert "flags.conf changes the command line" in run_upgrade(client)[1]
+            override.unlink()
+            code, output = run_upgrade(client)
+            assert (code, "encrypted with the unlock key" in output) == (0, True)
+        assert len(host.run("ls", "/opt/shoal/releases").split()) == 2
+        assert len(host.run("ls", "/opt/shoal/backups").split()) == 1
