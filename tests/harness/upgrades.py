@@ -1,9 +1,12 @@
-"""Provides the releases for tests of `shoal cluster upgrade`: newer ones for the laptop, and the previous one for the servers."""
+"""Runs `shoal cluster upgrade`, and provides releases for it: newer ones for the laptop, and the previous one for the servers."""
 
 import os
+import re
 import shutil
+import signal
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 from examples.lab.host import REPO
@@ -33,6 +36,23 @@ def write_newer_client(laptop: Laptop, *, broken_on: str = "") -> list[str]:
         )
         module.write(f"\nimport os, sys  # {source.name}\nif {condition}:\n    sys.exit('this release is broken')\n")
     return laptop.command(f"PYTHONPATH={source}", sys.executable, "-m", "shoal")
+
+
+def run_upgrade(client: Sequence[str], *arguments: str, kill_at: str = "") -> tuple[int, str]:
+    """Return the exit code and the output. Kill the client and its ssh processes as soon as a line matches `kill_at`."""
+    command = [*client, "cluster", "upgrade", *arguments]
+    with subprocess.Popen(
+        command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, process_group=0
+    ) as process:
+        output = ""
+        for line in process.stdout:
+            output += line
+            if kill_at and re.search(kill_at, line):
+                os.killpg(process.pid, signal.SIGKILL)
+                break
+    print(output)  # noqa: T201
+    assert not kill_at or process.returncode == -signal.SIGKILL
+    return process.returncode, output
 
 
 def build_previous_wheel(directory: Path) -> Path:

@@ -1,11 +1,9 @@
 """Tests `shoal cluster upgrade` through a real sshd, while requests arrive at every node."""
 
-import os
 import re
 import shutil
-import signal
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -16,29 +14,12 @@ from tests.harness.images import busybox_archive
 from tests.harness.lab import call_host_api
 from tests.harness.load import load
 from tests.harness.servers import Servers, bare_servers
-from tests.harness.upgrades import MANUAL_INSTALL_SCRIPT, build_previous_wheel, write_newer_client
+from tests.harness.upgrades import MANUAL_INSTALL_SCRIPT, build_previous_wheel, run_upgrade, write_newer_client
 from tests.harness.wait import until
 
 pytestmark = pytest.mark.slow
 SERVE = ("sh", "-c", "mkdir /www; echo ok >/www/index.html; exec httpd -f -p 80 -h /www")
 HEARTBEAT_PERIOD = 20 * 10**9  # not the default, and long enough for a busy machine
-
-
-def run_upgrade(client: Sequence[str], *arguments: str, kill_at: str = "") -> tuple[int, str]:
-    """Return the exit code and the output. Kill the client and its ssh processes as soon as a line matches `kill_at`."""
-    command = [*client, "cluster", "upgrade", *arguments]
-    with subprocess.Popen(
-        command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, process_group=0
-    ) as process:
-        output = ""
-        for line in process.stdout:
-            output += line
-            if kill_at and re.search(kill_at, line):
-                os.killpg(process.pid, signal.SIGKILL)
-                break
-    print(output)  # noqa: T201
-    assert not kill_at or process.returncode == -signal.SIGKILL
-    return process.returncode, output
 
 
 def running_installation(host: Host) -> str:

@@ -4,7 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.load import load
 from tests.harness.servers import dependency_wheels
+from tests.harness.upgrades import run_upgrade, write_newer_client
 from tests.harness.wait import until
 from tests.vms.servers import GUEST_PYTHON_VERSION, bare_server_vms
 
@@ -12,7 +14,7 @@ pytestmark = pytest.mark.slow
 INSTALL_TIMEOUT = 3600  # seconds: without KVM, pip alone takes many minutes
 
 
-def test_bare_vms_become_a_cluster_that_survives_a_reboot(tmp_path: Path) -> None:
+def test_bare_vms_become_a_cluster_that_survives_a_reboot_and_an_upgrade(tmp_path: Path) -> None:
     wheels = str(dependency_wheels(GUEST_PYTHON_VERSION))
     with bare_server_vms(2, tmp_path) as (servers, vms):
         laptop, names = servers.laptop, {vm.name for vm in vms}
@@ -30,3 +32,14 @@ def test_bare_vms_become_a_cluster_that_survives_a_reboot(tmp_path: Path) -> Non
         worker.succeeds("systemctl", "reboot")
         worker.wait(boot_id)
         until(lambda: servers.responding_nodes(worker.ip) == names, "both nodes respond again", timeout=600, every=1)
+
+        # The new release works on the worker and crashes on the manager, so that systemd sees an upgrade and a revert.
+        containers = [vm.run("shoal", "ps", "--quiet") for vm in vms]
+        releases = [vm.run("readlink", "/opt/shoal/current") for vm in vms]
+        client = write_newer_client(laptop, broken_on=vms[0].name)
+        with load(servers.lab, 8080, concurrency=1, timeout=60, hosts=[vm.ip for vm in vms]) as requests:
+            _, output = run_upgrade(client, "--wheels", wheels, "--timeout", "5m")
+        assert "It was reverted, and is healthy again" in output
+        assert [vm.run("readlink", "/opt/shoal/current") in releases for vm in vms] == [True, False]
+        assert [vm.run("shoal", "ps", "--quiet") for vm in vms] == containers
+        assert requests.failures == {}
