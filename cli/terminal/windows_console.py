@@ -7,18 +7,19 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from threading import Event, Thread
+from typing import Any
 
 from cli.terminal.tty import console_size
-
-assert sys.platform == "win32"
 
 _STDIN_HANDLE_ID = -10  # for GetStdHandle; stdout is -11 and stderr is -12
 _PROCESSED_INPUT, _LINE_INPUT, _ECHO_INPUT, _VIRTUAL_TERMINAL_INPUT = 0x1, 0x2, 0x4, 0x200
 _VIRTUAL_TERMINAL_PROCESSING = 0x4
 _UTF8_CODE_PAGE = 65001
 _SIZE_POLL_INTERVAL = 0.25  # seconds
-_kernel32 = ctypes.WinDLL("kernel32")
-_kernel32.GetStdHandle.restype = ctypes.c_void_p
+_kernel32: Any
+if sys.platform == "win32":
+    _kernel32 = ctypes.WinDLL("kernel32")
+    _kernel32.GetStdHandle.restype = ctypes.c_void_p
 
 
 def enable_terminal_output() -> None:

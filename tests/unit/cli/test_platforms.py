@@ -17,8 +17,7 @@ REPOSITORY = Path(__file__).parents[3]
 IMPORT_EVERY_MODULE = """
 import importlib, pkgutil, cli
 for module in pkgutil.walk_packages(cli.__path__, "cli."):
-    if not module.name.endswith("windows_console"):
-        importlib.import_module(module.name)
+    importlib.import_module(module.name)
 """
 on_both_platforms = pytest.mark.parametrize("platform", ["darwin", "win32"])
 
