@@ -319,7 +319,7 @@ def test_no_route_exposes_containers_or_networks_of_another_stack(site: NodeWith
         "networks": ["blog_default", site.host.call_api("/networks/blog_default")["Id"]],
         "stacks": ["blog"],
         "distribution": ["localhost:5000/blog/web"],
-        "images": ["localhost:5000/blog/web", details["Image"]],
+        "images": ["localhost:5000/blog/web", details["Image"][7:19]],
     }
     routes = [route.split() for route, policy in ROUTE_POLICY.items() if DEPLOY in policy and MANAGERS not in policy]
     cases = [

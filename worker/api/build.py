@@ -32,9 +32,15 @@ from worker.api.registries import json_line, stream_with_json_error
 from worker.api.ssh_agents import AGENT_PATH as AGENT
 from worker.api.ssh_agents import SshAgentBroker
 from worker.api.uploads import stream_request_body
-from worker.builder.base import BuildClient, BuildContext, BuildFailed, BuildRequest, StaticBuildClient
+from worker.builder.base import (
+    BuildClient,
+    BuildConfinement,
+    BuildContext,
+    BuildFailed,
+    BuildRequest,
+    StaticBuildClient,
+)
 from worker.builder.builder import LocalImageBuilder
-from worker.builder.confinement import BuildConfinement
 from worker.engine.containers import ContainerManager
 from worker.host.events import EventBus
 from worker.images.distribution.credentials import credentials_from_headers

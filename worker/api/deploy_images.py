@@ -20,8 +20,8 @@ from common.net.registry_address import is_local_registry, local_registry_domain
 from common.protocol.registry_api import REPOSITORY_OWNER_PATH
 from common.settings import DaemonSettings
 from common.text.image_reference import ImageReference, parse_reference
-from worker.builder.base import BuildRequest
-from worker.builder.confinement import BuildConfinement, forbidden_in_build
+from worker.builder.base import BuildConfinement, BuildRequest
+from worker.builder.confinement import forbidden_in_build
 from worker.membership.manager_api import LocalManagerClient
 
 _CLASSIC_BUILDER_HINT = "use `shoal build`, or set DOCKER_BUILDKIT=0"

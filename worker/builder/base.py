@@ -8,6 +8,7 @@ from __future__ import annotations
 from asyncio import StreamReader, StreamWriter
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
@@ -16,10 +17,10 @@ import msgspec
 
 from common.errors import ShoalError
 from common.model.container import Resources
+from common.text.image_reference import ImageReference
 from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials
 
 if TYPE_CHECKING:
-    from worker.builder.confinement import BuildConfinement
     from worker.builder.file_workers import HelperProcessPool
     from worker.builder.intermediate import IntermediateContainers
 
@@ -86,6 +87,18 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
     every_stage: bool = False
     collectible: bool = False
     contexts: Mapping[str, BuildContext | str] = {}
+
+
+@dataclass(frozen=True)
+class BuildConfinement:
+    """Ties a build to `stack`. `check_repository` raises Forbidden if an image's repository belongs to another user's stack."""
+
+    stack: str
+    check_repository: Callable[[ImageReference], Awaitable[object]]
+
+    def scope_cache_name(self, name: str) -> str:
+        """Return a cache key or cache mount ID that no other stack can produce, because stack names contain no colon."""
+        return f"stack {self.stack}: {name}"
 
 
 class BuildClient(Protocol):

@@ -8,8 +8,7 @@ from dataclasses import dataclass
 
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.text.image_reference import ImageReference, parse_reference
-from worker.builder.base import BuildClient, BuildRequest
-from worker.builder.confinement import BuildConfinement
+from worker.builder.base import BuildClient, BuildConfinement, BuildRequest
 from worker.builder.reporter import BuildStepReporter
 from worker.host.locks import KeyedLocks
 from worker.images.catalog import StoredImage

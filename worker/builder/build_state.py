@@ -11,10 +11,9 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from common.settings import DaemonSettings
-from worker.builder.base import BuildClient, BuildContext, BuildRequest
+from worker.builder.base import BuildClient, BuildConfinement, BuildContext, BuildRequest
 from worker.builder.base_images import BaseImageResolver
 from worker.builder.cachemounts import BuildCacheMounts
-from worker.builder.confinement import BuildConfinement
 from worker.builder.container import BuildCommandRunner
 from worker.builder.file_workers import HelperProcessPool, WarmHelperProcess
 from worker.builder.intermediate import IntermediateContainers

@@ -14,12 +14,19 @@ from common.errors import InvalidArgument, NotFound
 from common.settings import DaemonSettings
 from common.text.image_reference import ImageReference, parse_reference
 from worker.builder.assemble import assemble_image, squash_stage
-from worker.builder.base import BuildClient, BuildContext, BuildProgressCallback, BuildRequest, StaticBuildClient
+from worker.builder.base import (
+    BuildClient,
+    BuildConfinement,
+    BuildContext,
+    BuildProgressCallback,
+    BuildRequest,
+    StaticBuildClient,
+)
 from worker.builder.base_images import BaseImageResolver
 from worker.builder.build_state import BuilderComponents, BuildStageResult, RunningBuild
 from worker.builder.builtin_args import EPOCH_ARG, PROXY_ARGS, parse_source_date_epoch, platform_build_args
 from worker.builder.cachemounts import LOCAL_SOURCE_KIND, BuildCacheMounts
-from worker.builder.confinement import ISOLATED_NETWORK, BuildConfinement, confine_request
+from worker.builder.confinement import ISOLATED_NETWORK, confine_request
 from worker.builder.container import BuildCommandRunner, build_host_config
 from worker.builder.dockerfile import instructions as ins
 from worker.builder.dockerfile.parse import parse_dockerfile

@@ -6,16 +6,12 @@ makes the daemon fetch a URL. worker/builder/base_images.py checks the images th
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
-
 import msgspec
 
 from common.auth.caller import DEPLOY
 from common.errors import Forbidden
 from common.model import NetworkSpec
 from common.model.container import Resources
-from common.text.image_reference import ImageReference
 from worker.builder.base import BuildRequest
 from worker.network.model.options import ICC
 
@@ -23,18 +19,6 @@ ISOLATED_NETWORK = NetworkSpec(name="shoal-builds", driver="bridge", scope="loca
 MAX_PROCESSES = 4096  # per RUN command
 # These can only lower what a command gets. Every other resource setting is rejected, including any that is added later.
 _ALLOWED_RESOURCES = ("memory", "memory_swap", "cpu_period", "cpu_quota", "cpuset_cpus", "cpuset_mems")
-
-
-@dataclass(frozen=True)
-class BuildConfinement:
-    """Ties a build to `stack`. `check_repository` raises Forbidden if an image's repository belongs to another user's stack."""
-
-    stack: str
-    check_repository: Callable[[ImageReference], Awaitable[object]]
-
-    def scope_cache_name(self, name: str) -> str:
-        """Return a cache key or cache mount ID that no other stack can produce, because stack names contain no colon."""
-        return f"stack {self.stack}: {name}"
 
 
 def forbidden_in_build(action: str, alternative: str) -> Forbidden:
