@@ -10,7 +10,7 @@ from contextlib import ExitStack
 from itertools import chain
 from pathlib import Path
 from types import MappingProxyType
-from typing import BinaryIO, NamedTuple
+from typing import IO, NamedTuple
 
 from cli.api.errors import CliError
 from cli.build.directory import TAR_END, BuildContextDirectory, single_file_archive
@@ -96,7 +96,7 @@ def _context_from_directory(
     return BuildContext(chain(directory.tar_members(), *parts, [TAR_END]), directory.dockerfile_name)
 
 
-def _context_from_stream(file: BinaryIO, dockerfile: str) -> BuildContext:
+def _context_from_stream(file: IO[bytes], dockerfile: str) -> BuildContext:
     """Read a context from a stream that holds either an archive or a bare Dockerfile."""
     head = file.read(_SNIFF_SIZE)
     if not head:
@@ -108,7 +108,7 @@ def _context_from_stream(file: BinaryIO, dockerfile: str) -> BuildContext:
     return BuildContext(single_file_archive("Dockerfile", _read_dockerfile(file, head)), "Dockerfile")
 
 
-def _read_dockerfile(file: BinaryIO, head: bytes = b"") -> bytes:
+def _read_dockerfile(file: IO[bytes], head: bytes = b"") -> bytes:
     text = head + file.read(_MAX_DOCKERFILE_SIZE + 1 - len(head))
     if len(text) > _MAX_DOCKERFILE_SIZE:
         raise CliError(
@@ -118,7 +118,7 @@ def _read_dockerfile(file: BinaryIO, head: bytes = b"") -> bytes:
     return text
 
 
-def _context_from_archive(file: BinaryIO, path: str, dockerfile: str) -> BuildContext:
+def _context_from_archive(file: IO[bytes], path: str, dockerfile: str) -> BuildContext:
     head = file.read(_SNIFF_SIZE)
     if not _is_archive(head):
         raise CliError(f"unable to prepare context: {path} is not a directory or a tar archive")
@@ -130,7 +130,7 @@ def _is_archive(head: bytes) -> bool:
     return head.startswith(_COMPRESSION_MAGIC) or head[offset:].startswith(magic)
 
 
-def _require_piped_stdin(what: str) -> BinaryIO:
+def _require_piped_stdin(what: str) -> IO[bytes]:
     if sys.stdin.isatty():
         raise CliError(f"cannot read the {what} from STDIN because it is a terminal: redirect a file or use a pipe")
     return sys.stdin.buffer
@@ -191,7 +191,7 @@ def _dockerfile_in_repo(checkout: Path, dockerfile: str) -> str:
     return str(checkout / dockerfile) if dockerfile else ""
 
 
-def _download(url: str, stack: ExitStack) -> BinaryIO:
+def _download(url: str, stack: ExitStack) -> IO[bytes]:
     """Download the URL to a temporary file, which is deleted when `stack` exits."""
     import asyncio
     import tempfile
