@@ -18,7 +18,7 @@ rm -r /opt/shoal /opt/wheels
 hostname "$1"
 echo "$1" >/etc/hostname
 printf '[Match]\\nName=eth1\\n[Network]\\nAddress=%s/24\\n' "$2" >/etc/systemd/network/eth1.network
-networkctl reload
+systemctl restart systemd-networkd
 /lib/systemd/systemd-networkd-wait-online --interface eth1
 """
 
@@ -54,7 +54,7 @@ def bare_server_vms(count: int, directory: Path) -> Iterator[tuple[Servers, list
             lab.rack.run(
                 "ip", "-batch", "-", stdin=f"tuntap add {vm.name} mode tap\nlink set {vm.name} master {BRIDGE} up\n"
             )
-            stack.enter_context(subprocess.Popen(vm.qemu_command(), stdin=subprocess.DEVNULL))
+            stack.enter_context(subprocess.Popen(vm.qemu_command(), stdin=subprocess.DEVNULL, start_new_session=True))
             stack.callback(lab.rack.kill)  # ends the VM, for which the context above waits
         for vm in vms:
             vm.wait()
