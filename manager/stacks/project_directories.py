@@ -51,7 +51,8 @@ def keep_foreign_services(view: StoreView, prepared: PreparedDeployment) -> Prep
     name, deployment = prepared.name, prepared.deployment
     if len(deployment.directory) > MAX_DIRECTORY_LENGTH:
         raise InvalidArgument(f"the project directory is longer than {MAX_DIRECTORY_LENGTH} characters")
-    if (origin := deployment.origin) and len(" ".join([origin.directory, *origin.files])) > MAX_ORIGIN_LENGTH:
+    source = deployment.origin
+    if source and sum(len(name) for name in (source.directory, *source.files)) > MAX_ORIGIN_LENGTH:
         raise InvalidArgument(
             f"the names of the project's files are longer than {MAX_ORIGIN_LENGTH} characters in total"
         )

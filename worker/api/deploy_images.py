@@ -1,4 +1,4 @@
-"""Restricts users with the deploy role to building, tagging and pushing the images of their own stacks.
+"""Restricts users with the deploy role to building, tagging and pushing their stacks' images.
 
 All users of a node share its image names, so a deploy user can name only the cluster registry's repositories that belong to one of
 the user's stacks. The manager determines a repository's owner, because one stack's name can be a prefix of another's.

@@ -138,6 +138,7 @@ _PARSED_ONLY = {
         "NetworkDiagnosisRequest",
         "CheckupRequest",
         "CreateBackupTargetRequest",
+        "ComposeTextRequest",
     ),
     *("VolumeCreateRequest", "ContainerUpdateRequest", "ExecRequest", "_ExecStartRequest", "_RemovePathsRequest"),
     *("ContainerConfig", "FetchGitProjectRequest", "BackupRequest", "SetBackupScheduleRequest", "RecoverRequest"),
