@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import BinaryIO
+from typing import IO, BinaryIO
 
 from cli.api.errors import CliError
 from cli.api.response import DaemonResponse
@@ -46,7 +46,7 @@ def _save_atomically(fetch: Callable[[], DaemonResponse], output: str) -> None:
             os.unlink(temp_path)
 
 
-def read_chunks(file: BinaryIO) -> Iterator[bytes]:
+def read_chunks(file: IO[bytes]) -> Iterator[bytes]:
     return iter(lambda: file.read(CHUNK_SIZE), b"")
 
 
