@@ -33,7 +33,12 @@ _NON_HTTP_PORTS = {  # well-known ports of other protocols
 
 
 def all_web_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:
-    return (*explicit_web_routes(spec), *_localhost_route(spec))
+    """Return the explicit routes, and the automatic localhost route unless one of them has its address."""
+    explicit = explicit_web_routes(spec)
+    automatic = (
+        route for route in _localhost_route(spec) if all(route.host_path != other.host_path for other in explicit)
+    )
+    return (*explicit, *automatic)
 
 
 def explicit_web_routes(spec: ServiceSpec) -> tuple[WebRoute, ...]:

@@ -4,6 +4,7 @@ x-service: &service
   command:
     - |
       trap exit TERM
+      httpd -p 8080
       while :; do
         i=$$((i + 1))
         head -c $${WORK:-20000} /dev/urandom | md5sum >/dev/null
@@ -16,7 +17,7 @@ services:
   web:
     <<: *service
     image: registry.example/shop/web:4.12.0
-    ports: ["8080:8080"]
+    x-shoal: {web: "shop.localhost:8080"}
     environment: {API: "http://api:8080", WORK: "400000"}
     networks: [front]
     healthcheck: {test: "true", interval: 30s}
@@ -27,6 +28,7 @@ services:
   api:
     <<: *service
     image: registry.example/shop/api:4.12.0
+    x-shoal: {web: "api.shop.localhost:8080"}
     environment: {DATABASE: "postgres://shop@db/shop", CACHE: "redis://cache", WORK: "900000", LOG_LEVEL: info}
     networks: [front, back]
     secrets: [database_password]
@@ -50,12 +52,6 @@ services:
     deploy:
       replicas: 3
       placement: {constraints: [node.labels.disk == ssd]}
-  mail:
-    image: registry.example/shop/mail:1.8.0
-    entrypoint: [sh, -c]
-    command: ["echo 'smtp.example: connection refused' >&2; sleep 1; exit 1"]
-    networks: [back]
-    deploy: {restart_policy: {delay: 20s}}
   cache:
     <<: *service
     image: redis:8.2

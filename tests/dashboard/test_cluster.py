@@ -96,7 +96,8 @@ def test_running_a_job_now(cluster, page, services):
     expect(page.get_by_text("Next run")).to_be_visible()
     button(page, "Run now").click()
     runs = page.get_by_role("table", name="Recent runs")
-    expect(runs.get_by_role("row", name=re.compile("1 failed .*no room 28"))).to_be_visible()
+    expect(runs.get_by_role("row", name=re.compile("1 failed 28"))).to_be_visible()
+    expect(runs.get_by_text("exit 28: no room")).to_be_visible()
 
 
 def test_rebalancing(cluster, page, services):

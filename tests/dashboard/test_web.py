@@ -69,7 +69,7 @@ def test_route_shows_certificate_and_traffic_and_can_be_renewed(
     assert shoald.call_api(f"{PATH}/settings")["Trusted"] == ["10.1.0.0/16"]
 
     services.create_through_api({"Command": [*WEB]}, Name="shop", Web=[{"Host": HOST, "Port": 80, "Rate": "100/s"}])
-    row = page.get_by_role("table", name="Domains").locator("tbody tr")
+    row = page.get_by_role("table", name="Domains").locator("tbody tr").first
     expect(row).to_contain_text("healthy")
     expect(row).to_contain_text("Pebble Intermediate")
     expect(row).to_contain_text("rate: 100/s")

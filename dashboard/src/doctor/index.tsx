@@ -3,6 +3,7 @@ import { sendJson } from "../api";
 import type { PageProps } from "../pages";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
+import { summarizeError } from "../ui/errors";
 import { PageHeader } from "../ui/page-header";
 import { Status } from "../ui/status";
 import { SuggestedFix } from "../ui/suggested-fix";
@@ -102,7 +103,7 @@ function FindingItem({ group }: { group: FindingGroup }) {
     <li class={group.level}>
       <Status tone={LEVEL_TONES[group.level] ?? "off"}>{group.level}</Status>
       <div>
-        <p class="doctor-text">{group.text}</p>
+        <p class="doctor-text">{summarizeError(group.text)}</p>
         <p class="hint" title={group.nodes.join(", ")}>
           {formatNodeList(group.nodes)} · {group.topic}
         </p>

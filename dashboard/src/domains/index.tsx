@@ -8,7 +8,6 @@ import { SearchField, matchesSearch, searchText } from "../ui/search-field";
 import { LoadingPage } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { Icon } from "../ui/icon";
-import { StatusWithReason } from "../ui/status";
 import { Notice } from "../ui/notice";
 import { TONE_RANK, compareNames } from "../ui/order";
 import { Table } from "../ui/table";
@@ -71,11 +70,7 @@ function RouteTable({ routes }: { routes: readonly Route[] }) {
             </a>
           ),
         },
-        {
-          title: "State",
-          sortKey: ({ health }) => TONE_RANK[health.tone],
-          cell: ({ health }) => <StatusWithReason {...health} />,
-        },
+        { title: "State", status: ({ health }) => health },
         {
           title: "Service",
           width: "16%",

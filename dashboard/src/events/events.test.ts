@@ -3,7 +3,7 @@ import { rowFromEvent, rowFromAuditRecord, rowMatches, summarizeAttributes } fro
 
 test("old and new attributes merge into one change", () => {
   const attributes = { name: "web", "replicas.old": "2", "replicas.new": "3", "updatestate.new": "updating" };
-  expect(summarizeAttributes(attributes)).toBe("replicas 2 → 3, updatestate updating");
+  expect(summarizeAttributes(attributes)).toBe("replicas 2 → 3, state updating");
 });
 
 test("a task container is named by its service and slot", () => {

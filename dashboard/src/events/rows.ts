@@ -2,7 +2,7 @@
 import { taskHealth } from "../health";
 import type { Node, Service, Task } from "../state";
 import { summarizeError } from "../ui/errors";
-import { taskName } from "../ui/names";
+import { shortenHexIds, taskName } from "../ui/names";
 
 export interface EventRow {
   at: number; // Unix seconds
@@ -46,10 +46,10 @@ export function summarizeAttributes(attributes: Record<string, string>): string 
   );
   return entries
     .map(([name, text]) => {
-      const value = text.replace(/\b([0-9a-f]{12})[0-9a-f]{52}\b/g, "$1"); // shorten digests and IDs
+      const value = shortenHexIds(text);
       if (!name.endsWith(".new")) return `${name} ${value}`;
-      const changed = name.slice(0, -4);
-      const old = attributes[`${changed}.old`];
+      const old = attributes[name.replace(/new$/, "old")];
+      const changed = name.slice(0, -4).replace("updatestate", "state");
       return old ? `${changed} ${old} → ${value}` : `${changed} ${value}`;
     })
     .join(", ");

@@ -1,5 +1,4 @@
 import { useEvents, useFetch } from "../ui/data-hooks";
-import { StatusWithReason } from "../ui/status";
 import { Table } from "../ui/table";
 
 export const CREDENTIALS_PATH = "/shoal/v1/cluster/accounts";
@@ -26,13 +25,11 @@ export function RegistryCredentials() {
           { title: "Registry", cell: ({ Spec }) => Spec.Name },
           {
             title: "State",
-            cell: ({ Trouble }) => (
-              <StatusWithReason
-                tone={Trouble ? "bad" : "good"}
-                label={Trouble ? "failing" : "healthy"}
-                reason={Trouble}
-              />
-            ),
+            status: ({ Trouble }) => ({
+              tone: Trouble ? "bad" : "good",
+              label: Trouble ? "failing" : "healthy",
+              reason: Trouble,
+            }),
           },
           {
             title: "User",

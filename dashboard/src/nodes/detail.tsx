@@ -86,7 +86,7 @@ export function NodeDetail({ node }: { node: Node }) {
         items={[
           ["Role", node.leader ? "manager (leader)" : node.role],
           ["Availability", { active: "active", pause: "paused", drain: "drained" }[node.availability]],
-          ["Address", <span class="mono">{node.address}</span>],
+          ["Address", node.address && <span class="mono">{node.address}</span>],
           ["CPUs", node.cpus],
           ["Memory", formatBytes(node.memory)],
           ["Version", node.version],

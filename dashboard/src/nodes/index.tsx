@@ -9,7 +9,6 @@ import { EmptyState } from "../ui/empty-state";
 import { SearchField, matchesSearch, searchText } from "../ui/search-field";
 import { LoadingPage } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
-import { StatusWithReason } from "../ui/status";
 import { TONE_RANK, compareNames } from "../ui/order";
 import { Table } from "../ui/table";
 import { formatCount, formatBytes } from "../ui/units";
@@ -38,11 +37,7 @@ function NodeTable() {
           sortKey: (node) => node.name,
           cell: (node) => <a href={pageUrl("nodes", node.id)}>{node.name}</a>,
         },
-        {
-          title: "State",
-          sortKey: (node) => TONE_RANK[node.health.tone],
-          cell: ({ health }) => <StatusWithReason {...health} />,
-        },
+        { title: "State", status: ({ health }) => health },
         {
           title: "Role",
           width: "96px",

@@ -5,7 +5,7 @@ import { EmptyState } from "../ui/empty-state";
 import { Loading } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { useFetch } from "../ui/data-hooks";
-import { Status, StatusWithReason } from "../ui/status";
+import { Status } from "../ui/status";
 import { Table } from "../ui/table";
 import { runWithToast } from "../ui/toast";
 import { AddReceiverDialog } from "./add";
@@ -67,7 +67,7 @@ export default function Notifications() {
                 cell: ({ Spec }) => [...Spec.Topics, ...Spec.Stacks].join(", ") || "all",
                 minViewport: "wide",
               },
-              { title: "Delivery", cell: (receiver) => <StatusWithReason {...deliveryHealth(receiver)} /> },
+              { title: "Delivery", status: deliveryHealth },
               {
                 title: "Actions",
                 width: "170px",

@@ -24,6 +24,7 @@ import { RecentDeploys } from "./recent-deploys";
 
 const COLLAPSED_PROBLEM_COUNT = 8; // problems shown until the user expands the list
 const MAX_STACKS = 8;
+const MAX_NODES_BESIDE_DEPLOYS = 6; // more nodes get the full width
 
 const routes = signal<readonly Route[]>([]);
 const volumesWithLosses = signal<readonly Volume[]>([]);
@@ -107,7 +108,7 @@ function ClusterCounts() {
 
 function StacksAndDeploys() {
   return (
-    <div class="overview-stacks">
+    <>
       <section aria-label="Stacks">
         <div class="section-header">
           <h2>Stacks</h2>
@@ -115,13 +116,13 @@ function StacksAndDeploys() {
         </div>
         <StackTable limit={MAX_STACKS} />
       </section>
-      <section aria-label="Recent deploys">
+      <section class="overview-deploys" aria-label="Recent deploys">
         <div class="section-header">
           <h2>Recent deploys</h2>
         </div>
         <RecentDeploys />
       </section>
-    </div>
+    </>
   );
 }
 
@@ -134,15 +135,23 @@ export default function Overview(_: PageProps) {
       <PageHeader title="Overview" note={<ClusterCounts />} />
       <ProblemList />
       <ConvergingServices />
-      {stacks.value.size > 0 && <StacksAndDeploys />}
-      <div class="section-header">
-        <h2>Nodes</h2>
+      <div
+        class={
+          stacks.value.size && cards.length <= MAX_NODES_BESIDE_DEPLOYS ? "overview-grid few-nodes" : "overview-grid"
+        }
+      >
+        {stacks.value.size > 0 && <StacksAndDeploys />}
+        <section class="overview-cluster" aria-label="Nodes with their tasks">
+          <div class="section-header">
+            <h2>Nodes</h2>
+          </div>
+          <div class="overview-nodes">
+            {cards.map((card) => (
+              <NodeCard key={card.node?.id ?? ""} {...card} columns={maxTasks > 80 ? 32 : maxTasks > 24 ? 16 : 12} />
+            ))}
+          </div>
+        </section>
       </div>
-      <section class="overview-nodes" aria-label="Nodes with their tasks">
-        {cards.map((card) => (
-          <NodeCard key={card.node?.id ?? ""} {...card} columns={maxTasks > 80 ? 32 : maxTasks > 24 ? 16 : 12} />
-        ))}
-      </section>
       {!services.value.size && (
         <EmptyState title="No services yet">
           <a class="button primary" href={pageUrl("deploy")}>

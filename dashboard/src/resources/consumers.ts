@@ -67,8 +67,11 @@ export function findConsumers(
     }
   };
   for (const reference of references) add([reference.Resource], referenceConsumer(reference));
-  // No spec names an anonymous volume, so only its container shows which service uses it.
-  for (const container of kind === "volumes" ? containers : containers.filter(isStandalone))
-    add(usedByContainer(container, kind), containerConsumer(container));
+  for (const container of containers) {
+    const used = usedByContainer(container, kind);
+    // References cover everything that a task uses except its anonymous volumes, which no spec names.
+    const isAnonymousVolume = (name = ""): boolean => kind === "volumes" && /^[0-9a-f]{64}$/.test(name);
+    add(isStandalone(container) ? used : used.filter(isAnonymousVolume), containerConsumer(container));
+  }
   return consumers;
 }

@@ -85,10 +85,16 @@ export function ResourceList<T extends Resource>({
     );
     await reload();
   };
-  const removable = canCall(`DELETE /${kind}/{id}`);
+  const isRemovable = ({ id, isProtected }: T): boolean =>
+    !isProtected && consumersOf(consumers, id).every(({ isIdle }) => isIdle);
+  const removable = canCall(`DELETE /${kind}/{id}`) && rows.some(isRemovable);
   const allColumns: Column<T>[] = [
     { title: "Name", width: "30%", sortKey: ({ name }) => name, cell: ({ name }) => <span title={name}>{name}</span> },
-    { title: "Used by", cell: ({ id }) => <ConsumerList consumers={consumersOf(consumers, id)} /> },
+    {
+      title: "Used by",
+      minViewport: columns.some(({ minViewport }) => !minViewport) ? "half" : undefined, // a phone fits three columns
+      cell: ({ id }) => <ConsumerList consumers={consumersOf(consumers, id)} />,
+    },
     ...columns,
   ];
   const removeColumn: Column<T> = {
@@ -96,8 +102,7 @@ export function ResourceList<T extends Resource>({
     width: "92px",
     numeric: true,
     cell: (resource) =>
-      !resource.isProtected &&
-      consumersOf(consumers, resource.id).every(({ isIdle }) => isIdle) && (
+      isRemovable(resource) && (
         <button class="small destructive" aria-label={`Remove ${resource.name}`} onClick={() => void remove(resource)}>
           Remove
         </button>

@@ -2,7 +2,13 @@ import type { Service } from "../state";
 import { isBrowsable } from "../domains/routes";
 
 /** Lists the endpoints of services: their domains as links, then their published ports. */
-export function ServiceEndpoints({ services }: { services: readonly Service[] }) {
+export function ServiceEndpoints({
+  services,
+  maxPorts = Infinity,
+}: {
+  services: readonly Service[];
+  maxPorts?: number;
+}) {
   const urls = new Set(services.flatMap((service) => service.urls ?? []).filter(isBrowsable));
   const ports = services.flatMap((service) => service.ports);
   return (
@@ -12,7 +18,14 @@ export function ServiceEndpoints({ services }: { services: readonly Service[] })
           {url.replace("https://", "")}
         </a>
       ))}
-      {ports.length > 0 && <span>{ports.join(", ")}</span>}
+      {ports.slice(0, maxPorts).map((port, index) => (
+        <span key={index}>{port}</span>
+      ))}
+      {ports.length > maxPorts && (
+        <span class="hint" title={ports.join(", ")}>
+          and {ports.length - maxPorts} more
+        </span>
+      )}
     </span>
   );
 }

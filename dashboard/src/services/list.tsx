@@ -2,7 +2,6 @@ import { healthByService } from "../live";
 import { pageUrl } from "../router";
 import type { Service } from "../state";
 import { matchesSearch } from "../ui/search-field";
-import { StatusWithReason } from "../ui/status";
 import { TONE_RANK, compareNames } from "../ui/order";
 import { Table } from "../ui/table";
 import { RelativeTime } from "../ui/time";
@@ -23,15 +22,11 @@ export function ServiceTable({ services, search = "" }: { services: readonly Ser
       columns={[
         {
           title: "Service",
-          width: "17%",
+          width: "19%",
           sortKey: (service) => service.name,
           cell: (service) => <a href={pageUrl("services", service.id)}>{service.name}</a>,
         },
-        {
-          title: "State",
-          sortKey: (service) => TONE_RANK[healthOf(service).tone],
-          cell: (service) => <StatusWithReason {...healthOf(service)} />,
-        },
+        { title: "State", status: healthOf },
         {
           title: "Tasks",
           width: "64px",
@@ -41,7 +36,7 @@ export function ServiceTable({ services, search = "" }: { services: readonly Ser
         },
         {
           title: "Image",
-          width: "19%",
+          width: "23%",
           minViewport: "wide",
           sortKey: (service) => service.image,
           cell: (service) => <span title={service.image}>{shortImageName(service.image)}</span>,

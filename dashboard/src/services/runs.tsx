@@ -3,7 +3,7 @@ import { sendJson } from "../api";
 import { canManage } from "../session";
 import type { Service } from "../state";
 import { useFetch } from "../ui/data-hooks";
-import { StatusWithReason, type Tone } from "../ui/status";
+import { type Tone } from "../ui/status";
 import { Table } from "../ui/table";
 import { RelativeTime } from "../ui/time";
 import { runWithToast } from "../ui/toast";
@@ -47,9 +47,7 @@ export function JobRuns({ service }: { service: Service }) {
             { title: "Run", width: "64px", numeric: true, cell: ({ Number }) => Number },
             {
               title: "State",
-              cell: ({ State, Err }) => (
-                <StatusWithReason tone={TONES[State] ?? "off"} label={State} reason={Err ?? ""} />
-              ),
+              status: ({ State, Err }) => ({ tone: TONES[State] ?? "off", label: State, reason: Err ?? "" }),
             },
             {
               title: "Exit code",

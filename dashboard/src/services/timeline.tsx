@@ -5,7 +5,6 @@ import { pageUrl } from "../router";
 import { canCall } from "../session";
 import type { Task } from "../state";
 import { Icon } from "../ui/icon";
-import { StatusWithReason } from "../ui/status";
 import { taskName } from "../ui/names";
 import { Table } from "../ui/table";
 import { RelativeTime, now } from "../ui/time";
@@ -60,8 +59,8 @@ export function Timeline({ tasks }: { tasks: readonly Task[] }) {
             width: "22%",
             cell: ({ newest }) => <a href={pageUrl("tasks", newest.id)}>{name(newest)}</a>,
           },
-          { title: "History", width: "30%", cell: (slot) => <SlotHistory slot={slot} range={range} /> },
-          { title: "State", cell: ({ newest }) => <StatusWithReason {...taskHealth(newest, nodeOf(newest))} /> },
+          { title: "History", width: "26%", cell: (slot) => <SlotHistory slot={slot} range={range} /> },
+          { title: "State", status: ({ newest }) => taskHealth(newest, nodeOf(newest)) },
           {
             title: "Node",
             width: "13%",

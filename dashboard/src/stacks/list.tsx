@@ -39,7 +39,7 @@ const SUMMARY_COLUMNS: Column<StackRow>[] = [
     sortKey: ({ tone }) => TONE_RANK[tone],
     cell: ({ tone, label }) => <Status tone={tone}>{label}</Status>,
   },
-  { title: "Addresses", cell: ({ members }) => <ServiceEndpoints services={members} /> },
+  { title: "Addresses", cell: ({ members }) => <ServiceEndpoints services={members} maxPorts={4} /> },
 ];
 
 const DEPLOY_COLUMNS: Column<StackRow>[] = [

@@ -34,9 +34,7 @@ export function RevisionItem({ revision, title, children }: Props) {
             {summarizeError(Message)}
           </p>
         )}
-        {Changes?.map((change) => (
-          <p key={change}>{change}</p>
-        ))}
+        {Changes && <p>{Changes.join("; ")}</p>}
       </div>
       {children}
     </li>

@@ -3,7 +3,6 @@ import { nodes, services } from "../live";
 import { pageUrl } from "../router";
 import type { Task } from "../state";
 import { matchesSearch } from "../ui/search-field";
-import { StatusWithReason } from "../ui/status";
 import { taskName } from "../ui/names";
 import { TONE_RANK, compareNames } from "../ui/order";
 import { Table } from "../ui/table";
@@ -44,11 +43,7 @@ export function TaskTable({ tasks, search = "" }: { tasks: readonly Task[]; sear
           sortKey: ({ name }) => name,
           cell: ({ task, name }) => <a href={pageUrl("tasks", task.id)}>{name}</a>,
         },
-        {
-          title: "State",
-          sortKey: ({ health }) => TONE_RANK[health.tone],
-          cell: ({ health }) => <StatusWithReason {...health} />,
-        },
+        { title: "State", status: ({ health }) => health },
         {
           title: "Node",
           width: "20%",

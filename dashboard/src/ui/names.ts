@@ -9,3 +9,6 @@ export function taskName(task: Task, services: ReadonlyMap<string, Service>, nod
 
 /** Returns an image's name and tag, without the registry and the digest. */
 export const shortImageName = (image: string): string => image.replace(/@.*/, "").replace(/^[^/]*[.:][^/]*\//, "");
+
+/** Shortens digests, container IDs and the names of anonymous volumes to 12 digits. */
+export const shortenHexIds = (text: string): string => text.replace(/\b([0-9a-f]{12})[0-9a-f]{52}\b/g, "$1");

@@ -1,5 +1,4 @@
 import type { ComponentChildren } from "preact";
-import { summarizeError } from "./errors";
 
 /** `good`: healthy. `busy`: in progress. `warn`: needs attention. `bad`: failed. `off`: intentionally not running. */
 export type Tone = "good" | "busy" | "warn" | "bad" | "off";
@@ -21,15 +20,6 @@ export function Status({ tone, children }: { tone: Tone; children?: ComponentChi
         <path d={SHAPES[tone]} fill-rule="evenodd" />
       </svg>
       {children !== undefined && <span>{children}</span>}
-    </span>
-  );
-}
-
-/** Renders a status and its reason. The tooltip includes all output of a crashed task. */
-export function StatusWithReason({ tone, label, reason }: { tone: Tone; label: string; reason: string }) {
-  return (
-    <span class="clamped" title={reason}>
-      <Status tone={tone}>{label}</Status> <span class="hint">{summarizeError(reason)}</span>
     </span>
   );
 }

@@ -1,12 +1,18 @@
 import type { ComponentChildren } from "preact";
 import { useCallback, useEffect, useMemo, useRef, useState } from "preact/hooks";
+import type { Health } from "../health";
 import { EmptyState } from "./empty-state";
+import { summarizeError } from "./errors";
 import { Icon } from "./icon";
-import { compareNames } from "./order";
+import { TONE_RANK, compareNames } from "./order";
+import { Status } from "./status";
+import { isNarrow, isWide } from "./viewport";
 
 export interface Column<T> {
   title: string;
   cell: (row: T) => ComponentChildren;
+  /** Returns an explanation of the cell. It gets a row of its own, or follows the cell if the table is virtualized. */
+  reason?: (row: T) => string;
   /** Returns the sort key. A column without one is not sortable. */
   sortKey?: (row: T) => string | number;
   /** The CSS width. Columns without one share the remaining space. */
@@ -17,18 +23,70 @@ export interface Column<T> {
   minViewport?: "half" | "wide";
 }
 
+/** A column that shows each row's status and the reason for it. */
+interface StatusColumn<T> {
+  title: string;
+  status: (row: T) => Health;
+}
+
 interface Props<T> {
   /** The accessible name of the table. */
   label: string;
   rows: readonly T[];
   rowKey: (row: T) => string;
-  columns: Column<T>[];
+  columns: (Column<T> | StatusColumn<T>)[];
   /** The height of each row in pixels, if the table is virtualized. */
   rowHeight?: number;
 }
 
 const MAX_WRAPPED_ROWS = 100; // longer tables are virtualized
 const ROW_BATCH = 10; // rows mounted per batch, and rendered beyond both edges so that focus can move there
+
+function fromStatusColumn<T>({ title, status: healthOf }: StatusColumn<T>): Column<T> {
+  return {
+    title,
+    sortKey: (row) => TONE_RANK[healthOf(row).tone],
+    cell: (row) => <Status tone={healthOf(row).tone}>{healthOf(row).label}</Status>,
+    reason: (row) => healthOf(row).reason,
+  };
+}
+
+const columnClass = <T,>(column: Column<T>): string | undefined => (column.numeric ? "numeric" : undefined);
+
+const isColumnVisible = <T,>({ minViewport }: Column<T>): boolean =>
+  minViewport === "wide" ? isWide.value : minViewport !== "half" || !isNarrow.value;
+
+function Row<T>({ row, columns, rowIndex }: { row: T; columns: Column<T>[]; rowIndex?: number }) {
+  const reason = columns.find((column) => column.reason)?.reason?.(row);
+  const explanation = reason && (
+    <span class="hint" title={reason}>
+      {summarizeError(reason)}
+    </span>
+  );
+  const isVirtualized = rowIndex !== undefined;
+  return (
+    <>
+      <tr aria-rowindex={rowIndex}>
+        {columns.map((column) => (
+          <td key={column.title} class={columnClass(column)}>
+            {column.reason && isVirtualized ? (
+              <span class="clamped">
+                {column.cell(row)} {explanation}
+              </span>
+            ) : (
+              column.cell(row)
+            )}
+          </td>
+        ))}
+      </tr>
+      {explanation && !isVirtualized && (
+        <tr class="table-reason">
+          <td colSpan={columns.length}>{explanation}</td>
+        </tr>
+      )}
+    </>
+  );
+}
 
 function sortRows<T>(
   rows: readonly T[],
@@ -47,7 +105,8 @@ function sortRows<T>(
  * Renders a table. In a short one, cells wrap to show all their text. A long one is virtualized: rows have a fixed height
  * and only the visible ones are mounted, so 10,000 are as fast as 100.
  */
-export function Table<T>({ label, rows, rowKey, columns, rowHeight = 40 }: Props<T>) {
+export function Table<T>({ label, rows, rowKey, columns: definitions, rowHeight = 40 }: Props<T>) {
+  const columns = definitions.map((column) => ("status" in column ? fromStatusColumn(column) : column));
   const body = useRef<HTMLTableSectionElement>(null);
   const [sort, setSort] = useState<{ column: number; descending: boolean } | null>(null);
   const [[from, to], setRange] = useState<[number, number]>([0, 40]);
@@ -75,23 +134,24 @@ export function Table<T>({ label, rows, rowKey, columns, rowHeight = 40 }: Props
   const wraps = list.length <= MAX_WRAPPED_ROWS;
   const start = wraps ? 0 : Math.min(from, list.length);
   const end = wraps ? list.length : Math.min(Math.max(to, start), list.length);
-  const columnClass = (column: Column<T>): string => `${column.numeric ? "numeric " : ""}${column.minViewport ?? ""}`;
+  const visibleColumns = columns.filter(isColumnVisible);
   if (!rows.length) return <EmptyState title="No matches" />;
   return (
     <table
       class={wraps ? "table wraps" : "table"}
       style={{ "--row": `${rowHeight}px` }}
       aria-label={label}
-      aria-rowcount={list.length + 1}
+      aria-rowcount={wraps ? undefined : list.length + 1}
     >
       <colgroup>
-        {columns.map((column) => (
-          <col key={column.title} class={columnClass(column)} style={{ "--width": column.width }} />
+        {visibleColumns.map((column) => (
+          <col key={column.title} style={{ "--width": column.width }} />
         ))}
       </colgroup>
       <thead>
         <tr>
-          {columns.map((column, index) => {
+          {visibleColumns.map((column) => {
+            const index = columns.indexOf(column);
             const descending = sort?.column === index ? sort.descending : undefined;
             return (
               <th
@@ -116,13 +176,7 @@ export function Table<T>({ label, rows, rowKey, columns, rowHeight = 40 }: Props
       <tbody ref={body}>
         {start > 0 && <tr aria-hidden="true" style={{ height: `${start * rowHeight}px` }} />}
         {list.slice(start, end).map((row, index) => (
-          <tr key={rowKey(row)} aria-rowindex={start + index + 2}>
-            {columns.map((column) => (
-              <td key={column.title} class={columnClass(column)}>
-                {column.cell(row)}
-              </td>
-            ))}
-          </tr>
+          <Row key={rowKey(row)} row={row} columns={visibleColumns} rowIndex={wraps ? undefined : start + index + 2} />
         ))}
         {end < list.length && <tr aria-hidden="true" style={{ height: `${(list.length - end) * rowHeight}px` }} />}
       </tbody>

@@ -8,7 +8,7 @@ import { SearchField, matchesSearch, searchText } from "../ui/search-field";
 import { Loading } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { useEvents, useFetch } from "../ui/data-hooks";
-import { StatusWithReason } from "../ui/status";
+import { shortenHexIds } from "../ui/names";
 import { TONE_RANK, compareNames } from "../ui/order";
 import { Table } from "../ui/table";
 import { RelativeTime } from "../ui/time";
@@ -62,8 +62,8 @@ export default function Volumes({ segments: [name] }: PageProps) {
 /** Returns a function that lists the cluster's services and stacks, and this node's containers, that need a volume. */
 function useConsumers(): (volume: Volume) => Consumer[] {
   const [references, , reloadReferences] = useFetch<Reference[]>(referencesPath("volume"));
-  const [containers] = useFetch<ContainerReferences[]>("/containers/json?all=1");
-  useEvents(["service", "volume"], reloadReferences);
+  const [containers, , reloadContainers] = useFetch<ContainerReferences[]>("/containers/json?all=1");
+  useEvents(["service", "volume", "container"], () => Promise.all([reloadReferences(), reloadContainers()]));
   const consumers = useMemo(
     () => findConsumers("volumes", references ?? [], containers ?? []),
     [references, containers],
@@ -119,15 +119,11 @@ function VolumeTable({
           sortKey: ({ Name }) => Name,
           cell: ({ Name }) => (
             <a href={pageUrl("volumes", Name)} title={Name}>
-              {Name}
+              {shortenHexIds(Name)}
             </a>
           ),
         },
-        {
-          title: "State",
-          sortKey: ({ state }) => TONE_RANK[state.tone],
-          cell: ({ state }) => <StatusWithReason {...state} />,
-        },
+        { title: "State", status: ({ state }) => state },
         {
           title: "Node",
           width: "16%",

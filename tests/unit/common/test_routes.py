@@ -2,6 +2,7 @@ from typing import Any
 
 import pytest
 import yaml
+from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.compose.project import translate_project
@@ -95,6 +96,12 @@ def test_project_service_with_one_http_port_gets_localhost_route() -> None:
     assert all_web_routes(spec_with_ports(8000)) == ()
     assert all_web_routes(spec_with_ports(5432, **compose_labels)) == ()  # PostgreSQL does not serve HTTP
     assert all_web_routes(spec_with_ports(80, 81, **compose_labels)) == ()
+
+
+def test_explicit_route_replaces_the_automatic_localhost_route() -> None:
+    explicit = WebRoute(host="my-web.shop.localhost", port=9000)
+    spec = replace(spec_with_ports(8000, **{COMPOSE_MODE_LABEL: ""}), web=[explicit])
+    assert all_web_routes(spec) == (explicit,)
 
 
 def test_acme_is_skipped_for_local_names_custom_certificates_and_plain_http() -> None:
