@@ -75,7 +75,7 @@ class NodeHost:
             return "the manager is being unlocked"
         if swarm.get("Error") or swarm["LocalNodeState"] != "active":
             return str(swarm.get("Error") or f"the node is {swarm['LocalNodeState']}")
-        # The managers cannot tell: they keep a restarting node Ready until the heartbeat period expires.
+        # The node's status is no evidence: it stays Ready until the heartbeat period expires.
         with self.daemon.stream("GET", "/metrics") as response:
             return "" if _SESSION_METRIC in response.read() else "the node has no session with a manager"
 

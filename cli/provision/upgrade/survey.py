@@ -69,6 +69,5 @@ def survey_upgrade(
 def _describe_omitted_nodes(nodes: Sequence[ClusterNode], upgrades: Sequence[NodeUpgrade]) -> list[Finding]:
     included = {upgrade.node.id for upgrade in upgrades}
     omitted = [node.hostname or node.id for node in nodes if node.id not in included]
-    return [Finding("", f"these nodes are not listed and stay unchanged: {', '.join(omitted)}", WARNING)] * bool(
-        omitted
-    )
+    text = f"these nodes are not listed and stay unchanged: {', '.join(omitted)}"
+    return [Finding("", text, WARNING)] if omitted else []
