@@ -28,7 +28,7 @@ def stop_services_in_order(
 ) -> None:
     """Stop each service after those that depend on it, and report its name with "stopping" and "stopped".
 
-    If `timeout` is given, kill tasks that still run that many seconds after their service was told to stop.
+    If `timeout` is given, kill tasks that still run that many seconds after their service's stop request.
     """
     pending = {service["ID"]: service for service in reversed(sort_by_dependencies(services))}
     stopping: set[str] = set()
