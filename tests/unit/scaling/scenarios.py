@@ -74,6 +74,11 @@ async def _deploy_stack(api: Api, body: Json) -> None:
     await api.get("/services", status="true")
 
 
+async def _redeploy_stack(api: Api, body: Json) -> None:
+    await _deploy_stack(api, body)
+    await _deploy_stack(api, {"Project": body["Project"], "KeepContents": [*body["Contents"]]})
+
+
 def _post(path: str, version_of: type[Any] | None = None, after: tuple[str, Json] | None = None) -> Send:
     """Return a function that posts the body to `path`, after the request `after`. An update needs the version of an object."""
 
@@ -162,6 +167,8 @@ REJECTED = {
 def _list_scenario(found: RequestList) -> Scenario:
     """Return the scenario for a list. Raises KeyError if its request type is new: add it to `_ENDPOINTS`."""
     kind = found.request
+    if found.name == "Deployment.keep_contents":  # its entries must name deployed secrets
+        return Scenario(found.name, 999, partial(_project, "secrets"), _redeploy_stack)
     if kind.__name__ == "ContainerCreateRequest":
         base, send = {"Cmd": ["true"]}, partial(_validate_container, kind=kind)
     elif kind.__name__ in _PARSED_ONLY:
