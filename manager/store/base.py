@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
-from typing import Protocol, TypeVar, get_args
+from typing import Protocol, TypeVar, cast, get_args
 
 import msgspec
+from msgspec.structs import force_setattr
 
 from common.model import (
     BackupTarget,
@@ -82,16 +83,17 @@ Change = PutObject | DeleteObject
 
 
 class ObjectChange(msgspec.Struct, frozen=True, gc=False):
-    """Describes how a commit changed one object. `before` is None on creation, and `after` is None on deletion."""
+    """Describes how a commit changed one object. `before` is None on creation, and `after` is None on deletion.
+
+    `object` is set to the latest of the two. It is a field because watchers read it dozens of times per change.
+    """
 
     before: StoredObject | None
     after: StoredObject | None
+    object: StoredObject = cast(StoredObject, None)
 
-    @property
-    def object(self) -> StoredObject:
-        latest = self.before if self.after is None else self.after
-        assert latest is not None
-        return latest
+    def __post_init__(self) -> None:
+        force_setattr(self, "object", self.before if self.after is None else self.after)
 
 
 class CommitEvent(msgspec.Struct, frozen=True, gc=False):
@@ -122,7 +124,7 @@ class StoreView(Protocol):
         * All except Task and the Registry* kinds below: "name" (case-insensitive, except for VolumePlacement).
         * Node: "hostname", "state", "role", "volume" (names of its volumes), "taken" (published ports that other processes
           hold, as "80/tcp").
-        * Task: "service", "node", "slot", "desired" and "state" (TaskState values), "phase" (see `task_phase_index_keys`). A
+        * Task: "service", "node", "slot", "state" (TaskState values), "phase" (see `task_phase_index_keys`). A
           slot key is f"{service_id}.{slot}", or f"{service_id}.{node_id}" for a global service. Job tasks are also indexed
           with the suffix f".{iteration}".
         * Service, Task and Node (through attached containers and its own attachments): "network" (network IDs).

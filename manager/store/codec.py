@@ -1,13 +1,14 @@
 """Encodes transactions and snapshots as MessagePack for the log.
 
-Each object is encoded separately within its change, so that it can be decoded directly into its kind.
+Each object follows the name of its kind and is first read as raw bytes, so that it can be decoded directly into that kind.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from datetime import datetime
-from typing import NamedTuple, TypeVar
+from io import BytesIO
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
@@ -21,7 +22,8 @@ from manager.store.transaction import Transaction, TransactionEdit
 from manager.store.unknown_fields import PreservedUnknownFields
 
 T = TypeVar("T")
-_KINDS: dict[str, type] = {stored_name(kind): kind for kind in KINDS}
+_KIND_NAMES: dict[type, str] = {kind: stored_name(kind) for kind in KINDS}
+_KINDS: dict[str, type] = {name: kind for kind, name in _KIND_NAMES.items()}
 _DECODERS: dict[str, Callable[[msgspec.Raw], StoredObject]] = {
     name: msgspec.msgpack.Decoder(kind).decode for name, kind in _KINDS.items()
 }
@@ -70,17 +72,32 @@ def decode_transaction(data: bytes) -> Transaction | StoreMigration:
     entry = _decode_entry(data)
     if entry.move is not None:
         return entry.move
-    return Transaction(entry.at, tuple(_unpack_change(change) for change in entry.changes), entry.record)
+    return Transaction(entry.at, tuple(map(_unpack_change, entry.changes)), entry.record)
 
 
 def encode_snapshot(
     revision: int,
-    objects: Iterable[StoredObject],
+    objects: Collection[StoredObject],
     unknown: PreservedUnknownFields,
     migration: tuple[int, StoreMigration] | None = None,
     trail: Sequence[AuditEntry] = (),
 ) -> bytes:
-    return _encode(_Snapshot(revision, [_encode_object(object, unknown) for object in objects], migration, trail))
+    """Encode a `_Snapshot`.
+
+    Objects are appended to the result one at a time. A list of their encodings would more than double the peak memory, and a
+    single call to the encoder would hold the GIL until it is done.
+    """
+    buffer = BytesIO()
+    buffer.write(_array_header(len(_Snapshot.__struct_fields__)) + _encode(revision) + _array_header(len(objects)))
+    for object in objects:
+        kind = type(object)
+        buffer.write(_encode((_KIND_NAMES[kind], unknown.restore((kind, object.id), object))))
+    buffer.write(_encode(migration) + _encode(trail))
+    return buffer.getvalue()
+
+
+def _array_header(length: int) -> bytes:
+    return _encode([None] * length).removesuffix(bytes(_NIL) * length)
 
 
 class StoreSnapshot(NamedTuple):
@@ -98,18 +115,11 @@ def decode_snapshot(data: bytes) -> StoreSnapshot:
     return StoreSnapshot(snapshot.revision, objects, snapshot.migration, snapshot.trail)
 
 
-def _encode_object(object: StoredObject, unknown: PreservedUnknownFields) -> tuple[str, msgspec.Raw]:
-    kind = stored_name(type(object))
-    return kind, msgspec.Raw(unknown.encode((kind, object.id), object))
-
-
 def _pack_change(change: Change, unknown: PreservedUnknownFields) -> _Change:
-    kind, raw = (
-        _encode_object(change.object, unknown)
-        if isinstance(change, PutObject)
-        else (stored_name(type(change.object)), _NIL)
-    )
-    return _Change(kind, change.object.id, change.object.version.index, raw)
+    object, kind = change.object, type(change.object)
+    # The encoder writes a value and its raw encoding identically, so the whole entry takes one call.
+    value: Any = unknown.restore((kind, object.id), object) if isinstance(change, PutObject) else None
+    return _Change(_KIND_NAMES[kind], object.id, object.version.index, value)
 
 
 def _unpack_change(change: _Change) -> TransactionEdit:

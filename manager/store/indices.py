@@ -87,6 +87,12 @@ def slot_key(task: Task) -> str:
     return f"{base_slot_key(task)}.{task.job_iteration.index}" if task.job_iteration else base_slot_key(task)
 
 
+def _slot_keys(task: Task) -> Iterable[str]:
+    if not task.service_id:
+        return ()
+    return (slot_key(task), base_slot_key(task)) if task.job_iteration else (base_slot_key(task),)
+
+
 def _optional_key(key: str) -> Iterable[str]:
     return (key,) if key else ()
 
@@ -268,14 +274,11 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
     Task: {
         "service": _index_on("service_id")(lambda task: _optional_key(task.service_id)),
         "node": _index_on("node_id")(lambda task: _optional_key(task.node_id)),
-        "slot": StoreIndex(
-            slot_key, lambda task: dict.fromkeys((slot_key(task), base_slot_key(task))) if task.service_id else ()
-        ),
-        "desired": _index_on("desired_state")(lambda task: (task.desired_state,)),
+        "slot": _index_on("service_id", "slot", "node_id", "job_iteration")(_slot_keys),
         "state": _index_on("status.state")(lambda task: (task.status.state,)),
         "phase": StoreIndex(lambda task: (task.spec_version, task_phases(task)), task_phase_index_keys),
         "network": _index_on("networks_attachments")(
-            lambda task: dict.fromkeys(a.network_id for a in task.networks_attachments)
+            lambda task: [attachment.network_id for attachment in task.networks_attachments]
         ),
         "secret": _index_on("spec")(lambda task: referenced_secret_ids(task.spec)),
         "config": _index_on("spec")(lambda task: referenced_config_ids(task.spec)),

@@ -13,7 +13,6 @@ from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 
 from common.errors import VersionConflict
-from common.model.kinds import stored_name
 from manager.store.audit_trail import AuditEntry, AuditTrail
 from manager.store.base import Change, CommitEvent, ObjectChange, StoredObject
 from manager.store.codec import (
@@ -62,7 +61,7 @@ class StoreStateMachine:
         except VersionConflict as conflict:
             return conflict
         for edit in transaction.edits:
-            self.unknown_fields.capture((stored_name(edit.kind), edit.id), edit.encoded, edit.object)
+            self.unknown_fields.capture((edit.kind, edit.id), edit.encoded, edit.object)
         self.audit_trail.expire(transaction.at)
         if transaction.record:
             self.audit_trail.add(AuditEntry(index, transaction.at, transaction.record))
@@ -87,7 +86,7 @@ class StoreStateMachine:
         self.audit_trail.restore(trail)
         self.unknown_fields = PreservedUnknownFields()
         for object, raw in objects:
-            self.unknown_fields.capture((stored_name(type(object)), object.id), raw, object)
+            self.unknown_fields.capture((type(object), object.id), raw, object)
         changes = _diff_objects(self.tables, [object for object, _ in objects])
         for change in changes:
             self.tables.set(change.before, change.after)

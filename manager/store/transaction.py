@@ -6,6 +6,7 @@ Execution is deterministic, so every replica reaches the same result.
 from __future__ import annotations
 
 from datetime import datetime
+from functools import lru_cache
 from sys import intern
 
 import msgspec
@@ -88,8 +89,26 @@ def _name_conflict(object: StoredObject) -> VersionConflict:
 
 def _stamp(object: StoredObject, before: StoredObject | None, version: Version, at: datetime) -> StoredObject:
     """Set the object's version and timestamps, and share equal values with other objects."""
+    created_at = at if before is None else before.created_at
+    if isinstance(object, Task):
+        # Decoding creates new strings, while indices and sessions still hold those of the task's earlier versions.
+        known = before if isinstance(before, Task) and before.name == object.name else object
+        return replace(
+            object,
+            id=known.id,
+            name=known.name,
+            service_id=intern(object.service_id),
+            node_id=intern(object.node_id),
+            spec_version=_shared_version(object.spec_version.index),
+            version=version,
+            created_at=created_at,
+            updated_at=at,
+        )
     if isinstance(object, Service) and isinstance(before, Service) and object.spec == before.spec:
         object = replace(object, spec=before.spec)  # a dozen indices compare the specs, which is instant for one object
-    if isinstance(object, Task):
-        object = replace(object, service_id=intern(object.service_id), node_id=intern(object.node_id))
-    return replace(object, version=version, created_at=at if before is None else before.created_at, updated_at=at)
+    return replace(object, version=version, created_at=created_at, updated_at=at)
+
+
+@lru_cache(maxsize=1024)
+def _shared_version(index: int) -> Version:
+    return Version(index=index)

@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-ObjectKey = tuple[str, str]  # kind and ID
+ObjectKey = tuple[type, str]  # kind and ID
 _encode = msgspec.msgpack.Encoder().encode
 _decode: Callable[[bytes], Any] = msgspec.msgpack.Decoder().decode
 
@@ -33,12 +33,14 @@ class PreservedUnknownFields:
             if _has_unknown_fields(full, subset):
                 self._received[key] = full, subset
 
-    def encode(self, key: ObjectKey, object: msgspec.Struct) -> bytes:
-        """Encode the object with its unknown fields restored, except for those whose parent was removed."""
-        data = _encode(object)
+    def restore(self, key: ObjectKey, object: msgspec.Struct) -> Any:
+        """Return the value to encode for the object: itself, or a map that includes its unknown fields.
+
+        Fields whose parent was removed are not restored.
+        """
         if (forms := self._received.get(key)) is None:
-            return data
-        return _encode(_merge_unknown_fields(_decode(data), *forms))
+            return object
+        return _merge_unknown_fields(_decode(_encode(object)), *forms)
 
     def copy(self) -> PreservedUnknownFields:
         """Return a copy for a snapshot that is encoded in another thread."""

@@ -198,13 +198,13 @@ async def test_tasks_are_found_by_their_indices(store: StateStore) -> None:
     ids_by_index = {
         index: [t.id for t in store.view().find(Task, index, key)]
         for index, key in (
-            ("service", "s"), ("node", "n"), ("slot", "s.1"), ("desired", "new"), ("state", "new"), ("network", "net"),
+            ("service", "s"), ("node", "n"), ("slot", "s.1"), ("state", "new"), ("network", "net"),
             ("secret", "sec"), ("config", "sec"),
         )
     }  # fmt: skip
     both = ["t1", "t2"]
     assert ids_by_index == {
-        "service": both, "node": both, "slot": ["t1"], "desired": both, "state": both, "network": ["t1"],
+        "service": both, "node": both, "slot": ["t1"], "state": both, "network": ["t1"],
         "secret": ["t1"], "config": [],
     }  # fmt: skip
     assert [t.id for t in store.view().find(Task, "slot", "s.n")] == ["t2"]

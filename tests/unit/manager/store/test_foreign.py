@@ -76,10 +76,10 @@ def test_only_existing_list_elements_keep_unknown_fields() -> None:
     unknown_fields = PreservedUnknownFields()
     raw = encode({"ID": "s", "PastTemplates": {}, "Spec": {"Name": "web", "Networks": [{"Target": "n", "Odd": 1}]}})
     service = msgspec.msgpack.decode(raw, type=Service)
-    unknown_fields.capture(("Service", "s"), raw, service)
+    unknown_fields.capture((Service, "s"), raw, service)
     [network] = service.spec.networks
     extended = replace(service, spec=replace(service.spec, networks=[replace(network, target="m"), network]))
-    encoded = decode(unknown_fields.encode(("Service", "s"), extended))
+    encoded = unknown_fields.restore((Service, "s"), extended)
     assert encoded["Spec"]["Networks"] == [{"Target": "m"}, {"Target": "n", "Odd": 1}]
 
 
