@@ -226,6 +226,8 @@ class Dispatcher:
             view = self._store.view()
             for change in event.changes:
                 self._context.subscriptions.apply_change(view, change)
+                if isinstance(change.object, Task):  # by far the most common case
+                    continue
                 self._mark_membership(change)
                 if change.after is None and isinstance(change.before, Service):
                     self._context.debounce.expect_more_changes()

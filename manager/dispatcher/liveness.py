@@ -108,15 +108,17 @@ class NodeLiveness:
         self._term, self._term_start = 0, 0.0  # current term, and its start by the active clock
 
     def record_local_heartbeat(self, node_id: str) -> None:
-        self.record_heartbeats([node_id])
+        self._record_arrival(node_id)
         self._unforwarded.add(node_id)
 
     def record_heartbeats(self, nodes: Iterable[str]) -> LeaderHeartbeatAck:
         """Record heartbeats for these nodes, and return the receipt for the manager that forwarded them."""
-        now, active_now = self._clock(), self._active_clock()
         for node_id in nodes:
-            self._last_heartbeat[node_id], self._last_heartbeat_active[node_id] = now, active_now
+            self._record_arrival(node_id)
         return self.acks.make_receipt()
+
+    def _record_arrival(self, node_id: str) -> None:
+        self._last_heartbeat[node_id], self._last_heartbeat_active[node_id] = self._clock(), self._active_clock()
 
     async def register_node(self, node_id: str, hello: Hello, address: str) -> None:
         """Mark a node as ready at the start of its session, and store its description.

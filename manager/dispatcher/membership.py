@@ -6,7 +6,7 @@ from collections.abc import Callable
 from datetime import timedelta
 
 from common.auth import grants
-from common.model import Cluster, Node, Task
+from common.model import Cluster, Node
 from common.protocol import wire
 from manager.auth.ca import removal
 from manager.auth.ca.rotation import desired_cluster_key_digest, must_renew_certificate
@@ -69,8 +69,6 @@ class MembershipUpdateBuilder:
 
 def affects_all_members(change: ObjectChange) -> bool:
     """Return whether the cluster object changed, or a manager's status or known keys did."""
-    if isinstance(change.object, Task):  # by far the most common case
-        return False
     before, after = change.before, change.after
     states = [
         (node.manager_status, node.description.known_keys) if isinstance(node, Node) else (None, [])

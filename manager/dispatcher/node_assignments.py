@@ -34,7 +34,7 @@ from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
 from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.state.slots import is_job
-from manager.state.specs import task_route_ports, with_spec_and_networks
+from manager.state.specs import with_spec_and_networks
 from manager.store.base import StoreView
 from manager.store.indices import referenced_config_ids, referenced_secret_ids
 
@@ -58,6 +58,7 @@ ASSIGNMENT_KINDS = (
     "targets",
 )
 SUBSCRIBED_KINDS = ("networks", "secrets", "configs")
+_NO_STATUS, _NO_VERSION = TaskStatus(), Version()  # shared by all sent tasks
 ObjectRef = tuple[str, str]  # (kind, id)
 
 
@@ -121,10 +122,11 @@ class NodeAssignments:
         """Return the objects changed and the IDs removed since the last call, and record both as sent."""
         changed: dict[str, dict[str, Any]] = {}
         removed: dict[str, list[str]] = {}
-        for kind in ASSIGNMENT_KINDS:
-            dirty, self._dirty[kind] = self._dirty[kind], {}
-            for id in dirty:
-                self._diff_object(view, kind, id, changed.setdefault(kind, {}), removed.setdefault(kind, []))
+        for kind, dirty in self._dirty.items():
+            if dirty:
+                self._dirty[kind], changed[kind], removed[kind] = {}, {}, []
+                for id in dirty:
+                    self._diff_object(view, kind, id, changed[kind], removed[kind])
         return Assignments(**changed), {kind: ids for kind, ids in removed.items() if ids}
 
     def has_current_placements(self, view: StoreView) -> bool:
@@ -151,7 +153,7 @@ class NodeAssignments:
             self._dirty["targets"].update(
                 dict.fromkeys(backup_targets.backup_targets_of_placements(self._sent[kind].get(id), desired))
             )
-        comparable = _without_status(desired) if isinstance(desired, Task) else desired
+        comparable = _without_status(desired) if desired and kind == "tasks" else desired
         if comparable == self._sent[kind].get(id):
             return
         if desired is None:
@@ -235,9 +237,13 @@ class NodeAssignments:
             service_annotations=labels or None,
         )
         if service is not None:
-            flags = {"confined": service.spec.confined, "fresh": service.spec.schedule is not None}
-            resolved = replace(resolved, route_ports=self._route_ports(service, task))
-            resolved = replace(resolved, has_credentials=registry_auth.has_registry_credentials(view, service), **flags)
+            resolved = replace(
+                resolved,
+                route_ports=self._route_ports(service, task),
+                has_credentials=registry_auth.has_registry_credentials(view, service),
+                confined=service.spec.confined,
+                fresh=service.spec.schedule is not None,
+            )
         sent = self._sent["tasks"].get(id)
         if resolved.spec is None and sent is not None:
             # The service was deleted, so keep the spec that was last sent.
@@ -247,7 +253,7 @@ class NodeAssignments:
     def _route_ports(self, service: Service, task: Task) -> tuple[int, ...]:
         """Return the ports that the worker waits for when the task starts and stops. A stopped service does not wait."""
         waits = self._supports_route_ports and not (is_job(service) or service.stopped)
-        return task_route_ports(service, task) if waits else ()
+        return self._subscriptions.route_ports(service, task) if waits else ()
 
     def _update_ref_counts(self, id: str, task: Task | None) -> None:
         old, new = self._task_dependencies.pop(id, frozenset()), _dependencies_of(task)
@@ -325,4 +331,4 @@ def _should_serve(task: Task | None) -> bool:
 
 def _without_status(task: Task) -> Task:
     """Return the task without the fields that change with worker reports, which wire.digest also ignores."""
-    return replace(task, status=TaskStatus(), version=Version(), updated_at=EPOCH)
+    return replace(task, status=_NO_STATUS, version=_NO_VERSION, updated_at=EPOCH)

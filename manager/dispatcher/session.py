@@ -46,6 +46,7 @@ RETRY_DELAY = 0.5  # seconds before a failed node registration is retried
 MAX_PENDING_REQUESTS = 100  # per worker
 
 EMPTY_HEARTBEAT = wire.encode(wire.Heartbeat())
+NO_ASSIGNMENTS = wire.Assignments()
 
 log = structlog.get_logger()
 
@@ -332,7 +333,7 @@ class WorkerSession:
     async def _send_changes(self) -> None:
         self._changes_due = False
         changed, removed = self._assignments.take_changes(self._context.store.view())
-        if changed == wire.Assignments() and not removed:
+        if changed == NO_ASSIGNMENTS and not removed:
             self.endpoint_acks.record_sent()
             return
         self._sequence += 1

@@ -7,7 +7,7 @@ cached until they change.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from typing import Protocol
 
 from msgspec.structs import replace
@@ -29,7 +29,7 @@ from common.model import (
 )
 from common.protocol.wire import Peer, ServiceEndpoint, WebSettings
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
-from manager.state.specs import only_secrets_or_configs_differ, route_ports
+from manager.state.specs import only_secrets_or_configs_differ, route_ports, task_route_ports
 from manager.store.base import ObjectChange, StoreView
 from manager.store.indices import networks_of_service
 
@@ -59,6 +59,7 @@ class SubscriptionIndex:
         self._subscribers: defaultdict[tuple[str, str], dict[str, AssignmentSubscriber]] = defaultdict(dict)
         self._endpoints: dict[str, ServiceEndpoint | None] = {}
         self._peers: dict[str, Peer | None] = {}
+        self._route_ports: dict[str, dict[tuple[int, int], tuple[int, ...]]] = {}  # by service ID, then by versions
         self._proxy_settings: list[WebSettings | None] = []  # cache; empty until first use
 
     # -- subscriptions
@@ -96,6 +97,13 @@ class SubscriptionIndex:
             self._peers[id] = peers.build_network_peer(view, id)
         return self._peers[id]
 
+    def route_ports(self, service: Service, task: Task) -> tuple[int, ...]:
+        """Return `task_route_ports`, which parses the service's routes and is the same for all tasks of a spec version."""
+        cached, key = self._route_ports.setdefault(service.id, {}), (service.version.index, task.spec_version.index)
+        if key not in cached:
+            cached[key] = task_route_ports(service, task)
+        return cached[key]
+
     def proxy_settings(self, view: StoreView) -> WebSettings | None:
         if not self._proxy_settings:
             self._proxy_settings.append(proxy_config.build_proxy_settings(view, self.unseal_secret))
@@ -104,6 +112,9 @@ class SubscriptionIndex:
     # -- change propagation
 
     def apply_change(self, view: StoreView, change: ObjectChange) -> None:
+        if isinstance(change.object, Task):  # by far the most common case
+            self._mark_task(change)
+            return
         for id in proxy_config.affected_proxy_object_ids(change):
             if id == proxy_config.SETTINGS_ID:
                 self._proxy_settings.clear()
@@ -113,8 +124,6 @@ class SubscriptionIndex:
             for subscriber in self._nodes.values():
                 subscriber.mark_dirty("targets", name)
         match change.object:
-            case Task():
-                self._mark_task(change)
             case Service():
                 self._mark_service(view, change)
             case Network(id=id):
@@ -146,11 +155,12 @@ class SubscriptionIndex:
             for task in (before, after):
                 if task is not None and task.node_id in self._nodes:
                     self._nodes[task.node_id].mark_dirty("tasks", task.id)
-        if any(task.networks_attachments for task in (before, after) if task is not None):
+        if (before and before.networks_attachments) or (after and after.networks_attachments):
             self.mark_endpoints_dirty(endpoints.endpoints_affected_by_task(before, after))
             self._mark_peers(peers.peers_affected_by_task(before, after))
 
     def _mark_service(self, view: StoreView, change: ObjectChange) -> None:
+        self._route_ports.pop(change.object.id, None)
         services = [s for s in (change.before, change.after) if isinstance(s, Service)]
         networks = dict.fromkeys(id for service in services for id in networks_of_service(service))
         self.mark_endpoints_dirty(endpoints.endpoint_id(change.object.id, network_id) for network_id in networks)
@@ -232,8 +242,8 @@ class SubscriptionIndex:
         for subscriber in self._subscribers_of(kind, id):
             subscriber.mark_dirty(as_kind or kind, dirty_id)
 
-    def _subscribers_of(self, kind: str, id: str) -> Iterator[AssignmentSubscriber]:
-        yield from tuple(self._subscribers.get((kind, id), {}).values())
+    def _subscribers_of(self, kind: str, id: str) -> Iterable[AssignmentSubscriber]:
+        return tuple(self._subscribers.get((kind, id), {}).values())
 
 
 def _only_status_changed(before: Task | None, after: Task | None) -> bool:
