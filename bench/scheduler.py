@@ -26,6 +26,7 @@ from common.model import (
     Version,
 )
 from common.model.service import Placement
+from manager.loops.driver import build_next_batch
 from manager.loops.scheduler import Scheduler
 from manager.loops.workqueue import ReconcileQueue
 from manager.store.base import PutObject
@@ -60,7 +61,7 @@ async def measure(tasks: int, nodes: int, constraints: list[str]) -> tuple[float
         agenda, events = ReconcileQueue([Scheduler()]), store.watch()
         started_at, begin_used = time.perf_counter(), time.process_time()
         agenda.start(store.view())
-        while (batch := agenda.next_batch(store.view())) is not None:
+        while batch := await build_next_batch(agenda, store.view()):
             await store.commit(batch.changes)
             agenda.observe(await anext(events))
         taken = time.perf_counter() - started_at, time.process_time() - begin_used

@@ -90,7 +90,7 @@ class ControllerRunner:
                     self._wakeups.setdefault(key, asyncio.Event()).set()
                     tasks.start(group, key)
                 changes = (await anext(events)).changes
-                keys = [key for c in changes if isinstance(c.object, controller.kinds) for key in controller.keys(c)]
+                keys = [key for c in changes if type(c.object) in controller.kinds for key in controller.keys(c)]
 
     async def _run_key(self, key: str) -> None:
         wakeup = self._wakeups[key]

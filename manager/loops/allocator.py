@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from common.errors import Conflict
 from common.model import Cluster, Network, NetworkAttachment, Node, Service, Task, TaskState
 from manager.loops.allocation_queue import TaskAllocationQueue
-from manager.loops.base import Requeue
+from manager.loops.base import Requeue, TaskEvent
 from manager.scheduling.allocator import networks as subnets
 from manager.scheduling.allocator.nodes import allocate_ingress_addresses
 from manager.scheduling.allocator.services import (
@@ -25,6 +25,7 @@ from manager.scheduling.allocator.services import (
     is_endpoint_allocated,
     service_overlay_networks,
 )
+from manager.state.slots import should_task_run
 from manager.state.specs import task_template_at_version, uses_ingress
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
@@ -37,7 +38,7 @@ class NetworkAllocationLoop:
 
     name = "allocator"
     serial = True
-    kinds = (Task, Service, Network, Cluster, Node)
+    kinds = (TaskEvent.LIFECYCLE, TaskEvent.SCHEDULING, Service, Network, Cluster, Node)
 
     def __init__(self) -> None:
         self._queue = TaskAllocationQueue()
@@ -108,14 +109,9 @@ class NetworkAllocationLoop:
                 yield PutObject(replace(service, endpoint=allocate_endpoint(view, service, networks)))
 
     def _allocate_tasks(self, view: StoreView) -> Iterator[Change | Requeue]:
-        stored = self._stored_allocations(view)
-        networks, changed = AddressAllocatorCache(stored), 0
+        allocator, changed = TaskAllocator(self._stored_allocations(view)), 0
         for task in self._queue.peek(view, BATCH_SIZE):
-            allocated = (
-                _allocate_task(view, stored, networks, task)
-                if task.desired_state.order <= TaskState.COMPLETE.order
-                else task
-            )
+            allocated = allocator.allocate(task) if should_task_run(task) else task
             if allocated == task:
                 self._queue.discard(task)
             else:
@@ -151,37 +147,50 @@ def _keys_if_addresses_freed(change: ObjectChange) -> tuple[str, ...]:
     return ("waiting", "nodes", "tasks") if after < before else ()
 
 
-def _allocate_task(view: StoreView, stored: StoredAllocations, networks: AddressAllocatorCache, task: Task) -> Task:
-    service = view.get(Service, task.service_id)
-    if service is None:
-        return task
-    try:
-        if not is_endpoint_allocated(view, service):
-            allocate_endpoint(view, service, AddressAllocatorCache(stored))  # only to report why it fails
+class TaskAllocator:
+    """Allocates addresses and ports to the tasks of one transaction."""
+
+    def __init__(self, stored: StoredAllocations) -> None:
+        self._stored = stored
+        self._networks = AddressAllocatorCache(stored)
+        self._overlays: dict[str, set[str] | None] = {}  # by service ID, because a batch has many tasks per service
+
+    def allocate(self, task: Task) -> Task:
+        """Return the task as PENDING, with an error in its status, or unchanged if its service has no endpoint yet."""
+        view = self._stored.view
+        service = view.get(Service, task.service_id)
+        if service is None:
             return task
-        attachments = tuple(_allocate_attachments(view, networks, service, task))
-    except Conflict as error:
-        return replace(task, status=replace(task.status, message="waiting for allocation", err=error.message))
-    status = replace(task.status, timestamp=view.now, state=TaskState.PENDING, message=PENDING_MESSAGE, err="")
-    ports = tuple(port for port in service.endpoint.ports if port.publish_mode == "host")
-    return replace(task, status=status, networks_attachments=attachments, endpoint_ports=ports)
+        try:
+            if (overlays := self._overlay_ids(service)) is None:
+                allocate_endpoint(view, service, AddressAllocatorCache(self._stored))  # only to report why it fails
+                return task
+            attachments = tuple(self._allocate_attachments(service, task, overlays))
+        except Conflict as error:
+            return replace(task, status=replace(task.status, message="waiting for allocation", err=error.message))
+        status = replace(task.status, timestamp=view.now, state=TaskState.PENDING, message=PENDING_MESSAGE, err="")
+        ports = tuple(port for port in service.endpoint.ports if port.publish_mode == "host")
+        return replace(task, status=status, networks_attachments=attachments, endpoint_ports=ports)
 
+    def _overlay_ids(self, service: Service) -> set[str] | None:
+        """Return the IDs of the service's overlay networks, or None if its endpoint is not allocated yet."""
+        if service.id not in self._overlays:
+            view = self._stored.view
+            ids = {network.id for network in service_overlay_networks(view, service)}
+            self._overlays[service.id] = ids if is_endpoint_allocated(view, service) else None
+        return self._overlays[service.id]
 
-def _allocate_attachments(
-    view: StoreView, networks: AddressAllocatorCache, service: Service, task: Task
-) -> Iterator[NetworkAttachment]:
-    spec = task_template_at_version(service, task.spec_version.index)
-    configs = {attachment.target: attachment for attachment in spec.networks}
-    overlays = {network.id for network in service_overlay_networks(view, service)}
-    for id in dict.fromkeys((*overlays - {*configs}, *configs)):
-        config = configs.get(id)
-        requested = [ip for ip in (config.ipv4_address, config.ipv6_address) if ip] if config else []
-        addresses = networks.allocate(id, requested) if id in overlays else []
-        yield NetworkAttachment(
-            network_id=id,
-            addresses=addresses,
-            aliases=config.aliases if config else [],
-            driver_opts=config.driver_opts if config else {},
-            gw_priority=config.gw_priority if config else 0,
-            mac_address=config.mac_address if config else "",
-        )
+    def _allocate_attachments(self, service: Service, task: Task, overlays: set[str]) -> Iterator[NetworkAttachment]:
+        spec = task_template_at_version(service, task.spec_version.index)
+        configs = {attachment.target: attachment for attachment in spec.networks}
+        for id in (*overlays.difference(configs), *configs):
+            config = configs.get(id)
+            requested = [ip for ip in (config.ipv4_address, config.ipv6_address) if ip] if config else []
+            yield NetworkAttachment(
+                network_id=id,
+                addresses=self._networks.allocate(id, requested) if id in overlays else [],
+                aliases=config.aliases if config else [],
+                driver_opts=config.driver_opts if config else {},
+                gw_priority=config.gw_priority if config else 0,
+                mac_address=config.mac_address if config else "",
+            )

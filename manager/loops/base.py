@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from datetime import datetime
+from enum import StrEnum, auto
 from typing import Protocol
 
 import msgspec
 
 from common.ids import random_object_id
+from common.model import Task, TaskState
 from manager.state.slots import IdGenerator
 from manager.store.base import Change, ObjectChange, StoredObject, StoreView
 
@@ -24,13 +26,30 @@ class Requeue(msgspec.Struct, frozen=True):
     at: datetime
 
 
+class TaskEvent(StrEnum):
+    """Classifies task changes. They are nearly all of a store's changes, and most loops need only some of them."""
+
+    SCHEDULING = auto()  # the allocator or the scheduler updated a task that was not assigned yet
+    PROGRESS = auto()  # an assigned task changed, but has not exited and has the same desired state
+    LIFECYCLE = auto()  # any other change, including all for which `task_lifecycle_changed` is true
+
+
+def classify_task_change(before: Task | None, after: Task | None) -> TaskEvent:
+    if before is None or after is None or before.desired_state is not after.desired_state:
+        return TaskEvent.LIFECYCLE
+    old, new, assigned = before.status.state, after.status.state, TaskState.ASSIGNED.order
+    if old.order < assigned:
+        return TaskEvent.SCHEDULING if new.order <= assigned else TaskEvent.LIFECYCLE
+    return TaskEvent.PROGRESS if old.order <= new.order and not new.terminal else TaskEvent.LIFECYCLE
+
+
 class ControlLoop(Protocol):
     name: str
     serial: bool  # commit after each key, because keys compete for the same resources
 
     @property
-    def kinds(self) -> tuple[type[StoredObject], ...]:
-        """The object types whose changes this loop receives."""
+    def kinds(self) -> tuple[type[StoredObject] | TaskEvent, ...]:
+        """The object types whose changes this loop receives. `Task` stands for every `TaskEvent`."""
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         """Return the keys that a change affects. Must run in constant time and never scan the store."""

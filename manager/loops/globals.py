@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from common.model import Node, Service, Task
-from manager.loops.base import Requeue, TaskCreatingLoop
+from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.slots import (
     accepts_tasks,
@@ -28,7 +28,7 @@ class GlobalServiceLoop(TaskCreatingLoop):
 
     name = "global"
     serial = True
-    kinds = (Service, Node, Task)
+    kinds = (Service, Node, TaskEvent.LIFECYCLE)
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         subject = change.object

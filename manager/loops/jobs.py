@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from common.model import Node, Service, Task, TaskState
 from common.model.service import JobRun
-from manager.loops.base import Requeue, TaskCreatingLoop
+from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.runs import active_job_runs, has_task_started, is_job_slot_done, list_job_runs
 from manager.state.slots import (
@@ -31,7 +31,7 @@ class JobLoop(TaskCreatingLoop):
 
     name = "jobs"
     serial = True
-    kinds = (Service, Task, Node)
+    kinds = (Service, TaskEvent.LIFECYCLE, Node)
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         subject = change.object

@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 
 from common.model import Service, Task
 from common.one_off import ATTACHED, ONE_OFF_LABEL
-from manager.loops.base import Requeue
+from manager.loops.base import Requeue, TaskEvent
 from manager.loops.reaper import service_removal_changes
 from manager.state.slots import task_lifecycle_changed
 from manager.store.base import Change, ObjectChange, StoreView
@@ -22,7 +22,7 @@ class OneOffGarbageCollector:
 
     name = "one-offs"
     serial = False
-    kinds = (Service, Task)
+    kinds = (Service, TaskEvent.LIFECYCLE)
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         subject = change.object

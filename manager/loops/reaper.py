@@ -6,12 +6,13 @@ with many tasks is removed in batches.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
 from common.model import Cluster, Node, Service, Task, TaskState
-from manager.loops.base import Requeue
+from manager.loops.base import Requeue, TaskEvent
 from manager.state.slots import is_on_lost_node, is_task_stopped, remove_task, should_task_run, task_lifecycle_changed
 from manager.state.specs import prune_past_task_templates, task_spec
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
@@ -22,15 +23,23 @@ DEFAULT_HISTORY_LIMIT = 5  # tasks kept per slot
 
 
 class TaskReaper:
-    """Keys are "slot:<slot key>", "service:<id>", "node:<id>" and "all"."""
+    """Keys are "slot:<slot key>", "service:<id>", "node:<id>", "all" and "created:<service id>" (the service has new tasks)."""
 
     name = "reaper"
     serial = False
-    kinds = (Task, Service, Node, Cluster)
+    kinds = (TaskEvent.LIFECYCLE, Service, Node, Cluster)
+
+    def __init__(self) -> None:
+        self._retired: Counter[str] = Counter()  # by service ID, the number of tasks that are no longer meant to run
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         subject = change.object
         if isinstance(subject, Task) and task_lifecycle_changed(change):
+            self._count_retired(change.before, -1)
+            self._count_retired(change.after, 1)
+            if change.before is None and subject.service_id not in self._retired:
+                # No slot of the service has any history, so scaling up does not need a key per task.
+                return (f"created:{subject.service_id}",)
             slot = f"slot:{slot_key(subject)}"
             return (slot,) if change.after else (slot, f"service:{subject.service_id}")
         if isinstance(subject, Service) and (change.after is None or subject.pending_delete):
@@ -39,7 +48,14 @@ class TaskReaper:
             return (f"node:{subject.id}",)
         return ("all",) if isinstance(subject, Cluster) else ()
 
+    def _count_retired(self, task: object, delta: int) -> None:
+        if isinstance(task, Task) and not should_task_run(task):
+            self._retired[task.service_id] += delta
+            if not self._retired[task.service_id]:
+                del self._retired[task.service_id]
+
     def start(self, view: StoreView) -> Iterable[str]:
+        self._retired = Counter(task.service_id for task in view.all(Task) if not should_task_run(task))
         return ("all", *(f"service:{service.id}" for service in view.find(Service, "pending_delete", "true")))
 
     def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
@@ -47,6 +63,8 @@ class TaskReaper:
         match kind:
             case "slot":
                 return [*_reap_slot(view, id)]
+            case "created":  # the service may have been deleted concurrently
+                return [] if view.get(Service, id) else [*_reap_slots(view, view.find(Task, "service", id))]
             case "node":
                 return [*_reap_slots(view, view.find(Task, "node", id))]
             case "service":

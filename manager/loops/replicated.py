@@ -8,7 +8,7 @@ from itertools import count, islice
 
 from common.ids import random_object_id
 from common.model import Service, Task, TaskState
-from manager.loops.base import Requeue
+from manager.loops.base import Requeue, TaskEvent
 from manager.loops.ordered import has_ordered_slots, removable_slots, startable_tasks, task_became_healthy
 from manager.state.canary import requires_approval
 from manager.state.slots import (
@@ -35,7 +35,7 @@ class ReplicatedServiceLoop:
 
     name = "replicated"
     serial = False
-    kinds = (Service, Task)
+    kinds = (Service, TaskEvent.LIFECYCLE, TaskEvent.PROGRESS)
 
     def __init__(self, ids: IdGenerator = random_object_id) -> None:
         self._new_id = ids

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from common.model import Node, Service, Task, TaskState, Version
 from common.model.service import JobRun
-from manager.loops.base import Requeue, TaskCreatingLoop
+from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
 from manager.loops.ordered import can_evict, task_became_healthy
 from manager.loops.restart_backoff import is_task_start_held, next_restart_count, restart_due_at
 from manager.state.canary import is_update_paused
@@ -58,7 +58,7 @@ class TaskRestartLoop(TaskCreatingLoop):
 
     name = "restart"
     serial = False
-    kinds = (Task, Node, Service)
+    kinds = (TaskEvent.LIFECYCLE, TaskEvent.PROGRESS, Node, Service)
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         subject = change.object

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from common.model import EPOCH, Node, Service, Task, TaskSpec, TaskState, VolumePlacement
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.specs.bind_mounts import writable_host_paths
-from manager.loops.base import Requeue
+from manager.loops.base import Requeue, TaskEvent
 from manager.scheduling.scheduler.devices import device_requests, has_idle_gpus
 from manager.scheduling.scheduler.filters import (
     DiskPressureFilter,
@@ -55,7 +55,7 @@ class Scheduler:
 
     name = "scheduler"
     serial = True
-    kinds = (Node, Task, VolumePlacement)
+    kinds = (Node, TaskEvent.LIFECYCLE, TaskEvent.SCHEDULING, VolumePlacement)
 
     def __init__(self, usage: NodeLoadCache | None = None) -> None:
         self._usage = usage or NodeLoadCache()

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from common.compose.names import STACK_LABEL, anonymous_volume_pattern
 from common.model import Config, Network, Node, Secret, Service, Stack, Task, Volume
-from manager.loops.base import Requeue
+from manager.loops.base import Requeue, TaskEvent
 from manager.state.references import ReferenceReason, find_references, referencing_services
 from manager.state.slots import task_lifecycle_changed
 from manager.store.base import Change, DeleteObject, ObjectChange, StoreView
@@ -21,7 +21,7 @@ class StackGarbageCollector:
 
     name = "leaving"
     serial = False
-    kinds = (Service, Task, Node, Network, Secret, Config, Volume)
+    kinds = (Service, TaskEvent.LIFECYCLE, Node, Network, Secret, Config, Volume)
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         before, after = change.before, change.after

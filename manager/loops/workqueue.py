@@ -12,7 +12,8 @@ from itertools import islice
 
 import msgspec
 
-from manager.loops.base import ControlLoop, Requeue
+from common.model import Task
+from manager.loops.base import ControlLoop, Requeue, TaskEvent, classify_task_change
 from manager.loops.restart_backoff import MAX_CLOCK_SKEW
 from manager.store.base import Change, CommitEvent, StoreView
 
@@ -35,11 +36,12 @@ class ControlLoopError(Exception):
 class ReconcileQueue:
     def __init__(self, loops: Sequence[ControlLoop]) -> None:
         self._loops = loops
-        self._subscribers: dict[type, list[tuple[int, ControlLoop]]] = {}  # by object type
-        for number, loop in enumerate(loops):
-            for kind in loop.kinds:
-                self._subscribers.setdefault(kind, []).append((number, loop))
         self._keys: list[dict[str, None]] = [{} for _ in loops]
+        self._subscribers: dict[type | TaskEvent, list[tuple[ControlLoop, dict[str, None]]]] = {}  # with their queues
+        for loop, queue in zip(loops, self._keys, strict=True):
+            for kind in loop.kinds:
+                for topic in TaskEvent if kind is Task else (kind,):
+                    self._subscribers.setdefault(topic, []).append((loop, queue))
         self._timer_heap: list[tuple[datetime, int, str]] = []
         self._timers: dict[tuple[int, str], datetime] = {}
         self._now: datetime | None = None  # time of the previous view
@@ -50,17 +52,16 @@ class ReconcileQueue:
 
     def observe(self, event: CommitEvent) -> None:
         for change in event.changes:
-            for number, loop in self._subscribers.get(type(change.object), ()):
-                if keys := loop.keys(change):
-                    self._enqueue(number, keys)
+            topic: type | TaskEvent = type(change.object)
+            if topic is Task:
+                topic = classify_task_change(change.before, change.after)  # type: ignore[arg-type]
+            for loop, queue in self._subscribers.get(topic, ()):
+                for key in loop.keys(change):
+                    queue[key] = None
 
     @property
     def wake_at(self) -> datetime | None:
         return self._timer_heap[0][0] if self._timer_heap else None
-
-    def next_batch(self, view: StoreView) -> ReconcileBatch | None:
-        """Return the next batch that has changes, or None if no key is due."""
-        return next((batch for batch in iter(lambda: self.reconcile_next(view), None) if batch.changes), None)
 
     def reconcile_next(self, view: StoreView) -> ReconcileBatch | None:
         """Reconcile some keys of the first loop that has any. Return the batch, which may be empty, or None if no key is due."""

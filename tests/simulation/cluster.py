@@ -32,7 +32,7 @@ from common.settings import DaemonSettings
 from manager.loops.all import create_control_loops
 from manager.loops.invariants import find_invariant_violations, find_transition_violations
 from manager.loops.reaper import service_removal_changes
-from manager.loops.workqueue import ReconcileQueue
+from manager.loops.workqueue import ReconcileBatch, ReconcileQueue
 from manager.state.canary import with_canary_state
 from manager.state.health import ServiceHealth, assess_health
 from manager.state.specs import apply_service_spec
@@ -45,6 +45,11 @@ from manager.store.view import LiveStoreView
 
 replace = msgspec.structs.replace
 STARTUP_STATES = (TaskState.ACCEPTED, TaskState.PREPARING, TaskState.READY, TaskState.STARTING, TaskState.RUNNING)
+
+
+def next_batch(queue: ReconcileQueue, view: LiveStoreView) -> ReconcileBatch | None:
+    """Return the next batch that has changes, as the driver does but without an event loop."""
+    return next((batch for batch in iter(lambda: queue.reconcile_next(view), None) if batch.changes), None)
 
 
 class Simulation:
@@ -104,7 +109,7 @@ class Simulation:
 
     def settle(self) -> None:
         for _ in range(10_000):
-            batch = self.queue.next_batch(self.view)
+            batch = next_batch(self.queue, self.view)
             if batch is None:
                 return
             self.interrupt()

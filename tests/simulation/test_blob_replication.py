@@ -10,6 +10,7 @@ from common.model import Cluster, Node, NodeStatus, RegistryBlob, RegistryConfig
 from common.protocol.registry_api import StoredBlobsReport
 from manager.loops.base import Requeue
 from manager.loops.blob_replication import BlobReplicationLoop
+from manager.loops.driver import build_next_batch
 from manager.loops.workqueue import ReconcileQueue
 from manager.registry.mutations import record_fetched_blobs
 from manager.store.base import DeleteObject, PutObject
@@ -52,7 +53,7 @@ class ReplicationWorld:
     async def reconcile(self) -> None:
         """Run the replication loop, then let the ready nodes fetch or delete blobs accordingly."""
         events = self.store.watch()
-        while (batch := self._queue.next_batch(self.store.view())) is not None:
+        while batch := await build_next_batch(self._queue, self.store.view()):
             await self.store.commit(batch.changes)
             if batch.changes:
                 self._queue.observe(await anext(events))

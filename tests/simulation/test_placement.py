@@ -33,7 +33,7 @@ from common.model.shared import EXTERNAL_LABEL, DiscreteGenericResource, Generic
 from manager.loops import scheduler
 from manager.loops.reaper import service_removal_changes
 from manager.store.base import DeleteObject, PutObject
-from tests.simulation.cluster import Simulation, template
+from tests.simulation.cluster import Simulation, next_batch, template
 
 replace = msgspec.structs.replace
 
@@ -246,7 +246,7 @@ def test_a_thousand_tasks_are_placed_quickly() -> None:
         cluster.add_node(f"node{number:02}")
     started = time.process_time()
     cluster.commit(PutObject(Service(id="web", spec=spec(1000))))
-    while (batch := cluster.queue.next_batch(cluster.view)) is not None:
+    while (batch := next_batch(cluster.queue, cluster.view)) is not None:
         cluster.commit(*batch.changes)
     assert sorted(set(tasks_per_node(cluster).values())) == [20]
     assert time.process_time() - started < 5

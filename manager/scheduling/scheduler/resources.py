@@ -8,7 +8,7 @@ from common.model import TaskSpec
 from common.model.service import Reservation
 from common.model.shared import DiscreteGenericResource, GenericResource
 from common.text.sizes import format_binary_size
-from manager.scheduling.scheduler.devices import choose_gpus
+from manager.scheduling.scheduler.devices import choose_gpus, device_requests
 from manager.scheduling.scheduler.usage import NodeLoad, task_reservation
 
 CPUS, MEMORY = "CPUs", "memory"
@@ -71,6 +71,8 @@ class ResourceFilter:
 
 def claim_generic_resources(load: NodeLoad, spec: TaskSpec) -> tuple[GenericResource, ...]:
     """Return the generic resources and GPUs to assign to a task on a node that has passed the filters."""
+    if not (task_reservation(spec).generic_resources or device_requests(spec)):  # true for nearly every task
+        return ()
     claimed: list[GenericResource] = []
     for kind, count in _generic_amounts(task_reservation(spec)).items():
         discrete = GenericResource(discrete=DiscreteGenericResource(kind=kind, value=count))

@@ -11,6 +11,7 @@ from manager.loops.workqueue import MAX_BATCH_CHANGES, MAX_BATCH_KEYS, ControlLo
 from manager.store.base import Change, CommitEvent, ObjectChange, PutObject, StoreView
 from manager.store.tables import ObjectTables
 from manager.store.view import LiveStoreView
+from tests.simulation.cluster import next_batch
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
 
@@ -59,7 +60,7 @@ def test_duplicate_keys_are_reconciled_once() -> None:
     loop = ScriptedLoop(lambda view, key: [])
     queue = make_queue(loop, "a", "b", "a")
     queue.observe(make_event("b"))
-    assert queue.next_batch(view_at()) is None
+    assert next_batch(queue, view_at()) is None
     assert loop.reconciled == ["a", "b"]
 
 
@@ -67,7 +68,7 @@ def test_start_enqueues_the_initial_keys_of_the_loop() -> None:
     loop = ScriptedLoop(lambda view, key: [put_config(key)])
     queue = ReconcileQueue([loop])
     queue.start(view_at())
-    batch = queue.next_batch(view_at())
+    batch = next_batch(queue, view_at())
     assert batch is not None
     assert batch.keys == ["start"]
 
@@ -75,32 +76,32 @@ def test_start_enqueues_the_initial_keys_of_the_loop() -> None:
 def test_keys_that_change_the_same_object_go_in_separate_batches() -> None:
     loop = ScriptedLoop(lambda view, key: [put_config("shared" if key in "ac" else key)])
     queue = make_queue(loop, "a", "b", "c", "d")
-    batches = [batch.keys for batch in iter(lambda: queue.next_batch(view_at()), None)]
+    batches = [batch.keys for batch in iter(lambda: next_batch(queue, view_at()), None)]
     assert batches == [["a", "b"], ["d", "c"]]
 
 
 def test_serial_loop_gets_one_key_per_batch() -> None:
     queue = make_queue(ScriptedLoop(lambda view, key: [put_config(key)], serial=True), "a", "b")
-    assert [batch.keys for batch in iter(lambda: queue.next_batch(view_at()), None)] == [["a"], ["b"]]
+    assert [batch.keys for batch in iter(lambda: next_batch(queue, view_at()), None)] == [["a"], ["b"]]
 
 
 def test_batch_size_is_limited() -> None:
     names = [f"k{number}" for number in range(MAX_BATCH_KEYS + 1)]
     queue = make_queue(ScriptedLoop(lambda view, key: [put_config(key)]), *names)
-    assert [len(batch.keys) for batch in iter(lambda: queue.next_batch(view_at()), None)] == [MAX_BATCH_KEYS, 1]
+    assert [len(batch.keys) for batch in iter(lambda: next_batch(queue, view_at()), None)] == [MAX_BATCH_KEYS, 1]
     large = make_queue(
         ScriptedLoop(lambda view, key: [put_config(f"{key}{n}") for n in range(MAX_BATCH_CHANGES)]), "a", "b"
     )
-    assert [batch.keys for batch in iter(lambda: large.next_batch(view_at()), None)] == [["a"], ["b"]]
+    assert [batch.keys for batch in iter(lambda: next_batch(large, view_at()), None)] == [["a"], ["b"]]
 
 
 def test_uncommitted_batch_is_retried() -> None:
     loop = ScriptedLoop(lambda view, key: [put_config(key)])
     queue = make_queue(loop, "a", "b")
-    batch = queue.next_batch(view_at())
+    batch = next_batch(queue, view_at())
     assert batch is not None
     queue.retry(batch)
-    assert queue.next_batch(view_at()) == batch
+    assert next_batch(queue, view_at()) == batch
 
 
 def test_key_is_requeued_once_at_its_earliest_wake_time() -> None:
@@ -109,14 +110,14 @@ def test_key_is_requeued_once_at_its_earliest_wake_time() -> None:
         lambda view, key: [Requeue(key, START + timedelta(seconds=at))] if (at := next(wake_times, 0)) else []
     )
     queue = make_queue(loop, "a")
-    assert queue.next_batch(view_at()) is None
+    assert next_batch(queue, view_at()) is None
     queue.observe(make_event("a"))
-    assert queue.next_batch(view_at()) is None
+    assert next_batch(queue, view_at()) is None
     assert queue.wake_at == START + timedelta(seconds=3)
-    assert queue.next_batch(view_at(2)) is None
+    assert next_batch(queue, view_at(2)) is None
     assert loop.reconciled == ["a", "a"]
-    queue.next_batch(view_at(3))
-    queue.next_batch(view_at(6))
+    next_batch(queue, view_at(3))
+    next_batch(queue, view_at(6))
     assert loop.reconciled == ["a", "a", "a"]
     assert queue.wake_at is None
 
@@ -126,4 +127,4 @@ def test_loop_error_names_the_loop_and_key() -> None:
         raise KeyError(Version().index)
 
     with pytest.raises(ControlLoopError, match="the scripted loop failed on 'a': KeyError"):
-        make_queue(ScriptedLoop(fail), "a").next_batch(view_at())
+        next_batch(make_queue(ScriptedLoop(fail), "a"), view_at())
