@@ -34,6 +34,7 @@ BENCHMARKS = (
     "etcd_log",
     "scheduler",
     "hollow",
+    "hollow_release",
     "scale",
     "stall",
     "failover",

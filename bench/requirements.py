@@ -22,6 +22,7 @@ _PROGRAMS_BY_BENCHMARK = {
     "web": (*_NODE_PROGRAMS, "haproxy", "ab", "curl"),
     "recover": (*_LAB_PROGRAMS, "restic", "rsync", "mkfs.ext4"),
     "cp": (*_NODE_PROGRAMS, "mkfs.ext4"),
+    "hollow_release": ("git", "tar"),
 }
 
 
