@@ -89,7 +89,8 @@ class ControllerRunner:
                 for key in keys:
                     self._wakeups.setdefault(key, asyncio.Event()).set()
                     tasks.start(group, key)
-                changes = (await anext(events)).changes
+                event = await anext(events)
+                changes = () if event.kinds.isdisjoint(controller.kinds) else event.changes
                 keys = [key for c in changes if type(c.object) in controller.kinds for key in controller.keys(c)]
 
     async def _run_key(self, key: str) -> None:

@@ -148,9 +148,7 @@ class SubscriptionIndex:
                     self._mark_credentials(view, id)
 
     def _mark_task(self, change: ObjectChange) -> None:
-        before, after = change.before, change.after
-        assert isinstance(before, Task | None)
-        assert isinstance(after, Task | None)
+        before, after = change.as_tasks()
         if not _only_status_changed(before, after):
             for task in (before, after):
                 if task is not None and task.node_id in self._nodes:

@@ -48,9 +48,7 @@ class NetworkAllocationLoop:
     def keys(self, change: ObjectChange) -> Iterable[str]:
         subject, before, after = change.object, change.before, change.after
         if isinstance(subject, Task):
-            assert isinstance(before, Task | None)
-            assert isinstance(after, Task | None)
-            self._queue.apply_change(before, after)
+            self._queue.apply_change(*change.as_tasks())
         keys = self._affected_keys(change)
         if "tasks" in keys and not (isinstance(subject, Task) and before is None):
             self._queue.requeue(subject.id if isinstance(subject, Service) and after else "")
@@ -122,11 +120,11 @@ class NetworkAllocationLoop:
 
 
 def _task_keys(change: ObjectChange) -> tuple[str, ...]:
-    before, after = change.before, change.after
-    if isinstance(after, Task) and after.status.state == TaskState.NEW and before is None:
-        return ("tasks",)
-    freed = not isinstance(after, Task) or after.status.state.terminal
-    held = isinstance(before, Task) and bool(before.networks_attachments) and not before.status.state.terminal
+    before, after = change.as_tasks()
+    if before is None:
+        return ("tasks",) if after is not None and after.status.state is TaskState.NEW else ()
+    freed = after is None or after.status.state.terminal
+    held = bool(before.networks_attachments) and not before.status.state.terminal
     return ("waiting", "nodes", "tasks") if freed and held else ()
 
 

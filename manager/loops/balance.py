@@ -54,13 +54,13 @@ class TaskRebalancer(TaskCreatingLoop):
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         before, after = change.before, change.after
+        if isinstance(change.object, Task):
+            if before is None and change.object.replaces:
+                self._moving[change.object.id] = change.object
+            return (MOVES,) if change.object.id in self._moving else ()
         if isinstance(change.object, Node):
             return (NODES,) if _is_schedulable_node(after) and not _is_schedulable_node(before) else ()
-        if not isinstance(change.object, Task):
-            return (MOVES,)
-        if before is None and change.object.replaces:
-            self._moving[change.object.id] = change.object
-        return (MOVES,) if change.object.id in self._moving else ()
+        return (MOVES,)
 
     def start(self, view: StoreView) -> Iterable[str]:
         self._failed_services = set()

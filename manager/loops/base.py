@@ -14,7 +14,7 @@ from typing import Protocol
 import msgspec
 
 from common.ids import random_object_id
-from common.model import Task, TaskState
+from common.model import TaskState
 from manager.state.slots import IdGenerator
 from manager.store.base import Change, ObjectChange, StoredObject, StoreView
 
@@ -34,7 +34,8 @@ class TaskEvent(StrEnum):
     LIFECYCLE = auto()  # any other change, including all for which `task_lifecycle_changed` is true
 
 
-def classify_task_change(before: Task | None, after: Task | None) -> TaskEvent:
+def classify_task_change(change: ObjectChange) -> TaskEvent:
+    before, after = change.as_tasks()
     if before is None or after is None or before.desired_state is not after.desired_state:
         return TaskEvent.LIFECYCLE
     old, new, assigned = before.status.state, after.status.state, TaskState.ASSIGNED.order

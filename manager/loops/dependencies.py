@@ -17,7 +17,6 @@ from manager.state.dependencies import first_unmet_dependency, is_rollout_settle
 from manager.state.slots import awaits_dependencies, current_generation, is_job
 from manager.state.specs import force_new_version
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
-from manager.store.indices import task_phases
 
 
 class ServiceDependencyLoop:
@@ -33,11 +32,9 @@ class ServiceDependencyLoop:
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         subject = change.object
-        if isinstance(subject, Service):
-            return (f"service:{subject.id}", f"name:{subject.spec.name.lower()}")
-        if isinstance(subject, Task) and subject.service_id and _phase_changed(change):
+        if isinstance(subject, Task):
             return (f"tasks:{subject.service_id}",)
-        return ()
+        return (f"service:{subject.id}", f"name:{subject.spec.name.lower()}") if isinstance(subject, Service) else ()
 
     def start(self, view: StoreView) -> Iterable[str]:
         return [f"service:{service.id}" for service in view.all(Service) if service.spec.depends_on]
@@ -92,11 +89,3 @@ def _dependency_generations(view: StoreView, service: Service) -> dict[str, tupl
     """Return the (spec version, job iteration) of each dependency that has `restart` set and whose update has finished."""
     pairs = ((d.service, resolve_dependency(view, service, d)) for d in service.spec.depends_on if d.restart)
     return {name: current_generation(dep) for name, dep in pairs if dep is not None and is_rollout_settled(dep)}
-
-
-def _phase_changed(change: ObjectChange) -> bool:
-    """Return whether the task was created, was deleted or changed a phase that dependents may wait for."""
-    before, after = change.before, change.after
-    if not isinstance(before, Task) or not isinstance(after, Task):
-        return True
-    return task_phases(before) != task_phases(after)

@@ -42,15 +42,13 @@ class ReplicatedServiceLoop:
         self._slot_index = SlotIndex()
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
-        before, after = change.before, change.after
-        if isinstance(change.object, Service):
-            return (change.object.id,)
-        if not isinstance(change.object, Task) or not change.object.service_id:
+        subject = change.object
+        if not isinstance(subject, Task):
+            return (subject.id,)
+        if not subject.service_id:
             return ()
-        assert isinstance(before, Task | None)
-        assert isinstance(after, Task | None)
-        self._slot_index.apply_change(before, after)
-        return (change.object.service_id,) if task_lifecycle_changed(change) or task_became_healthy(change) else ()
+        self._slot_index.apply_change(*change.as_tasks())
+        return (subject.service_id,) if task_lifecycle_changed(change) or task_became_healthy(change) else ()
 
     def start(self, view: StoreView) -> Iterable[str]:
         self._slot_index = SlotIndex(view.all(Task))

@@ -26,7 +26,7 @@ from manager.scheduling.scheduler.filters import (
     is_schedulable,
     node_filters_for_task,
 )
-from manager.scheduling.scheduler.pending import PendingTasks, RecentTaskFailures, awaits_scheduling
+from manager.scheduling.scheduler.pending import PendingTasks, RecentTaskFailures
 from manager.scheduling.scheduler.placement import build_spread_tree, spread_labels
 from manager.scheduling.scheduler.resources import claim_generic_resources
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, holds_resources, task_reservation
@@ -64,25 +64,21 @@ class Scheduler:
         self._cached_loads: tuple[list[NodeLoad], list[NodeLoad]] = ([], [])
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
-        before, after = change.before, change.after
+        if isinstance(change.object, Task):
+            return ("pending",) if self._track_task(change.object, *change.as_tasks()) else ()
         if isinstance(change.object, Node):
             self._usage.invalidate(change.object.id)
             return ("pending",) if _node_changed(change) else ()
-        if isinstance(change.object, VolumePlacement):
-            return ("pending",) if self._pending and _placement_changed(change) else ()
-        if not isinstance(change.object, Task):
-            return ()
-        assert isinstance(before, Task | None)
-        assert isinstance(after, Task | None)
-        self._pending.apply_change(before, after)
+        return ("pending",) if self._pending and _placement_changed(change) else ()
+
+    def _track_task(self, task: Task, before: Task | None, after: Task | None) -> bool:
+        """Update the caches, and return whether the task now needs a node or has freed resources."""
+        is_newly_pending = self._pending.apply_change(before, after)
         self._failures.apply_change(before, after)
         held, holding = before is not None and holds_resources(before), after is not None and holds_resources(after)
         if held != holding:
-            self._usage.task_changed(change.object)
-        pending = (
-            after is not None and awaits_scheduling(after) and not (before is not None and awaits_scheduling(before))
-        )
-        return ("pending",) if pending or (held and not holding) else ()
+            self._usage.task_changed(task)
+        return is_newly_pending or (held and not holding)
 
     def start(self, view: StoreView) -> Iterable[str]:
         self._usage.clear()

@@ -48,11 +48,10 @@ class CronLoop:
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         subject = change.object
-        if isinstance(subject, Service):
-            return (subject.id,) if change.after and has_run_history(subject) else ()
-        if isinstance(subject, Task) and subject.job_iteration is not None:
-            return (subject.service_id,) if task_lifecycle_changed(change) or subject.status.err else ()
-        return ()
+        if isinstance(subject, Task):
+            is_run = subject.job_iteration is not None
+            return (subject.service_id,) if is_run and (task_lifecycle_changed(change) or subject.status.err) else ()
+        return (subject.id,) if isinstance(subject, Service) and change.after and has_run_history(subject) else ()
 
     def start(self, view: StoreView) -> Iterable[str]:
         return [service.id for service in view.all(Service) if has_run_history(service)]

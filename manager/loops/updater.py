@@ -51,11 +51,10 @@ class RollingUpdateLoop(TaskCreatingLoop):
     kinds = (Service, Task)
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
-        if isinstance(change.object, Service):
-            return (change.object.id,)
-        if isinstance(change.object, Task) and change.object.service_id and _affects_rollout(change):
-            return (change.object.service_id,)
-        return ()
+        subject = change.object
+        if isinstance(subject, Task):
+            return (subject.service_id,) if subject.service_id and _affects_rollout(change) else ()
+        return (subject.id,)
 
     def start(self, view: StoreView) -> Iterable[str]:
         return [service.id for service in view.all(Service) if service.past_templates or _is_update_active(service)]
@@ -148,15 +147,15 @@ def _slots_due_for_update(
 
 
 def _affects_rollout(change: ObjectChange) -> bool:
-    before, after = change.before, change.after
-    if not isinstance(before, Task) or not isinstance(after, Task):
+    before, after = change.as_tasks()
+    if before is None or after is None or before.status.state is not after.status.state:
         return True
     return _relevant_task_fields(before) != _relevant_task_fields(after)
 
 
 def _relevant_task_fields(task: Task) -> tuple[object, ...]:
     status = task.status
-    return status.state, status.healthy, bool(status.err), task.desired_state, task.settled_at
+    return status.healthy, bool(status.err), task.desired_state, task.settled_at
 
 
 def _is_update_active(service: Service) -> bool:

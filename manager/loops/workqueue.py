@@ -54,7 +54,7 @@ class ReconcileQueue:
         for change in event.changes:
             topic: type | TaskEvent = type(change.object)
             if topic is Task:
-                topic = classify_task_change(change.before, change.after)  # type: ignore[arg-type]
+                topic = classify_task_change(change)
             for loop, queue in self._subscribers.get(topic, ()):
                 for key in loop.keys(change):
                     queue[key] = None

@@ -95,12 +95,23 @@ class ObjectChange(msgspec.Struct, frozen=True, gc=False):
     def __post_init__(self) -> None:
         force_setattr(self, "object", self.before if self.after is None else self.after)
 
+    def as_tasks(self) -> tuple[Task | None, Task | None]:
+        """Return `before` and `after`, for a caller that has checked that `object` is a task."""
+        return self.before, self.after  # type: ignore[return-value]
+
 
 class CommitEvent(msgspec.Struct, frozen=True, gc=False):
-    """Lists the changes made by one commit."""
+    """Lists the changes made by one commit.
+
+    `kinds` is set to the types of the changed objects, so that a watcher can skip thousands of task changes in one step.
+    """
 
     revision: int
     changes: tuple[ObjectChange, ...]
+    kinds: frozenset[type] = frozenset()
+
+    def __post_init__(self) -> None:
+        force_setattr(self, "kinds", frozenset({type(change.object) for change in self.changes}))
 
 
 class StoreView(Protocol):

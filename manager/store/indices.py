@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cache
 from operator import attrgetter
 from typing import Any
 
@@ -42,15 +43,21 @@ KeyExtractor = Callable[[Any], Iterable[str]]
 
 
 class StoreIndex(msgspec.Struct, frozen=True):
-    """Defines one index. `keys` is recomputed only if the value that `source` returns has changed."""
+    """Defines one index. `keys` is recomputed only if the value that `source` returns has changed.
+
+    Indices that depend on the same fields share their `source`, which is then evaluated once for all of them.
+    """
 
     source: Callable[[Any], Any]
     keys: KeyExtractor
     ignores_case: bool = False  # the keys are lowercase, and lookups are converted to match
 
 
+_shared_getter = cache(attrgetter)
+
+
 def _index_on(*fields: str, ignores_case: bool = False) -> Callable[[KeyExtractor], StoreIndex]:
-    return lambda keys: StoreIndex(attrgetter(*fields), keys, ignores_case)
+    return lambda keys: StoreIndex(_shared_getter(*fields), keys, ignores_case)
 
 
 TEMPLATE_KEY = "{{"
@@ -222,6 +229,8 @@ _REPOSITORY_INDEX = _index_on("repository")(lambda object: (object.repository,))
 _DIGEST_INDEX = _index_on("digest")(lambda object: (object.digest,))
 _CONTENT_INDEX = _index_on("content")(lambda object: (object.content,))
 _PENDING_DELETE_INDEX = _index_on("pending_delete")(_pending_delete_keys)
+# A task's status changes several times, while these fields change once at most.
+_index_on_task_definition = _index_on("service_id", "spec", "networks_attachments")
 _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
     Node: {
         "hostname": _index_on("description", ignores_case=True)(
@@ -272,16 +281,16 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
     Secret: {"pending_delete": _PENDING_DELETE_INDEX},
     Config: {"pending_delete": _PENDING_DELETE_INDEX},
     Task: {
-        "service": _index_on("service_id")(lambda task: _optional_key(task.service_id)),
+        "service": _index_on_task_definition(lambda task: _optional_key(task.service_id)),
         "node": _index_on("node_id")(lambda task: _optional_key(task.node_id)),
         "slot": _index_on("service_id", "slot", "node_id", "job_iteration")(_slot_keys),
         "state": _index_on("status.state")(lambda task: (task.status.state,)),
         "phase": StoreIndex(lambda task: (task.spec_version, task_phases(task)), task_phase_index_keys),
-        "network": _index_on("networks_attachments")(
+        "network": _index_on_task_definition(
             lambda task: [attachment.network_id for attachment in task.networks_attachments]
         ),
-        "secret": _index_on("spec")(lambda task: referenced_secret_ids(task.spec)),
-        "config": _index_on("spec")(lambda task: referenced_config_ids(task.spec)),
+        "secret": _index_on_task_definition(lambda task: referenced_secret_ids(task.spec)),
+        "config": _index_on_task_definition(lambda task: referenced_config_ids(task.spec)),
     },
     Network: {"pending_delete": _PENDING_DELETE_INDEX},
     RegistryTag: {

@@ -5,11 +5,11 @@ Every operation except `copy` takes constant time per object and key. manager/st
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Reversible
+from collections.abc import Callable, Iterable, Iterator, Mapping, Reversible
 from typing import Any
 
 from manager.store.base import KINDS, StoredObject
-from manager.store.indices import StoreIndex, indices_of, normalized_name
+from manager.store.indices import KeyExtractor, StoreIndex, indices_of, normalized_name
 
 Bucket = str | dict[str, None]  # a single ID (the common case), or IDs in insertion order
 Buckets = dict[str, Bucket]  # by key
@@ -22,7 +22,10 @@ class ObjectTable:
         self.objects: dict[str, Any] = {}
         self._buckets: dict[str, Buckets] = {name: {} for name in indices}
         self._case_insensitive = {name for name, index in indices.items() if index.ignores_case}
-        self._indices = [(index.source, index.keys, self._buckets[name]) for name, index in indices.items()]
+        self._indices = [(index.keys, self._buckets[name]) for name, index in indices.items()]
+        self._indices_by_source: dict[Callable[[Any], Any], list[tuple[KeyExtractor, Buckets]]] = {}
+        for name, index in indices.items():
+            self._indices_by_source.setdefault(index.source, []).append((index.keys, self._buckets[name]))
 
     def find(self, index: str, key: str) -> list[Any]:
         """Return the objects under `key`. Raises KeyError if this kind has no such index."""
@@ -61,29 +64,35 @@ class ObjectTable:
 
     def _add(self, object: Any) -> None:
         self.objects[object.id] = object
-        for _, keys, buckets in self._indices:
+        for keys, buckets in self._indices:
             for key in keys(object):
                 _add_to_bucket(buckets, key, object.id)
 
     def _remove(self, object: Any) -> None:
         del self.objects[object.id]
-        for _, keys, buckets in self._indices:
+        for keys, buckets in self._indices:
             for key in dict.fromkeys(keys(object)):
                 _remove_from_bucket(buckets, key, object.id)
 
     def _replace(self, before: Any, after: Any) -> None:
         id = after.id
         self.objects[id] = after
-        for source, keys, buckets in self._indices:
-            if source(before) == source(after):
-                continue
-            old, new = dict.fromkeys(keys(before)), dict.fromkeys(keys(after))
-            for key in old:
-                if key not in new:
-                    _remove_from_bucket(buckets, key, id)
-            for key in new:
-                if key not in old:
-                    _add_to_bucket(buckets, key, id)
+        for source, indices in self._indices_by_source.items():
+            if source(before) != source(after):
+                for keys, buckets in indices:
+                    _move_between_buckets(buckets, keys(before), keys(after), id)
+
+
+def _move_between_buckets(buckets: Buckets, old: Iterable[str], new: Iterable[str], id: str) -> None:
+    """Move the ID from the `old` keys to the `new` ones. It keeps its position under a key that is in both."""
+    if old == new:
+        return
+    stale = {*old}
+    for key in new:
+        stale.discard(key)
+        _add_to_bucket(buckets, key, id)
+    for key in stale:
+        _remove_from_bucket(buckets, key, id)
 
 
 def _bucket_ids(buckets: Buckets, key: str) -> Reversible[str]:

@@ -62,7 +62,9 @@ def apply_transaction(tables: ObjectTables, index: int, transaction: Transaction
 def _apply_edit(tables: ObjectTables, version: Version, at: datetime, edit: TransactionEdit) -> ObjectChange:
     table = tables[edit.kind]
     before = table.objects.get(edit.id)
-    _check_version(before, edit)
+    is_missing = before is None and edit.object is None  # a deletion requires an existing object
+    if is_missing or edit.version != (0 if before is None else before.version.index):
+        raise _version_conflict(before, edit)
     after = _stamp(edit.object, before, version, at) if edit.object is not None else None
     if after is not None and table.is_name_taken(after):
         raise _name_conflict(after)
@@ -70,13 +72,10 @@ def _apply_edit(tables: ObjectTables, version: Version, at: datetime, edit: Tran
     return ObjectChange(before, after)
 
 
-def _check_version(before: StoredObject | None, edit: TransactionEdit) -> None:
-    valid = before is not None or edit.object is not None  # a deletion requires an existing object
-    if valid and edit.version == (before.version.index if before is not None else 0):
-        return
+def _version_conflict(before: StoredObject | None, edit: TransactionEdit) -> VersionConflict:
     kind = kind_noun(edit.kind)
     state = "no longer exists" if before is None else f"is at version {before.version.index}"
-    raise VersionConflict(
+    return VersionConflict(
         f"update out of sequence: {kind} {edit.id} {state}, but the change is based on version {edit.version}: reload it and retry",
         (kind, edit.id),
     )

@@ -82,6 +82,8 @@ class PeerAuthorizer:
 
     async def abort_revoked_requests(self) -> None:
         async for event in self._store.watch():
+            if Node not in event.kinds:
+                continue
             changed = {change.object.id for change in event.changes if _may_revoke_access(change)}
             for entry in list(self._open_requests.values()):
                 if (

@@ -30,14 +30,18 @@ class PendingTasks:
         for task in tasks:
             self.apply_change(None, task)
 
-    def apply_change(self, before: Task | None, after: Task | None) -> None:
-        if before is not None and awaits_scheduling(before):
-            group = self._groups[_group_key(before)]
-            del group[before.id]
-            if not group:
-                del self._groups[_group_key(before)]
-        if after is not None and awaits_scheduling(after):
-            self._groups.setdefault(_group_key(after), {})[after.id] = None
+    def apply_change(self, before: Task | None, after: Task | None) -> bool:
+        """Return whether the task has started to wait for a node."""
+        was_waiting = False
+        if before is not None and (was_waiting := awaits_scheduling(before)):
+            key = _group_key(before)
+            del self._groups[key][before.id]
+            if not self._groups[key]:
+                del self._groups[key]
+        if after is None or not awaits_scheduling(after):
+            return False
+        self._groups.setdefault(_group_key(after), {})[after.id] = None
+        return not was_waiting
 
     def __bool__(self) -> bool:
         return bool(self._groups)

@@ -34,6 +34,7 @@ from common.model import (
 from common.model.shared import Mount, VolumeOptions
 from common.model.target import NODES_PREFIX
 from common.protocol.wire import Assignments, assignments_digest
+from manager.dispatcher import subscriptions
 from manager.dispatcher.node_assignments import ASSIGNMENT_KINDS, NodeAssignments
 from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.store.base import Change, DeleteObject, PutObject
@@ -385,3 +386,20 @@ async def test_running_task_is_sent_again_when_a_volume_command_changes(harness:
     worker.receive_update()
     (mount,) = worker.by_kind["tasks"]["t1"].spec.container_spec.mounts
     assert mount.volume_options.labels == {"shoal.before": "dump"}
+
+
+async def test_route_ports_are_computed_once_per_service_version(
+    harness: AssignmentsHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    versions: list[int] = []
+    monkeypatch.setattr(
+        subscriptions, "task_route_ports", lambda service, _: versions.append(service.version.index) or ()
+    )
+    await harness.commit(*(PutObject(make_web_task(number)) for number in range(1, 6)))
+    harness.worker()
+    assert len(versions) == 1
+    service = harness.store.view().get(Service, "web")
+    assert service is not None
+    await harness.store.commit([PutObject(service)])  # the view is now ahead of the subscription index
+    harness.worker()
+    assert len(versions) == len({*versions}) == 2
