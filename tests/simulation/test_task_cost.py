@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import ServiceMode, ServiceSpec, Task, TaskState, TaskStatus, Version
-from common.model.service import ReplicatedMode
+from common.model.service import Replicated
 from manager.loops import allocator
 from manager.loops.all import create_control_loops
 from manager.loops.base import TaskEvent, classify_task_change
@@ -32,7 +32,7 @@ def count_calls(monkeypatch: pytest.MonkeyPatch, calls: Counter[str], owner: obj
 def start_service(replicas: int) -> Simulation:
     cluster = Simulation()
     cluster.add_node("n1")
-    mode = ServiceMode(replicated=ReplicatedMode(replicas=replicas))
+    mode = ServiceMode(replicated=Replicated(replicas=replicas))
     cluster.create("web", ServiceSpec(name="web", mode=mode, task_template=template()))
     cluster.work()
     assert len(cluster.running("web")) == replicas
