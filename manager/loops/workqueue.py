@@ -85,7 +85,8 @@ class ReconcileQueue:
         for key in [*islice(queue, 1 if loop.serial else MAX_BATCH_KEYS)]:
             del queue[key]
             changes = self._reconcile_key(number, loop, view, key)
-            objects = {(type(change.object), change.object.id) for change in changes}
+            # A serial loop's batch has one key, so its many changes cannot overlap with those of another.
+            objects = set() if loop.serial else {(type(change.object), change.object.id) for change in changes}
             if not touched.isdisjoint(objects):
                 queue[key] = None
                 break
