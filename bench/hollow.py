@@ -42,7 +42,7 @@ from manager.store.store import open_store
 
 MANAGER = "manager"
 TASKS_PER_SERVICE = 1000
-WAIT_TIMEOUT = 600.0  # seconds
+WAIT_TIMEOUT = 1800.0  # seconds; enough for a million tasks on a slow machine
 IDLE_SECONDS = 5.0  # how long idle CPU use is sampled
 REPO = Path(__file__).resolve().parents[1]
 _TMPFS = "/dev/shm"  # a thousand real workers would each have their own disk
@@ -154,7 +154,10 @@ def _time_placement(client: ApiClient, tasks: int, started: Callable[[], int]) -
     for number, start in enumerate(range(0, tasks, TASKS_PER_SERVICE)):
         client.post("/services/create", _service_spec(f"hollow{number}", min(TASKS_PER_SERVICE, tasks - start)))
     poll_until(lambda: started() >= tasks, WAIT_TIMEOUT)
-    return poll_until(lambda: _count_running_tasks(client) >= tasks, WAIT_TIMEOUT) - started_at
+    finished_at = poll_until(lambda: _count_running_tasks(client) >= tasks, WAIT_TIMEOUT)
+    if started() > tasks:
+        print("hollow: nodes missed heartbeats and their tasks were replaced, so this run is invalid", file=sys.stderr)
+    return finished_at - started_at
 
 
 def _partition_nodes(nodes: int, processes: int) -> list[tuple[int, int]]:
