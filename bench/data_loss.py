@@ -1,7 +1,7 @@
 """Measures how many seconds of acknowledged writes a replicated volume loses, and for how long its service is down.
 
-Six services with default settings run on one worker, and their syncs are spread evenly over the sync interval. Each appends the time
-to its volume five times a second, and then to a log outside the lab, which stands for a client that receives an acknowledgment.
+Six services with default settings run on one worker, and their syncs start at different times. Each appends the time to its volume
+five times a second, and then to a log outside the lab, which stands for a client that receives an acknowledgment.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from tempfile import TemporaryDirectory
 
 from bench.figure import BenchResult
 from tests.harness.lab import ClusterLab, lab
-from worker.storage.replication.replicator import SYNC_INTERVAL
+from worker.storage.replication.schedule import SYNC_INTERVAL
 
 SERVICES = [f"db{number}" for number in range(6)]
 _PROGRAM = """
@@ -47,10 +47,8 @@ def measure(event: str) -> Iterator[BenchResult]:
             _deploy(testbed, shared, name, copies=0)
         _set_availability(testbed, "worker2", "active")
         for name in SERVICES:
-            next_start = time.monotonic() + SYNC_INTERVAL / len(SERVICES)
             _deploy(testbed, shared, name, copies=1)
-            time.sleep(max(next_start - time.monotonic(), 0))
-        time.sleep(SYNC_INTERVAL - SYNC_INTERVAL / len(SERVICES) / 2)
+        time.sleep(3 * SYNC_INTERVAL)  # past the initial syncs
         starts = {name: _count_starts(shared / name) for name in SERVICES}
         EVENTS[event](testbed)
         testbed.cluster.until(

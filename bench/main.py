@@ -41,6 +41,7 @@ BENCHMARKS = (
     "move",
     "recover",
     "data_loss",
+    "replication_lag",
     "pull",
     "serve",
     "fanout",

@@ -21,6 +21,7 @@ _PROGRAMS_BY_BENCHMARK = {
     "overlay": (*_LAB_PROGRAMS, "wg", "wireguard-go"),
     "web": (*_NODE_PROGRAMS, "haproxy", "ab", "curl"),
     "recover": (*_LAB_PROGRAMS, "restic", "rsync", "mkfs.ext4"),
+    "replication_lag": (*_LAB_PROGRAMS, "pgbench", "mkfs.ext4"),
     "cp": (*_NODE_PROGRAMS, "mkfs.ext4"),
     "hollow_release": ("git", "tar"),
 }

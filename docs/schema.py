@@ -216,6 +216,7 @@ def _backup() -> Schema:
 def _volume_extension() -> Schema:
     details = {
         "copies": ("The number of asynchronous replicas on other nodes.", _count(0, MAX_VOLUME_REPLICAS)),
+        "every": ("The interval between syncs to the replicas. At least 1s, and 5s by default.", _DURATION),
         "failover_after": ("How long the volume's node may be unreachable before failover. At least 15s.", _DURATION),
         "pause": ("Whether writing containers are frozen briefly to get a consistent copy. On by default.", _BOOLEAN),
         "pre_copy": ("A command that runs in each writing container before a copy or backup.", _STRINGS),

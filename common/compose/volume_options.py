@@ -31,6 +31,7 @@ def _backup(value: Any, where: str) -> str:
 
 _LABELS: dict[str, tuple[str, ValueParser]] = {  # key → (stored label, parser)
     "copies": (f"{LABEL_PREFIX}copies", as_str),
+    "every": (f"{LABEL_PREFIX}every", as_str),
     "failover_after": (f"{LABEL_PREFIX}after", as_str),
     "pause": (f"{LABEL_PREFIX}pause", _on_off),
     "pre_copy": (f"{LABEL_PREFIX}before", _command),

@@ -32,6 +32,7 @@ class VolumePlacementSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
     """Holds the settings declared by the services that mount the volume.
 
     - `copies`: the number of replicas on other nodes.
+    - `every`: nanoseconds between syncs, or 0 for the default.
     - `failover_after`: nanoseconds without contact with the primary.
     - `pause`: whether writing containers are frozen for the final pass of a replication.
     - `pre_copy`, `post_copy`: hooks that run before and after each sync and backup, each only in the tasks that declare it.
@@ -46,6 +47,7 @@ class VolumePlacementSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
     post_copy: RunsCode[list[str]] = msgspec.field(name="Behind", default_factory=list)
     reprovision: Plain[bool] = msgspec.field(name="Anew", default=False)
     backup: Plain[BackupSchedule | None] = None
+    every: Plain[int] = 0
 
 
 class VolumeState(Spec, frozen=True, kw_only=True):

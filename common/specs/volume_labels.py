@@ -1,7 +1,7 @@
 """Parses a volume's replication and backup settings from the labels of its mounts, which Docker's clients can set too.
 
     shoal.copies=2   shoal.failover_after=60s   shoal.pause=off   shoal.pre_copy=COMMAND   shoal.post_copy=COMMAND
-    shoal.reprovision=on   shoal.backup="offsite every=6h daily=7"   (common/notation/backups.py)
+    shoal.every=5s   shoal.reprovision=on   shoal.backup="offsite every=6h daily=7"   (common/notation/backups.py)
 
 The keys under a compose volume's `x-shoal` have the same names, except that `reprovision` is written as `empty: allowed` together
 with `failover_after`. Specs hold the labels under their old names (common/notation/renamed.py). These labels are not applied to the
@@ -24,6 +24,7 @@ LABEL_PREFIX = "shoal."
 SLOT_TEMPLATE = re.compile(r"\{\{\s*\.Task\.Slot\s*\}\}")  # in a volume's name
 MAX_VOLUME_REPLICAS = 7  # more replicas cost time without benefit
 MIN_FAILOVER_AFTER = 15 * 10**9  # nanoseconds; nodes need this long to fence the writer
+MIN_SYNC_INTERVAL = 10**9  # nanoseconds
 
 
 def volume_placement_labels(labels: Mapping[str, str]) -> dict[str, str]:
@@ -61,6 +62,12 @@ def _parse_failover_after(text: str) -> int:
     return duration
 
 
+def _parse_sync_interval(text: str) -> int:
+    if (duration := parse_duration(text)) < MIN_SYNC_INTERVAL:
+        raise ValueError(f"{text} is too short: the minimum is 1s")
+    return duration
+
+
 def _parse_on_off(text: str) -> bool:
     if text not in ("on", "off"):
         raise ValueError(f"must be on or off, not {text!r}")
@@ -69,6 +76,7 @@ def _parse_on_off(text: str) -> bool:
 
 _PARSERS: dict[str, Callable[[str], Any]] = {
     "copies": _parse_replica_count,
+    "every": _parse_sync_interval,
     "failover_after": _parse_failover_after,
     "pause": _parse_on_off,
     "pre_copy": shlex.split,

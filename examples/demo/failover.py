@@ -97,7 +97,7 @@ class FailoverDemo:
         written_at = datetime.now(UTC)
         print_heading("4/6  Wait until the entries are replicated")
         explain(
-            "Replication is asynchronous: Shoal copies the volume about once a minute, and a failover loses "
+            "Replication is asynchronous: Shoal copies the volume every few seconds, and a failover loses "
             "the writes made since the last copy. If the node failed now, these entries could be lost."
         )
 

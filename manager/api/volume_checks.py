@@ -71,7 +71,8 @@ def _describe_shortfall(view: StoreView, placement: VolumePlacement) -> str:
     if current < copies and not is_in_initial_sync:
         return f"{current or 'none'} of {copies} replicas"
     lag = replication_lag(view, placement)
-    if lag is None or lag <= (MAX_DUMP_LAG if placement.spec.pre_copy else MAX_REPLICATION_LAG):
+    allowed_lag = MAX_DUMP_LAG if placement.spec.pre_copy else MAX_REPLICATION_LAG
+    if lag is None or lag <= allowed_lag + timedelta(seconds=placement.spec.every // 10**9):
         return ""
     return (
         f"no replica newer than {lag // timedelta(minutes=1)} minutes, so a failover would lose the writes since then"

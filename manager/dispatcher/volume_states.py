@@ -1,4 +1,4 @@
-"""Writes the volume states that nodes report to the store. They are batched, because every replica reports about once a minute."""
+"""Writes the volume states that nodes report to the store. They are batched, because the replicas of busy volumes report together."""
 
 from __future__ import annotations
 

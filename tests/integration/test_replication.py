@@ -30,7 +30,7 @@ from worker.membership.membership import NodeMembership
 from worker.peers.client import PeerClient
 from worker.peers.server import PeerServer
 from worker.storage.backups.from_replica import ReplicaBackupClient, ReplicaBackupServer
-from worker.storage.replication import delivery, replica_store, replicator, slots, steps
+from worker.storage.replication import delivery, replica_store, replicator, schedule, slots, steps
 from worker.storage.replication.manifest import BLOCK_SIZE
 from worker.storage.replication.replicator import VolumeReplicator
 from worker.storage.replication.steps import SEGMENT_SIZE
@@ -88,7 +88,12 @@ class ReplicationTestbed:
     def set_placement(self, name: str, node_id: str, *replicas: str, **fields: Any) -> None:
         """Announce a volume's placement to all nodes, as the managers do."""
         addresses = {node.id: node.server.address for node in self.nodes.values()}
-        spec = VolumePlacementSpec(name=name, copies=len(replicas), pre_copy=fields.pop("pre_copy", []))
+        spec = VolumePlacementSpec(
+            name=name,
+            copies=len(replicas),
+            pre_copy=fields.pop("pre_copy", []),
+            every=fields.pop("every", 3600 * 10**9),
+        )
         previous = self.placements.get(name)
         epoch = previous.epoch + (previous.primary != node_id) if previous else 1
         self.placements[name] = VolumePlacement(
@@ -211,6 +216,32 @@ async def test_returning_primary_does_not_send_data_from_old_epoch(testbed: Repl
     assert (node_b.volumes.replicas_dir / "data/data/file").read_bytes() == b"new"
 
 
+async def test_idle_volume_is_not_synced_until_it_changes(
+    testbed: ReplicationTestbed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node_a, node_b = await testbed.add_node("a"), await testbed.add_node("b")
+    file = Path((await node_a.volumes.create("data")).mountpoint) / "file"
+    file.write_bytes(b"old")
+    testbed.set_placement("data", "a", "b")
+    await eventually(lambda: node_b.replicator.volume_states()["data"].epoch == 1)
+    checks: list[bool] = []
+    is_still_idle = node_a.replicator._is_still_idle
+
+    async def record_check(name: str) -> bool:
+        checks.append(await is_still_idle(name))
+        return checks[-1]
+
+    monkeypatch.setattr(node_a.replicator, "_is_still_idle", record_check)
+    monkeypatch.setattr(schedule, "SLOW_SYNC_INTERVAL", 3600)
+    testbed.set_placement("data", "a", "b", every=10**7)  # replaces the interval of an hour
+    await eventually(lambda: node_a.replicator._schedules["data"].idle_until > time.monotonic() + 600)
+    checks.clear()
+    await eventually(lambda: len(checks) >= 3)
+    assert all(checks)
+    file.write_bytes(b"new")
+    await eventually(lambda: (node_b.volumes.replicas_dir / "data/data/file").read_bytes() == b"new")
+
+
 async def test_move_ignores_quiesce_cooldown(testbed: ReplicationTestbed) -> None:
     node_a, node_b = await testbed.add_node("a"), await testbed.add_node("b")
     await node_a.volumes.create("data")
@@ -219,7 +250,7 @@ async def test_move_ignores_quiesce_cooldown(testbed: ReplicationTestbed) -> Non
     await eventually(lambda: node_b.replicator.volume_states()["data"].epoch == 1)
     node_c = await testbed.add_node("c")
     async with node_a.replicator._locks["data"]:
-        node_a.replicator._cooldown_until["data"] = time.monotonic() + 3600
+        node_a.replicator._schedules["data"].cooldown_until = time.monotonic() + 3600
     testbed.set_placement("data", "a", "b", move_target="c")
     await eventually(lambda: node_c.replicator.volume_states()["data"].epoch == 1)
 

@@ -95,7 +95,7 @@ def replica_has_data(host: Host) -> bool:
 @pytest.mark.usefixtures("shop")
 def test_a_service_goes_on_from_a_copy_when_its_node_is_lost(cluster_lab: ClusterLab) -> None:
     first = primary_host(cluster_lab)
-    # The first snapshot may predate the task's write. In that case the next one, a minute later, includes it.
+    # The first snapshot may predate the task's write. In that case the next one includes it.
     cluster_lab.cluster.until(
         lambda: any(map(replica_has_data, map(cluster_lab.host, replica_nodes(cluster_lab)))),
         "a replica has the data",

@@ -7,6 +7,7 @@ being moved is handed over once no container uses it. Replication itself is in w
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 
 import structlog
@@ -14,9 +15,10 @@ from msgspec.structs import replace
 
 from common.aio.keyed_tasks import KeyedTasks
 from common.aio.supervise import describe_failure
+from common.aio.timeouts import wait_event
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import Unavailable
-from common.model import NodeDescription, Task, TaskState, VolumePlacement, VolumeState
+from common.model import EPOCH, NodeDescription, Task, TaskState, VolumePlacement, VolumeState
 from common.model.shared import Mount
 from common.protocol import wire
 from common.specs.volume_labels import SLOT_TEMPLATE, volume_placement_labels
@@ -28,6 +30,9 @@ from worker.storage.replication.replicator import VolumeReplicator
 from worker.volumes.local import LocalVolumeStore
 
 REPORT_BATCH_DELAY = 0.2  # seconds
+PROGRESS_REPORT_INTERVAL = (
+    10.0  # seconds; below the shortest failover timeout, so that a failover knows each replica's age
+)
 HANDOVER_POLL_INTERVAL = 0.05  # seconds; short, because the service is down during a handover
 HANDOVER_RETRY_DELAY = 0.5  # seconds, after an error
 
@@ -135,19 +140,29 @@ class TaskVolumes:
         return replace(node, volume_copies=self._replicator.roles.inventory.report())
 
     async def stream_volume_states(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:
-        """Send the state of all volumes, and then each change."""
+        """Send the state of all volumes, and then each change.
+
+        Every report costs a Raft write, and a busy volume's snapshot time and size change with each sync. Such changes wait for the next
+        multiple of PROGRESS_REPORT_INTERVAL on the wall clock, so that a manager commits those of all its nodes together.
+        """
         await self._replicator.ensure_ready(())
         sent: dict[str, tuple[VolumeState, bool]] = {}
+        progress_due: float | None = None  # monotonic; set while changes are held back
         while True:
             self._replicator.changed.clear()
             current = {name: (state, name in self._placements) for name, state in self.collect_volume_states().items()}
             removed = {name: VolumeState() for name in sent.keys() - current.keys()}
             changed = {name: state for name, (state, placed) in current.items() if sent.get(name) != (state, placed)}
-            if changed or removed or not sent:
+            is_due = progress_due is not None and time.monotonic() >= progress_due
+            if not sent or _without_progress(sent) != _without_progress(current) or (changed and is_due):
                 await send(wire.VolumeStates(states={**removed, **changed}))
-            sent = current
-            await self._replicator.changed.wait()
-            await asyncio.sleep(REPORT_BATCH_DELAY)
+                sent, progress_due = current, None
+            elif not changed:
+                progress_due = None
+            elif progress_due is None:
+                progress_due = time.monotonic() + -time.time() % PROGRESS_REPORT_INTERVAL
+            if await wait_event(progress_due and progress_due - time.monotonic(), self._replicator.changed):
+                await asyncio.sleep(REPORT_BATCH_DELAY)
 
     def collect_volume_states(self) -> Mapping[str, VolumeState]:
         backups = self._get_backup_states()
@@ -257,3 +272,11 @@ def _pinned_volumes(task: Task) -> set[str]:
 
 def _has_placement_labels(mount: Mount) -> bool:
     return bool(mount.volume_options and volume_placement_labels(mount.volume_options.labels))
+
+
+def _without_progress(states: Mapping[str, tuple[VolumeState, bool]]) -> dict[str, object]:
+    """Reduce each snapshot time and size to whether there is one, which leaves the parts of the states that managers act on."""
+    return {
+        name: (replace(state, taken_at=EPOCH, size=0), state.taken_at != EPOCH, state.size > 0, placed)
+        for name, (state, placed) in states.items()
+    }

@@ -24,7 +24,8 @@ from worker.agent.task_volumes import TaskVolumes
 from worker.agent.volume_removal import VolumeRemover
 from worker.host.events import EventBus
 from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaSyncCommit
-from worker.storage.replication.replicator import SYNC_INTERVAL, VolumeReplicator
+from worker.storage.replication.replicator import VolumeReplicator
+from worker.storage.replication.schedule import SLOW_SYNC_INTERVAL
 from worker.storage.replication.sync import VolumeSyncResult
 from worker.volumes.base import labels_for_replica
 from worker.volumes.local import LocalVolumeStore
@@ -43,7 +44,9 @@ class DirectReplicator(VolumeReplicator):
         for id in self._sync_destinations(placement):
             last = last_syncs.get((id, placement.epoch))
             is_due = (
-                last is None or id == placement.move_target or (self.clock() - last).total_seconds() >= SYNC_INTERVAL
+                last is None
+                or id == placement.move_target
+                or (self.clock() - last).total_seconds() >= SLOW_SYNC_INTERVAL
             )
             if is_due and await self.roles.prepare_for_sync(placement):
                 result = await self._sync_replicas(placement, [id])

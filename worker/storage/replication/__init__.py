@@ -1,6 +1,6 @@
 """Replicates volumes asynchronously from their primary node to replica nodes.
 
-Managers choose each volume's primary and replicas, and increment its epoch whenever the primary changes. About once a minute, the
+Managers choose each volume's primary and replicas, and increment its epoch whenever the primary changes. Every few seconds, the
 primary runs a sync, which brings the replicas up to a new snapshot:
 
 1. A child process scans the volume while containers keep running. It compares block fingerprints with the manifest of each

@@ -2,7 +2,9 @@
 
 Responses are JSON lines: {"ok": …} or {"error": code, "message": …}. A scan job runs one pass per line of standard input, so that
 no process has to start while containers are frozen. Each pass reports {"part": n} for every completed segment, {"free": null}
-once it no longer needs the volume, and {"seen": …} with its result.
+once it no longer needs the volume, {"seen": …} with its result, and {"ok": null, "cpu": seconds}. An empty line ends the scan.
+
+After a job has succeeded, the process reads the next one from standard input.
 """
 
 from __future__ import annotations
@@ -11,7 +13,9 @@ import json
 import os
 import signal
 import sys
+import time
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -34,7 +38,7 @@ _BACKGROUND_NICENESS, _URGENT_NICENESS = (
 )
 
 
-def _scan_volume(job: Job) -> None:
+def _scan_volume(job: Job, resources: ExitStack) -> None:
     """Scan `folder` once for each request on standard input.
 
     `known` is the volume's previous manifest, `others` are the replicas' manifests, and `room` is an empty scratch directory. `key` is
@@ -44,18 +48,15 @@ def _scan_volume(job: Job) -> None:
     A request gives the path of the `new` manifest. During an `urgent` request, writers stay frozen until "free" is reported, so the
     pass does not wait for earlier segments to be sent.
     """
-    root_fd, segments_dir, clones_dir = (
-        _open_directory(job["folder"]),
-        Path(job["room"], "parts"),
-        Path(job["room"], "clones"),
-    )
+    root_fd = _open_directory(job["folder"], resources)
+    segments_dir, clones_dir = Path(job["room"], "parts"), Path(job["room"], "clones")
     segments_dir.mkdir()
     clones_dir.mkdir()
     spool = ReplicationSegmentWriter(segments_dir, lambda number: _respond({"part": number}))
     known, others = job["known"] and Path(job["known"]), [Path(other) for other in job["others"]]
     can_reflink = supports_reflink(clones_dir)
-    for line in sys.stdin:
-        command = json.loads(line)
+    while line := sys.stdin.readline().strip():
+        command, cpu_before = json.loads(line), time.process_time()
         new, urgent = Path(command["new"]), command["urgent"]
         os.setpriority(os.PRIO_PROCESS, 0, _URGENT_NICENESS if urgent or job["awaited"] else _BACKGROUND_NICENESS)
         source: VolumeScanSource = (
@@ -71,13 +72,13 @@ def _scan_volume(job: Job) -> None:
             _respond({"free": None})
         _respond({"seen": result._asdict() | {"parts": spool.segment_count}})
         scanner.close()
-        _respond({"ok": None})
+        _respond({"ok": None, "cpu": time.process_time() - cpu_before})
         known, others = new, [new]
 
 
-def _apply_passes(job: Job) -> None:
+def _apply_passes(job: Job, resources: ExitStack) -> None:
     """Apply the segments in directory `parts` to `folder`. `passes` lists each pass's last segment; an interrupted pass is replayed."""
-    root_fd, parts = _open_directory(job["folder"]), Path(job["parts"])
+    root_fd, parts = _open_directory(job["folder"], resources), Path(job["parts"])
     progress = parts / PROGRESS_FILE
     done = int(progress.read_text()) if progress.exists() else 0
     for last in job["passes"]:
@@ -90,18 +91,30 @@ def _apply_passes(job: Job) -> None:
     _respond({"ok": None})
 
 
-def _apply_segment(job: Job) -> None:
+def _apply_segment(job: Job, resources: ExitStack) -> None:
     """Apply the single segment `part` to `folder`, a replica that is still in its initial sync."""
-    with ReplicationStepApplier(_open_directory(job["folder"])) as applier:
+    with ReplicationStepApplier(_open_directory(job["folder"], resources)) as applier:
         applier.apply([Path(job["part"])])
     _respond({"ok": None})
 
 
-_JOBS: dict[str, Callable[[Job], None]] = {"survey": _scan_volume, "apply": _apply_passes, "take": _apply_segment}
+_JOBS: dict[str, Callable[[Job, ExitStack], None]] = {
+    "survey": _scan_volume,
+    "apply": _apply_passes,
+    "take": _apply_segment,
+}
 
 
-def _open_directory(path: str) -> int:
-    return os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+def _run_job(job: Job) -> None:
+    with ExitStack() as resources:
+        resources.callback(os.setpriority, os.PRIO_PROCESS, 0, os.getpriority(os.PRIO_PROCESS, 0))
+        _JOBS[job["do"]](job, resources)
+
+
+def _open_directory(path: str, resources: ExitStack) -> int:
+    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+    resources.callback(os.close, fd)
+    return fd
 
 
 def _respond(response: Job) -> None:
@@ -116,7 +129,9 @@ def main() -> int:
         return 1  # the daemon died before die_with_parent took effect
     os.umask(0)
     try:
-        _JOBS[job["do"]](job)
+        _run_job(job)
+        while line := sys.stdin.readline():
+            _run_job(json.loads(line))
     except BrokenPipeError:
         return 1
     except (ShoalError, OSError) as error:

@@ -28,7 +28,7 @@ from worker.images.diff import disk_usage
 from worker.images.layout import remove_tree, translate_disk_full
 from worker.images.p2p.partial_blob import run_in_thread_shielded
 from worker.runtime.syscalls import syncfs
-from worker.storage.replication.child_client import run_replication_child_job, start_volume_scanner
+from worker.storage.replication.child_client import ReplicationHelperPool
 from worker.storage.replication.steps import require_free_space
 from worker.volumes.epoch_record import TRANSITION_DIR
 
@@ -58,7 +58,13 @@ class ReplicaSyncCommit(msgspec.Struct, frozen=True, kw_only=True):
 class VolumeReplicaStore:
     """Manages the replicas on disk. `find_seed` returns a directory with older data that can seed a volume's replica, if any."""
 
-    def __init__(self, directory: Path, find_seed: Callable[[str], Path | None] = lambda name: None) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        helpers: ReplicationHelperPool,
+        find_seed: Callable[[str], Path | None] = lambda name: None,
+    ) -> None:
+        self._helpers = helpers
         self._directory = directory
         self._find_seed_data = find_seed
         self._replicas: dict[str, ReplicaMetadata | None] = {}
@@ -135,7 +141,7 @@ class VolumeReplicaStore:
         scratch, manifest = path / "room", path / "list"
         await remove_tree(scratch)
         scratch.mkdir()
-        async with start_volume_scanner(
+        async with self._helpers.start_scanner(
             path / _DATA_DIR, None, (), scratch, key, lambda segment: None, ignore_timestamps=True
         ) as scanner:
             await scanner.start_pass(manifest)
@@ -188,7 +194,7 @@ class VolumeReplicaStore:
             require_free_space(path, size)
             await _receive_file(segment, size, chunks)
         if self.get(name) is None:
-            await run_replication_child_job("take", folder=str(path / _DATA_DIR), part=str(segment))
+            await self._helpers.run_job({"do": "take", "folder": str(path / _DATA_DIR), "part": str(segment)})
             segment.unlink()
 
     async def commit(self, name: str, run: str, commit: ReplicaSyncCommit) -> None:
@@ -214,11 +220,9 @@ class VolumeReplicaStore:
     async def _apply_sync(self, name: str, sync_dir: Path) -> None:
         commit = msgspec.json.decode((sync_dir / _COMMIT_FILE).read_bytes(), type=ReplicaSyncCommit)
         if self.get(name) != commit.metadata:
-            await run_replication_child_job(
-                "apply",
-                folder=str(self._ensure_replica_dir(name) / _DATA_DIR),
-                parts=str(sync_dir),
-                passes=commit.passes,
+            data = self._ensure_replica_dir(name) / _DATA_DIR
+            await self._helpers.run_job(
+                {"do": "apply", "folder": str(data), "parts": str(sync_dir), "passes": commit.passes}
             )
             self._save_metadata(name, commit.metadata)
         await remove_tree(sync_dir)

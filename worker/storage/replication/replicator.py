@@ -1,12 +1,13 @@
 """Reconciles this node's volumes and replicas with the placements that managers assign, and reports their state.
 
-As a volume's primary, the node syncs its replicas about once a minute. When it becomes the primary, it promotes its replica. When
-it stops being the primary, it demotes or sets aside its data as soon as no container uses it.
+As a volume's primary, the node syncs its replicas periodically (schedule.py). When it becomes the primary, it promotes its replica.
+When it stops being the primary, it demotes or sets aside its data as soon as no container uses it.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import time
 from collections import defaultdict
@@ -29,22 +30,20 @@ from worker.host.locks import KeyedLocks
 from worker.images.diff import disk_usage
 from worker.peers.client import PeerClient
 from worker.peers.server import PeerRoute
+from worker.storage.replication.change_check import compute_tree_signature
+from worker.storage.replication.child_client import ReplicationHelperPool
 from worker.storage.replication.delivery import VolumeReplicaClient, describe_errors
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.receiver import VolumeReplicaReceiver, require_volume_primary
 from worker.storage.replication.replica_readers import VolumeReplicaReaders
 from worker.storage.replication.replica_store import ReplicaMetadata, VolumeReplicaStore
 from worker.storage.replication.roles import VolumeRoles
+from worker.storage.replication.schedule import VolumeSyncSchedule, sync_interval
 from worker.storage.replication.slots import hold_slot
 from worker.storage.replication.sync import VolumeSync, VolumeSyncResult
 from worker.volumes.epoch_record import VolumeHandover
 from worker.volumes.local import LocalVolumeStore
 
-SYNC_INTERVAL = 60.0  # seconds
-# the next sync waits this multiple of the freeze time, so writers are frozen at most 1% of the time
-_FREEZE_COOLDOWN_FACTOR = 100
-_HOOK_COOLDOWN_FACTOR = 20  # the same, for time spent in hooks
-_SYNC_SPACING_FACTOR = 5  # syncs start at least this multiple of their duration apart
 _SIZE_POLL_INTERVAL = 600.0  # seconds
 _RETRY_DELAY = 10.0  # seconds
 _ADOPTION_TIMEOUT = 60.0  # seconds for which a task waits for the managers to confirm its volume's data
@@ -81,7 +80,8 @@ class VolumeReplicator:
         self._peers = peers
         self._node_id = node_id
         self._wait_for_lease = wait_for_lease
-        self._replica_store = VolumeReplicaStore(volumes.replicas_dir, self._find_seed_data)
+        self._helpers = ReplicationHelperPool()
+        self._replica_store = VolumeReplicaStore(volumes.replicas_dir, self._helpers, self._find_seed_data)
         self.replica_readers = VolumeReplicaReaders(self._replica_store)
         self._loaded = asyncio.Event()
         self._placements: Mapping[str, VolumePlacement] = {}  # by volume name
@@ -90,7 +90,7 @@ class VolumeReplicator:
         self._placements_changed: RecurringEvent[None] = RecurringEvent()
         self._sync_wakeups: dict[str, asyncio.Event] = {}  # wake each volume's sync loop
         self._last_syncs: dict[str, VolumeSyncResult] = {}
-        self._cooldown_until: dict[str, float] = {}  # earliest next sync, to limit freezes and hooks
+        self._schedules = defaultdict[str, VolumeSyncSchedule](VolumeSyncSchedule)
         self._frozen_seconds = defaultdict[str, float](float)  # total by volume
         self._sizes: dict[str, int] = {}
         self._errors: dict[str, str] = {}
@@ -261,6 +261,7 @@ class VolumeReplicator:
             self._volumes.get(name),
             self._volumes.ensure_identity(name).lineage,
             self._quiescer,
+            self._helpers,
             placement,
             nodes,
             lambda: self._tasks,
@@ -270,12 +271,15 @@ class VolumeReplicator:
         # a move must not queue behind other volumes
         slot = nullcontext() if blocks_services else hold_slot(self._sync_slots, placement.spec)
         async with self._locks[name], slot, peers.keep_open():
+            schedule, started = self._schedules[name], time.monotonic()
             try:
                 result = await sync.run()
+            except BaseException:
+                schedule.record_failure(placement.spec, started, time.monotonic(), sync.cost)
+                raise
             finally:
-                self._frozen_seconds[name] += sync.frozen_seconds
-                cooldown = max(sync.frozen_seconds * _FREEZE_COOLDOWN_FACTOR, sync.hook_seconds * _HOOK_COOLDOWN_FACTOR)
-                self._cooldown_until[name] = time.monotonic() + cooldown
+                self._frozen_seconds[name] += sync.cost.frozen_seconds
+            schedule.record_success(placement.spec, started, time.monotonic(), sync.cost, is_idle=result.is_idle)
         self._last_syncs[name], self._sizes[name] = result, result.size
         return result
 
@@ -327,6 +331,7 @@ class VolumeReplicator:
         """
         await self.load()
         async with asyncio.TaskGroup() as group:
+            group.create_task(run_with_restarts("replication helpers", self._helpers.run), name="replication helpers")
             group.create_task(run_with_restarts("volume sizes", self._poll_sizes), name="volume sizes")
             await run_with_restarts("volume replication", self._run_volume_tasks)
 
@@ -357,31 +362,50 @@ class VolumeReplicator:
         await run_with_restarts(f"replicate volume {name}", lambda: self._run_sync_loop(name))
 
     async def _run_sync_loop(self, name: str) -> None:
-        """Sync the volume periodically.
-
-        A new replica is synced as soon as the freeze budget allows. The destination of a move is synced immediately.
-        """
         wakeup = self._sync_wakeups[name] = asyncio.Event()
         await self._wait_for_lease()
         while True:
             wakeup.clear()
-            placement, started, delay = self._placements.get(name), time.monotonic(), SYNC_INTERVAL
-            moving = placement.move_target if placement else ""
+            placement = self._placements.get(name)
             node_ids = [id for id in self._sync_destinations(placement) if id != self._pinned_replicas.get(name)]
-            if placement and node_ids and not await self.roles.prepare_for_sync(placement):
-                delay = _RETRY_DELAY
-            elif placement and node_ids:
-                self._record_error(name, error := await self._try_sync(placement, node_ids))
-                delay = _RETRY_DELAY if error and moving else delay  # a move is waiting
-            due = started + max(delay, _SYNC_SPACING_FACTOR * (time.monotonic() - started))
-            while (remaining := max(due, self._cooldown_until.get(name, 0.0)) - time.monotonic()) > 0:
+            if placement and node_ids and await self.roles.prepare_for_sync(placement):
+                self._record_error(name, await self._try_sync(placement, node_ids))
+                await self._wait_until_sync_is_due(placement, node_ids, wakeup)
+            else:
+                await wait_event(_RETRY_DELAY, wakeup)
+
+    async def _wait_until_sync_is_due(
+        self, synced: VolumePlacement, node_ids: Sequence[str], wakeup: asyncio.Event
+    ) -> None:
+        """Wait after a sync of `synced` to `node_ids`.
+
+        A new replica is synced as soon as the cooldown allows. The destination of a move is synced immediately.
+        """
+        name = synced.spec.name
+        schedule = self._schedules[name]
+        while placement := self._placements.get(name):
+            wakeup.clear()
+            if placement.move_target not in ("", synced.move_target):
+                schedule.cooldown_until = -math.inf  # a move is waiting, and the tasks stop soon anyway
+                return
+            if has_new_replica := bool({*self._sync_destinations(placement)} - {*node_ids}):
+                due = schedule.cooldown_until
+            else:
+                due = schedule.next_start(placement.spec, _RETRY_DELAY if placement.move_target else math.inf)
+            if (remaining := due - time.monotonic()) > 0:
                 await wait_event(remaining, wakeup)
-                wakeup.clear()
-                placement = self._placements.get(name)
-                if {*self._sync_destinations(placement)} - {*node_ids}:
-                    due = 0.0
-                if placement and placement.move_target and placement.move_target != moving:
-                    due = self._cooldown_until[name] = 0.0  # a move is waiting, and the tasks stop soon anyway
+            elif has_new_replica or not await self._is_still_idle(name):
+                return
+            else:
+                await wait_event(min(sync_interval(placement.spec), schedule.idle_until - time.monotonic()), wakeup)
+
+    async def _is_still_idle(self, name: str) -> bool:
+        """Return whether a sync can be skipped, which spares an idle volume all requests, disk writes and state reports."""
+        if time.monotonic() >= self._schedules[name].idle_until or not self._volume_exists(name):
+            return False
+        if (signature := self._last_syncs[name].signature) is None:
+            return True  # the tree is too large to check without a scan
+        return signature == await asyncio.to_thread(compute_tree_signature, Path(self._volumes.get(name).mountpoint))
 
     async def _try_sync(self, placement: VolumePlacement, node_ids: Sequence[str]) -> str:
         """Sync the replicas. Return an error message, or "" if all of them were updated."""

@@ -28,9 +28,9 @@ from worker.images.layout import remove_tree
 from worker.storage.replication.change_check import DirectoryTreeSignature, compute_tree_signature
 from worker.storage.replication.child_client import (
     SEGMENTS_DIR,
+    ReplicationHelperPool,
     VolumeScannerProcess,
     VolumeScanPassResult,
-    start_volume_scanner,
 )
 from worker.storage.replication.delivery import (
     TRANSFER_ERRORS,
@@ -42,11 +42,14 @@ from worker.storage.replication.delivery import (
 from worker.storage.replication.manifest import FINGERPRINT_KEY_SIZE, read_file_manifest_header
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaSyncCommit
+from worker.storage.replication.schedule import VolumeSyncCost
 from worker.volumes.base import VolumeInfo, labels_for_replica
 
 MANIFESTS_DIR, SPOOL_DIR = "lists", "spool"
 _UNRELIABLE_MTIME_FILESYSTEMS = ("tmpfs", "ramfs")  # mmap writes never update timestamps on these
 _SHORT_PASS_DURATION = 1.0  # seconds; a pass this short is followed by the final pass
+# So is a pass that used this little CPU. It was slow only because the node is busy, and another would reread the same files.
+_SHORT_PASS_CPU_SECONDS = 0.3
 _CONVERGENCE_RATIO = 0.7  # live passes continue only while each takes less than this share of the previous one
 _MAX_LIVE_PASSES = 4
 # give up if a live pass takes more than this multiple of the freeze limit, because a frozen pass would exceed the limit
@@ -54,12 +57,16 @@ _MAX_FROZEN_SPEEDUP = 2
 
 
 class VolumeSyncResult(NamedTuple):
-    """Describes a finished sync. `size` is in bytes, `failed` is keyed by node ID, and `signature` is from the start of the sync."""
+    """Describes a finished sync. `size` is in bytes, `failed` is keyed by node ID, and `signature` is from the start of the sync.
+
+    `is_idle` means that all replicas already had the current data.
+    """
 
     taken_at: datetime
     size: int
     failed: Mapping[str, Exception]
     signature: DirectoryTreeSignature | None
+    is_idle: bool = False
 
 
 class VolumeSync:
@@ -72,6 +79,7 @@ class VolumeSync:
         info: VolumeInfo,
         lineage: str,
         quiescer: VolumeQuiescer,
+        helpers: ReplicationHelperPool,
         placement: VolumePlacement,
         nodes: Sequence[VolumeReplicaClient],
         get_tasks: Callable[[], Mapping[str, Task]],
@@ -82,6 +90,7 @@ class VolumeSync:
         self._previous_result = previous_result
         self._blocks_services = blocks_services
         self._quiescer = quiescer
+        self._helpers = helpers
         self._name = placement.spec.name
         self._spec = placement.spec
         self._lineage = lineage
@@ -94,8 +103,7 @@ class VolumeSync:
         self._snapshot_ids: dict[str, str] = {}  # by node ID
         self._failed: dict[str, Exception] = {}
         self._pass_boundaries: list[int] = []
-        self.frozen_seconds = 0.0  # counted even if the sync fails
-        self.hook_seconds = 0.0  # time spent in pre-copy hooks
+        self.cost = VolumeSyncCost()
 
     async def run(self) -> VolumeSyncResult:
         """Sync the replicas. Raises ShoalError or OSError if none of them was updated."""
@@ -124,13 +132,13 @@ class VolumeSync:
         if previous and {*bases.values()} == {previous} and self._is_unchanged(signature, since):
             assert self._previous_result is not None
             await self._commit([*bases], self._build_metadata(previous.name, now, self._previous_result.size))
-            return self._previous_result._replace(taken_at=now, failed=self._failed)
+            return self._previous_result._replace(taken_at=now, failed=self._failed, is_idle=not self._failed)
         sync_id = random_hex_id()[:16]
         uploader = ReplicaSegmentUploader(sync_id, self._spool_dir / SEGMENTS_DIR, [*bases])
         ignore_timestamps = await asyncio.to_thread(filesystem_type, self._data_dir) in _UNRELIABLE_MTIME_FILESYSTEMS
         others = [*dict.fromkeys(bases.values())]
         async with (
-            start_volume_scanner(
+            self._helpers.start_scanner(
                 self._data_dir,
                 previous,
                 others,
@@ -148,7 +156,8 @@ class VolumeSync:
         await self._commit(
             [node for node in bases if node.id not in self._failed], self._build_metadata(sync_id, taken, result.size)
         )
-        return VolumeSyncResult(taken, result.size, self._failed, signature)
+        is_idle = not result.parts and not self._failed
+        return VolumeSyncResult(taken, result.size, self._failed, signature, is_idle)
 
     def _is_unchanged(self, signature: DirectoryTreeSignature | None, since: int) -> bool:
         """Return whether the scan can be skipped. It cannot if there is a pre-copy hook, because the hook may write to the volume."""
@@ -186,13 +195,14 @@ class VolumeSync:
         previous = float("inf")
         while (
             _SHORT_PASS_DURATION < result.seconds < previous * _CONVERGENCE_RATIO
+            and result.cpu_seconds > _SHORT_PASS_CPU_SECONDS
             and len(self._pass_boundaries) < _MAX_LIVE_PASSES
         ):
             previous = result.seconds
             _, result = await self._run_live_pass(scanner)
         started = time.monotonic()
         async with self._quiescer.copy_hooks(self._spec, self._get_tasks()):
-            self.hook_seconds = time.monotonic() - started
+            self.cost.hook_seconds = time.monotonic() - started
             return await (self._run_frozen_pass(scanner, result) if self._spec.pause else self._run_live_pass(scanner))
 
     async def _run_frozen_pass(
@@ -208,7 +218,7 @@ class VolumeSync:
             try:
                 await scanner.start_pass(self._next_manifest_path, urgent=True)
             finally:
-                self.frozen_seconds = time.monotonic() - started if writers else 0.0
+                self.cost.frozen_seconds = time.monotonic() - started if writers else 0.0
         return taken_at, await self._finish_pass(scanner)
 
     async def _run_live_pass(self, scanner: VolumeScannerProcess) -> tuple[datetime, VolumeScanPassResult]:
@@ -219,6 +229,7 @@ class VolumeSync:
     async def _finish_pass(self, scanner: VolumeScannerProcess) -> VolumeScanPassResult:
         result = await scanner.finish_pass()
         self._pass_boundaries.append(result.parts)
+        self.cost.cpu_seconds = (self.cost.cpu_seconds or 0.0) + result.cpu_seconds
         return result
 
     @property

@@ -132,6 +132,6 @@ def test_manual_lists_exactly_the_known_keys() -> None:
     own |= {("services.NAME.deploy", "autoscale")}
     own |= {
         ("volumes.NAME.x-shoal", key)
-        for key in ("backup", "copies", "empty", "failover_after", "pause", "post_copy", "pre_copy")
+        for key in ("backup", "copies", "empty", "every", "failover_after", "pause", "post_copy", "pre_copy")
     }
     assert read_manual_table().keys() == {(section_as_documented(place), key) for place, key in CASES} | own

@@ -173,7 +173,7 @@ ROUTE_LABELS = {  # field → (label, value), for one field with each kind of po
     "users": ("shoal.web.basic_auth_users", VALUES["users"][0]),
     "login": ("shoal.web.forward_auth", MASKED_VALUES[Mask.URL_QUERY]),
 }
-VOLUME_LABEL_VALUES = {"copies": "1", "failover_after": "90s", "pause": "off", "reprovision": "on"}
+VOLUME_LABEL_VALUES = {"copies": "1", "every": "9s", "failover_after": "90s", "pause": "off", "reprovision": "on"}
 # Fields that validation rejects for every role: a change that sets the field, and part of the error in lowercase.
 UNSUPPORTED_CASES: dict[str, tuple[Json, str]] = {
     "task_template.runtime": ({"TaskTemplate": {"Runtime": "other"}}, "unknown runtime"),

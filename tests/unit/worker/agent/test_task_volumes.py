@@ -191,6 +191,33 @@ async def test_volume_states_are_sent_in_full_and_then_incrementally(harness: Vo
     ]
 
 
+async def test_sync_progress_is_held_back_until_it_is_due(
+    harness: VolumeHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sent: list[Message] = []
+
+    async def send(message: Message) -> None:
+        sent.append(message)
+
+    async def set_state(state: VolumeState) -> None:
+        harness.replicator.states = {"data": state}
+        harness.replicator.changed.set()
+        await eventually(lambda: not harness.replicator.changed.is_set())
+
+    first, second, third = (VolumeState(epoch=1, taken_at=datetime(2026, 5, day, tzinfo=UTC)) for day in (1, 2, 3))
+    failed = replace(second, error="disk full")
+    monkeypatch.setattr(task_volumes, "REPORT_BATCH_DELAY", 0)
+    monkeypatch.setattr(task_volumes, "PROGRESS_REPORT_INTERVAL", 1e12)
+    harness.replicator.states = {"data": first}
+    async with background_tasks(harness.task_volumes.stream_volume_states(send)):
+        for state in (first, second, failed, second):
+            await set_state(state)
+        monkeypatch.setattr(task_volumes, "PROGRESS_REPORT_INTERVAL", 0.01)
+        await set_state(third)
+        await eventually(lambda: len(sent) == 4)
+    assert sent == [VolumeStates(states={"data": state}) for state in (first, failed, second, third)]
+
+
 async def test_volume_states_include_backup_status(harness: VolumeHarness) -> None:
     sent: list[Message] = []
 

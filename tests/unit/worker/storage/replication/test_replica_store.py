@@ -11,6 +11,7 @@ import pytest
 from common.errors import Conflict, NoSpace, ShoalError, Unavailable
 from tests.unit.worker.storage.replication.replica_pair import ReplicaPair, describe_tree
 from worker.storage.replication import replica_store, steps
+from worker.storage.replication.child_client import ReplicationHelperPool
 from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaSyncCommit, VolumeReplicaStore
 
 OLD, NEW = (
@@ -70,15 +71,15 @@ def replace_file_with_directory(pair: ReplicaPair) -> Callable[[], None]:
 async def test_committed_run_is_applied_after_a_crash(
     pair: ReplicaPair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, inject_crash: Callable[..., Any]
 ) -> None:
-    store = VolumeReplicaStore(tmp_path / "copies")
+    store = VolumeReplicaStore(tmp_path / "copies", ReplicationHelperPool())
     await send_snapshot(store, pair.scan_passes(), OLD)
     assert (describe_tree(store.data_dir("data")), store.get("data")) == (describe_tree(pair.source), OLD)
     with monkeypatch.context() as patch:
-        patch.setattr(replica_store, "run_replication_child_job", inject_crash(replica_store.run_replication_child_job))
+        patch.setattr(ReplicationHelperPool, "run_job", inject_crash(ReplicationHelperPool.run_job))
         with pytest.raises(SimulatedCrash):
             await send_snapshot(store, pair.scan_passes(replace_file_with_directory(pair)), NEW)
 
-    reloaded = VolumeReplicaStore(tmp_path / "copies")
+    reloaded = VolumeReplicaStore(tmp_path / "copies", ReplicationHelperPool())
     await reloaded.load()
     assert await reloaded.recover("data") == NEW
     assert describe_tree(reloaded.data_dir("data")) == describe_tree(pair.source)
@@ -86,7 +87,7 @@ async def test_committed_run_is_applied_after_a_crash(
 
 
 async def test_incomplete_run_leaves_replica_unchanged(pair: ReplicaPair, tmp_path: Path) -> None:
-    store = VolumeReplicaStore(tmp_path / "copies")
+    store = VolumeReplicaStore(tmp_path / "copies", ReplicationHelperPool())
     await send_snapshot(store, pair.scan_passes(), OLD)
     original = describe_tree(store.data_dir("data"))
     (segment,) = pair.scan_passes(replace_file_with_directory(pair))[1]
@@ -104,7 +105,7 @@ async def test_incomplete_run_leaves_replica_unchanged(pair: ReplicaPair, tmp_pa
 async def test_full_disk_leaves_replica_unchanged(
     pair: ReplicaPair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    store = VolumeReplicaStore(tmp_path / "copies")
+    store = VolumeReplicaStore(tmp_path / "copies", ReplicationHelperPool())
     await send_snapshot(store, pair.scan_passes(), OLD)
     original, passes = describe_tree(store.data_dir("data")), pair.scan_passes(replace_file_with_directory(pair))
     monkeypatch.setattr(
@@ -117,7 +118,7 @@ async def test_full_disk_leaves_replica_unchanged(
 
 
 async def test_initial_replica_is_valid_only_after_commit(pair: ReplicaPair, tmp_path: Path) -> None:
-    store = VolumeReplicaStore(tmp_path / "copies")
+    store = VolumeReplicaStore(tmp_path / "copies", ReplicationHelperPool())
     (segment,) = pair.scan_passes()[0]
     await store.prepare_for_sync("data")
     await store.add_segment("data", "old", 1, segment.stat().st_size, stream_file(segment))
@@ -131,12 +132,12 @@ async def test_initial_replica_is_valid_only_after_commit(pair: ReplicaPair, tmp
 
 async def test_run_cannot_continue_after_replica_is_dropped(pair: ReplicaPair, tmp_path: Path) -> None:
     """The run's steps are relative to a state that no longer exists, or they never reached the disk."""
-    store = VolumeReplicaStore(tmp_path / "copies")
+    store = VolumeReplicaStore(tmp_path / "copies", ReplicationHelperPool())
     await send_snapshot(store, pair.scan_passes(), OLD)
     (segment,) = pair.scan_passes(replace_file_with_directory(pair))[1]
     await store.prepare_for_sync("data")
     await store.add_segment("data", "new", 1, segment.stat().st_size, stream_file(segment))
-    reloaded = VolumeReplicaStore(tmp_path / "copies")  # simulates a reboot
+    reloaded = VolumeReplicaStore(tmp_path / "copies", ReplicationHelperPool())  # simulates a reboot
     await reloaded.load()
     for instance in (store, reloaded):
         await instance.delete("data")
@@ -148,7 +149,7 @@ async def test_run_cannot_continue_after_replica_is_dropped(pair: ReplicaPair, t
 
 
 async def test_corrupt_run_does_not_block_the_next_run_from_the_primary(pair: ReplicaPair, tmp_path: Path) -> None:
-    store = VolumeReplicaStore(tmp_path / "copies")
+    store = VolumeReplicaStore(tmp_path / "copies", ReplicationHelperPool())
     await send_snapshot(store, pair.scan_passes(), OLD)
     (segment,) = pair.scan_passes(replace_file_with_directory(pair))[1]
     segment.write_bytes(segment.read_bytes()[:-1])
@@ -165,10 +166,10 @@ async def test_replica_with_unreadable_metadata_is_reported_and_rebuilt(
     pair: ReplicaPair, tmp_path: Path, corrupt: Callable[[Path], object]
 ) -> None:
     passes = pair.scan_passes()
-    await send_snapshot(VolumeReplicaStore(tmp_path / "copies"), passes, OLD)
+    await send_snapshot(VolumeReplicaStore(tmp_path / "copies", ReplicationHelperPool()), passes, OLD)
     shutil.copytree(tmp_path / "copies" / "data", tmp_path / "copies" / "other")
     corrupt(tmp_path / "copies" / "data" / "copy.json")
-    store = VolumeReplicaStore(tmp_path / "copies")
+    store = VolumeReplicaStore(tmp_path / "copies", ReplicationHelperPool())
     await store.load()
     assert (store.get_all(), [*store.load_errors]) == ({"data": None, "other": OLD}, ["data"])
     await send_snapshot(store, [], NEW)
@@ -176,7 +177,7 @@ async def test_replica_with_unreadable_metadata_is_reported_and_rebuilt(
 
 
 async def test_replica_with_unreadable_commit_record_is_rebuilt(pair: ReplicaPair, tmp_path: Path) -> None:
-    store = VolumeReplicaStore(tmp_path / "copies")
+    store = VolumeReplicaStore(tmp_path / "copies", ReplicationHelperPool())
     await send_snapshot(store, pair.scan_passes(), OLD)
     (sync_dir := tmp_path / "copies" / "data" / "run-new").mkdir()
     (sync_dir / "commit.json").write_text("{")

@@ -1,0 +1,67 @@
+"""Tests how the interval and the cost of syncs determine when the next one starts."""
+
+import pytest
+
+from common.model import VolumePlacementSpec
+from common.specs.volume_labels import parse_placement_spec
+from worker.storage.replication.schedule import VolumeSyncCost, VolumeSyncSchedule
+
+DEFAULT, WITH_HOOK = VolumePlacementSpec(), VolumePlacementSpec(pre_copy=["dump"])
+
+
+def every(interval: str) -> VolumePlacementSpec:
+    return parse_placement_spec("data", {"shoal.every": interval})
+
+
+def intervals_after(spec: VolumePlacementSpec, costs: list[VolumeSyncCost | None]) -> list[float]:
+    """Run each sync when it is due, and return the interval that follows it. None stands for a failure."""
+    schedule, now, intervals = VolumeSyncSchedule(), 0.0, []
+    for cost in costs:
+        if cost is None:
+            schedule.record_failure(spec, now, now + 0.5, VolumeSyncCost())
+        else:
+            schedule.record_success(spec, now, now + 0.5, cost, is_idle=False)
+        intervals.append(schedule.next_start(spec) - now)
+        now += intervals[-1]
+    return intervals
+
+
+@pytest.mark.parametrize(
+    ("spec", "cost", "interval"),
+    [
+        (DEFAULT, VolumeSyncCost(frozen_seconds=0.05, cpu_seconds=0.1), 5),
+        (DEFAULT, VolumeSyncCost(frozen_seconds=2), 100),
+        (DEFAULT, VolumeSyncCost(cpu_seconds=1), 20),
+        (DEFAULT, VolumeSyncCost(cpu_seconds=30), 60),
+        (WITH_HOOK, VolumeSyncCost(hook_seconds=0.1), 60),
+        (WITH_HOOK, VolumeSyncCost(hook_seconds=10), 200),
+        (every("2s"), VolumeSyncCost(frozen_seconds=0.1, cpu_seconds=0.4), 2),
+        (every("2s"), VolumeSyncCost(frozen_seconds=2), 20),
+        (every("1h"), VolumeSyncCost(), 3600),
+    ],
+)
+def test_interval_grows_with_the_cost(spec: VolumePlacementSpec, cost: VolumeSyncCost, interval: float) -> None:
+    assert intervals_after(spec, [cost] * 10)[-1] == pytest.approx(interval)
+
+
+def test_one_slow_freeze_does_not_delay_the_next_sync() -> None:
+    quick, slow = VolumeSyncCost(frozen_seconds=0.05), VolumeSyncCost(frozen_seconds=0.3)
+    assert intervals_after(DEFAULT, [quick, slow, quick]) == [5, 5, 5]
+
+
+def test_failures_back_off_until_a_sync_succeeds() -> None:
+    assert intervals_after(DEFAULT, [*[None] * 6, VolumeSyncCost()]) == [5, 10, 20, 40, 60, 60, 5]
+
+
+@pytest.mark.parametrize(("cpu_seconds", "idle_until"), [(None, 60), (0.1, 20), (5, 60)])
+def test_idle_volume_is_rescanned_according_to_its_cost(cpu_seconds: float | None, idle_until: float) -> None:
+    schedule = VolumeSyncSchedule()
+    schedule.record_success(DEFAULT, 0, 1, VolumeSyncCost(cpu_seconds=cpu_seconds), is_idle=True)
+    assert schedule.idle_until == pytest.approx(idle_until)
+    schedule.record_success(WITH_HOOK, 0, 1, VolumeSyncCost(cpu_seconds=cpu_seconds), is_idle=True)
+    assert schedule.idle_until < 0
+
+
+def test_interval_below_a_second_is_rejected() -> None:
+    with pytest.raises(ValueError, match=r"shoal\.every: 500ms is too short"):
+        every("500ms")

@@ -1,0 +1,80 @@
+"""Decides when a volume's next sync starts. It has no clock: all times are seconds, and callers pass monotonic timestamps.
+
+Syncs run at the volume's interval for as long as they are cheap. Each one is charged for its freeze, its hooks and its CPU time, and
+an expensive volume is synced less often.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+from common.model import VolumePlacementSpec
+
+SYNC_INTERVAL = 5.0  # the default
+SLOW_SYNC_INTERVAL = 60.0  # the default with hooks, and the longest interval of an idle, failing or CPU-bound volume
+_BURST_ALLOWANCE = 15.0  # cooldown that cheap syncs can save up, so that one slow freeze does not increase the lag
+_SPACING_FACTOR = 2  # syncs start at least this multiple of their duration apart
+
+# The cooldown is a multiple of each cost: a factor of 50 limits that cost to 2% of the time.
+_FREEZE_FACTOR = 50
+_FREEZE_FACTOR_WITH_EXPLICIT_INTERVAL = 10
+_HOOK_FACTOR = 20
+_CPU_FACTOR = 20
+_IDLE_CPU_FACTOR = 200
+
+
+@dataclass
+class VolumeSyncCost:
+    """Accumulates what a sync costs, even if it fails. `cpu_seconds` is the scanner's, and is None if no scan has finished."""
+
+    frozen_seconds: float = 0.0
+    hook_seconds: float = 0.0
+    cpu_seconds: float | None = None
+
+
+def sync_interval(spec: VolumePlacementSpec) -> float:
+    return spec.every / 10**9 or (SLOW_SYNC_INTERVAL if spec.pre_copy or spec.post_copy else SYNC_INTERVAL)
+
+
+class VolumeSyncSchedule:
+    """Tracks one volume's syncs.
+
+    No periodic sync starts before `cooldown_until`. Before `idle_until`, one starts only if the volume is seen to have changed.
+    """
+
+    def __init__(self) -> None:
+        self.cooldown_until = self.idle_until = -math.inf
+        self._started = self._duration = 0.0
+        self._backoff = 0.0
+
+    def record_success(
+        self, spec: VolumePlacementSpec, started: float, finished: float, cost: VolumeSyncCost, *, is_idle: bool
+    ) -> None:
+        """Record a sync that updated at least one replica. `is_idle` means that all replicas already had the current data."""
+        self._charge(spec, started, finished, cost)
+        self._backoff = 0.0
+        if is_idle and not spec.pre_copy:  # the hook is what changes such a volume
+            # A sync without a scan relied on timestamps alone, so checking them again is as good as another sync.
+            delay = math.inf if cost.cpu_seconds is None else cost.cpu_seconds * _IDLE_CPU_FACTOR
+            self.idle_until = started + min(delay, SLOW_SYNC_INTERVAL)
+
+    def record_failure(self, spec: VolumePlacementSpec, started: float, finished: float, cost: VolumeSyncCost) -> None:
+        self._charge(spec, started, finished, cost)
+        self._backoff = min(max(2 * self._backoff, SYNC_INTERVAL), SLOW_SYNC_INTERVAL)
+
+    def _charge(self, spec: VolumePlacementSpec, started: float, finished: float, cost: VolumeSyncCost) -> None:
+        if spec.every:
+            cooldown = cost.frozen_seconds * _FREEZE_FACTOR_WITH_EXPLICIT_INTERVAL
+        else:
+            cpu_cooldown = min((cost.cpu_seconds or 0.0) * _CPU_FACTOR, SLOW_SYNC_INTERVAL)
+            cooldown = max(cost.frozen_seconds * _FREEZE_FACTOR, cpu_cooldown)
+        cooldown = max(cooldown, cost.hook_seconds * _HOOK_FACTOR)
+        self.cooldown_until = max(self.cooldown_until, started - _BURST_ALLOWANCE) + cooldown
+        self._started, self._duration, self.idle_until = started, finished - started, -math.inf
+
+    def next_start(self, spec: VolumePlacementSpec, max_interval: float = math.inf) -> float:
+        """Return when the next periodic sync is due. `max_interval` overrides a longer interval, but not the cooldown."""
+        interval = max(sync_interval(spec), self._backoff)
+        delay = max(min(interval, max_interval), _SPACING_FACTOR * self._duration)
+        return max(self._started + delay, self.cooldown_until)
