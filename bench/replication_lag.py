@@ -105,7 +105,10 @@ class DatabasePair:
             f"{name} accepts connections",
             timeout=120,
         )
-        subprocess.run(self._client_command("pgbench", name, "-iq", f"-s{SCALE}"), check=True)
+        filled = subprocess.run(
+            self._client_command("pgbench", name, "-iq", f"-s{SCALE}"), capture_output=True, text=True, check=False
+        )
+        assert not filled.returncode, filled.stderr
         subprocess.run(self._client_command("psql", name, "-qXc", "CHECKPOINT"), check=True)
 
     def _client_command(self, program: str, name: str, *arguments: str) -> list[str]:

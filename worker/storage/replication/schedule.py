@@ -75,6 +75,8 @@ class VolumeSyncSchedule:
 
     def next_start(self, spec: VolumePlacementSpec, max_interval: float = math.inf) -> float:
         """Return when the next periodic sync is due. `max_interval` overrides a longer interval, but not the cooldown."""
-        interval = max(sync_interval(spec), self._backoff)
+        interval = sync_interval(spec)
+        if self._backoff:  # a failure must not double a long interval
+            interval = min(max(interval, self._backoff), SLOW_SYNC_INTERVAL)
         delay = max(min(interval, max_interval), _SPACING_FACTOR * self._duration)
         return max(self._started + delay, self.cooldown_until)

@@ -51,6 +51,7 @@ def test_one_slow_freeze_does_not_delay_the_next_sync() -> None:
 
 def test_failures_back_off_until_a_sync_succeeds() -> None:
     assert intervals_after(DEFAULT, [*[None] * 6, VolumeSyncCost()]) == [5, 10, 20, 40, 60, 60, 5]
+    assert intervals_after(every("1h"), [None, VolumeSyncCost()]) == [60, 3600]
 
 
 @pytest.mark.parametrize(("cpu_seconds", "idle_until"), [(None, 60), (0.1, 20), (5, 60)])
