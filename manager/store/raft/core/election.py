@@ -13,15 +13,30 @@ def tick_election_timer(state: RaftState) -> None:
         campaign(state)
 
 
+def on_leader_contact(state: RaftState) -> None:
+    """Restart the election timer, with a timeout that is staggered by rank.
+
+    Random timeouts would make one failover take twice as long as another, and sometimes split the vote. They are used only while
+    there is no leader. The first follower waits 1.3 leases, the median of the earlier of two random timeouts: a shorter wait would
+    replace a leader that is merely busy more often.
+    """
+    state.elapsed = 0
+    state.election_timeout = state.settings.election * (13 + 2 * _succession_rank(state)) // 10
+
+
+def _succession_rank(state: RaftState) -> int:
+    """Return how many voters campaign before this one if the leader is lost."""
+    return sum(voter < state.id for voter in state.config.voters if voter != state.leader)
+
+
 def on_peer_disconnect(state: RaftState, peer: str) -> None:
     """Expire a disconnected leader's lease and schedule an early election, staggered by rank to avoid split votes.
 
     A new message from the leader resets the timer.
     """
     if state.role is RaftRole.FOLLOWER and state.leader == peer and state.id in state.config.voters:
-        rank = sorted(state.config.voters - {peer}).index(state.id)
         state.elapsed = state.settings.election
-        state.election_timeout = state.settings.election + 1 + 3 * rank
+        state.election_timeout = state.settings.election + 1 + 3 * _succession_rank(state)
 
 
 def campaign(state: RaftState) -> None:
@@ -52,6 +67,9 @@ def on_pre_vote(state: RaftState, message: PreVote) -> None:
     # A rejection carries this member's term, so that a stale sender can catch up.
     term = message.term if granted else state.term
     state.send(VoteReply(state.id, message.sender, term, granted, pre=True))
+    if granted and state.role is RaftRole.PRE_CANDIDATE and message.sender < state.id:
+        # The two pre-votes crossed. If both members continued, each would vote for itself and wait for another timeout.
+        state.become_follower(state.term, "")
 
 
 def on_vote(state: RaftState, message: Vote) -> None:

@@ -106,7 +106,7 @@ def _accept_leader(state: RaftState, leader: str) -> None:
     if state.role is not RaftRole.FOLLOWER:
         state.become_follower(state.term, leader)
     state.leader = leader
-    state.elapsed = 0
+    election.on_leader_contact(state)
 
 
 def on_append(state: RaftState, message: Append) -> None:

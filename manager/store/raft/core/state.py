@@ -96,7 +96,7 @@ class RaftState:
         self.config = persisted.snapshot.config
         self.elapsed = 0  # ticks since leader contact; on the leader, since the last quorum check
         self.since_heartbeat = 0
-        self.election_timeout = 0  # randomized, in ticks
+        self.election_timeout = 0  # in ticks; staggered while there is a leader, otherwise random
         self.votes: dict[str, bool] = {}
         self.progress: dict[str, FollowerProgress] = {}
         self.transferee = ""
