@@ -199,6 +199,9 @@ def _global_section(plan: ProxyConfigPlan) -> str:
   ssl-default-bind-ciphers {_CIPHERS}"""
 
 
+# A node that loses power closes no connections. The connect timeout detects that for new connections, and keepalive probes do for
+# requests in progress: a slow task's kernel still acknowledges them. A request that is sent afterward on a pooled connection is
+# detected by neither. `tcp-ut` would cover it, but Linux also applies it to an upload that a healthy task is not reading yet.
 _DEFAULTS = """defaults
   mode http
   option abortonclose
@@ -206,9 +209,12 @@ _DEFAULTS = """defaults
   option redispatch 1
   option clitcpka
   option srvtcpka
+  srvtcpka-idle 5s
+  srvtcpka-intvl 2s
+  srvtcpka-cnt 5
   retries 3
   retry-on conn-failure empty-response
-  timeout connect 3s
+  timeout connect 2500ms
   timeout client 5m
   timeout http-request 30s
   timeout http-keep-alive 1m

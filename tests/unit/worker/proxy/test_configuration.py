@@ -135,4 +135,5 @@ _KNOWN_KEYWORDS = {
     *("ssl-default-bind-options", "ssl-default-bind-ciphers", "acl", "http-request", "http-response", "http-after-response"),
     *("http-error", "use_backend", "default_backend", "stick-table", "server", "cookie", "dynamic-cookie-key"),
     *("tcp-request", "http-reuse", "no", "use-server", "tune.http.maxhdr", ".if", ".endif"),
+    *("srvtcpka-idle", "srvtcpka-intvl", "srvtcpka-cnt"),
 }  # fmt: skip
