@@ -104,7 +104,7 @@ def time_leader_kill(testbed: ClusterLab) -> float:
 
 
 def count_elections_under_load(testbed: ClusterLab, etcd: LabEtcd) -> BenchResult:
-    """Count the terms that begin while busy loops on the managers' hosts compete with them for the CPUs."""
+    """Count the terms that start while busy loops on the managers' hosts compete with them for the CPUs."""
     first = testbed.managers[0]
     ours, theirs = _raft_term(first), etcd.term(first)
     hosts = random.choices(testbed.managers, k=BUSY_LOOPS_PER_CPU * (os.cpu_count() or 1))
