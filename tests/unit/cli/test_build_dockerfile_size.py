@@ -15,7 +15,7 @@ SOURCES = [("-", ""), (".", "-"), ("http://127.0.0.1/Dockerfile", "")]
 
 def read_context(location: str, dockerfile: str, data: bytes, monkeypatch: pytest.MonkeyPatch) -> bytes:
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(data)))
-    monkeypatch.setattr(context, "_download", lambda _: io.BytesIO(data))
+    monkeypatch.setattr(context, "_download", lambda *_: io.BytesIO(data))
     with ExitStack() as stack:
         return b"".join(context.open_build_context(location, dockerfile, stack).body)
 

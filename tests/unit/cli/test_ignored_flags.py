@@ -23,6 +23,7 @@ def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setenv("SHOAL_CONFIG", str(tmp_path))
     monkeypatch.chdir(tmp_path)
     Path("empty").touch()
+    Path("compose.yaml").write_text("services: {web: {image: busybox}}")
     with fake_daemon(tmp_path, responses) as fake:
         monkeypatch.setenv("DOCKER_HOST", fake.url)
         yield

@@ -197,7 +197,7 @@ async def viewer_responses(manager: Api) -> list[str]:
     lists = [path for path in paths if "{" not in path and VIEW in ROUTE_POLICY.get(f"GET {path}", ())]
     texts = []
     for path in (*lists, "/services/shop_web"):
-        async with manager.client.get(path, headers=forwarded_headers(VERA)) as response:
+        async with manager.client.get(path, params={"stdout": "1"}, headers=forwarded_headers(VERA)) as response:
             assert response.status == 200, path
             texts.append((await response.content.readline()).decode())  # the watch stream does not end
     return texts
