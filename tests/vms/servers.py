@@ -13,6 +13,7 @@ from tests.harness.servers import Laptop, Servers
 from tests.vms.installed import SystemdVm, ensure_vm_image
 
 GUEST_PYTHON_VERSION = "3.13"
+_PATH = "PATH=/usr/local/bin:/usr/sbin:/usr/bin"  # `cluster create` links the executables into /usr/local/bin
 _MAKE_BARE_SCRIPT = """
 rm -r /opt/shoal /opt/wheels
 hostname "$1"
@@ -37,7 +38,7 @@ class ServerVm(SystemdVm):
         return self._lab.rack.command(*super().qemu_command(), *tap, *device)
 
     def command(self, *command: str) -> list[str]:
-        return self._lab.rack.command(*super().command(*command))
+        return self._lab.rack.command(*super().command("env", _PATH, *command))
 
 
 @contextmanager
