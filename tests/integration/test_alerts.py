@@ -166,6 +166,12 @@ CASES = {
         {M1_IS_LEADER: constant(1), SESSION: just_changed(1, 0)},
     ),
     "ShoalDiskNearlyFull": Case("Shoal's data disk on m1 has only 5% free", NODE, disk(50), disk(150)),
+    "ShoalDiskPressure": Case(
+        "Node m1 is under disk pressure and takes no new tasks",
+        NODE,
+        {metric("shoal_worker_disk_pressure"): constant(1)},
+        {metric("shoal_worker_disk_pressure"): "0x59 1"},
+    ),
     "ShoalCertificateEnds": Case(
         'Certificate "node" on m1 expires in 20d 0h 0m 0s',
         NODE | {"certificate": "node"},
