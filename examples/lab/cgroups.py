@@ -88,6 +88,11 @@ class LabCgroup:
         for folder in _walk_bottom_up(top):
             Cgroup(str(folder.relative_to(mount))).thaw()
 
+    def thaw_and_check_empty(self) -> bool:
+        """Return whether all killed processes have exited. It thaws each time, because a daemon can pause a container as it dies."""
+        self.thaw_all()
+        return not self.pids()
+
     def remove(self) -> None:
         """Remove the cgroup and its descendants once their processes have exited."""
         wait_for_condition(self.cgroup.try_remove, f"cgroup {self.path} is empty and can be removed", timeout=10)

@@ -200,9 +200,8 @@ class Host:
         if process is not None:
             self.lab.rack.disconnect_host(self.address)  # first, or the kernel would close each connection cleanly
             process.send_signal(signal.SIGKILL)
-            self.group.thaw_all()
             wait_for_condition(
-                lambda: not process.is_alive() and not self.group.pids(),
+                lambda: self.group.thaw_and_check_empty() and not process.is_alive(),
                 f"all processes of {self.name} have exited",
                 timeout=10,
             )

@@ -67,11 +67,11 @@ class Lab:
     def down(self) -> None:
         """Stop all processes and remove everything that the lab created. Idempotent, and safe after crashes."""
         self.rack.kill()
-        for host in self.hosts:
-            host.group.thaw_all()
         whole = LabCgroup(self.folder.group)
         wait_for_condition(
-            lambda: self.rack.process is None and not whole.pids(), "all processes of the lab have exited", timeout=20
+            lambda: whole.thaw_and_check_empty() and self.rack.process is None,
+            "all processes of the lab have exited",
+            timeout=20,
         )
         whole.remove()
         for host in self.hosts:
