@@ -32,9 +32,8 @@ from worker.runtime.rotation import log_paths_newest_first
 
 MAX_ARCHIVED_LOGS = 20_000  # every search reads all descriptions
 MIN_TRIM_INTERVAL, MAX_TRIM_INTERVAL = 60.0, 3600.0  # seconds
-DISK_PRESSURE_SHARE = (
-    0.1  # of the size budget remains under disk pressure, because logs may explain what filled the disk
-)
+# This share of the size budget remains under disk pressure, because the logs may explain what filled the disk.
+DISK_PRESSURE_SHARE = 0.1
 _DESCRIPTION_FILE, _LOG_FILE = "task.json", "log"
 _BLOCK_SIZE = 4096  # bytes that a directory or a small file occupies
 
