@@ -75,6 +75,10 @@ def service_stack_name(service: Service) -> str:
     return str((service["Spec"].get("Labels") or {}).get(STACK_LABEL, ""))
 
 
+def has_tty(service: Service) -> bool:
+    return bool((service["Spec"]["TaskTemplate"].get("ContainerSpec") or {}).get("TTY"))
+
+
 def compose_service_name(service: Service) -> str:
     """Return the service's name in its compose file."""
     return str(service["Spec"]["Name"]).removeprefix(f"{service_stack_name(service)}_")

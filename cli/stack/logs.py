@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path
-from cli.names.services import Service, compose_service_name
+from cli.names.services import Service, compose_service_name, has_tty
 from cli.service.health import ServiceHealth
 from cli.show.logs import SWARM_DETAIL_PREFIX, LogPrefixer, stream_logs
 from cli.show.style import COLOR_PALETTE, colorize, should_use_color
@@ -70,7 +70,7 @@ class StackLogs:
             _print_status(f"log stream interrupted: {error.message}")
 
     def _stream_service_logs(self, service: Service, prefixer: LogPrefixer, follow: bool) -> None:
-        tty = bool((service["Spec"]["TaskTemplate"].get("ContainerSpec") or {}).get("TTY"))
+        tty = has_tty(service)
         query = {"follow": follow, "stdout": True, "stderr": True, "details": True, "since": f"{self._since:.3f}"}
         try:
             stream_logs(

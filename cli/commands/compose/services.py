@@ -6,9 +6,10 @@ import os
 from typing import Any
 
 from cli.api.errors import CliError
-from cli.commands.stack.logs import is_search, log_options, print_service_logs
+from cli.commands.stack.logs import is_search, print_service_logs
 from cli.flags import grammar
 from cli.flags.grammar import command
+from cli.flags.logs import log_options
 from cli.flags.shared import names_argument, stop_timeout_option
 from cli.names.actions import restart_services_in_order, start_services_and_wait, stop_services_in_order
 from cli.names.services import ServiceOrStackMatch

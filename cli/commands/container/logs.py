@@ -6,14 +6,16 @@ from cli.api.errors import ApiError, CliError, StackNotDeployed
 from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
+from cli.flags.logs import log_options
 from cli.flags.shared import names_argument
-from cli.flags.types import TIMESTAMP
 from cli.names.containers import resolve_services, run_on_container_or_services
 from cli.session import CliSession
 from cli.terminal.frames import copy_raw_to_stdout, demux_frames_to_stdio
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from typing import Any
+
     from cli.names.services import ServiceOrStackMatch
 
 
@@ -27,50 +29,21 @@ if TYPE_CHECKING:
     ],
 )
 @grammar.option("--details", is_flag=True, help="Show extra details provided by the log driver")
-@grammar.option("-f", "--follow", is_flag=True, help="Follow log output")
-@grammar.option("--grep", metavar="PATTERN", help="Only show lines that match this regular expression")
-@grammar.option(
-    "--since",
-    type=TIMESTAMP,
-    help="Show logs since a timestamp (2026-01-02T15:04:05Z or UNIX time) or a relative time (42m, 3d)",
-)
-@grammar.option("-n", "--tail", default="all", help="Number of lines to show from the end of the logs")
-@grammar.option("-t", "--timestamps", is_flag=True, help="Show timestamps")
-@grammar.option("--until", type=TIMESTAMP, help="Show logs before a timestamp or a relative time")
+@log_options
 @names_argument("CONTAINER|SERVICE|STACK", required=False)
 @grammar.pass_session
-def logs(
-    session: CliSession,
-    details: bool,
-    follow: bool,
-    grep: str | None,
-    since: str | None,
-    tail: str,
-    timestamps: bool,
-    until: str | None,
-    names: tuple[str, ...],
-) -> None:
+def logs(session: CliSession, /, names: tuple[str, ...], **options: Any) -> None:
     """Without a name, shows the logs of the project in the current directory.
 
     With --since, --until or --grep, the logs of a stack or service include those of its removed tasks.
     """
-    query = {
-        "stdout": True,
-        "stderr": True,
-        "follow": follow,
-        "grep": grep,
-        "tail": tail,
-        "timestamps": timestamps,
-        "details": details,
-        "since": since,
-        "until": until,
-    }
+    query = {"stdout": True, "stderr": True, **options}
     client = session.client
 
     def print_container_logs(name: str) -> None:
         tty = client.get(object_path("containers", name, "json"))["Config"]["Tty"]
         with client.stream("GET", object_path("containers", name, "logs"), query=query) as response:
-            if grep and "shoal-filtered" not in response.headers:
+            if query["grep"] and "shoal-filtered" not in response.headers:
                 raise CliError(f"--grep requires a newer daemon: upgrade the node that runs {name}")
             copy = copy_raw_to_stdout if tty else demux_frames_to_stdio
             copy(response.chunks())

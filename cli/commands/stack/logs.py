@@ -11,11 +11,10 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.flags import grammar
-from cli.flags.field import option_group
 from cli.flags.grammar import command
+from cli.flags.logs import log_options
 from cli.flags.shared import name_argument
-from cli.flags.types import TIMESTAMP
-from cli.names.services import Service, ServiceOrStackMatch
+from cli.names.services import Service, ServiceOrStackMatch, has_tty
 from cli.session import CliSession
 from cli.show.logs import stream_logs
 from cli.stack.logs import ComposeLogPrefixer
@@ -23,18 +22,7 @@ from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL
 
 SEARCH_PATH = "/shoal/v1/cluster/logs"
-log_options = option_group(
-    grammar.option("-f", "--follow", is_flag=True, help="Follow log output"),
-    grammar.option("--grep", metavar="PATTERN", help="Only show lines that match this regular expression"),
-    grammar.option(
-        "--since",
-        type=TIMESTAMP,
-        help="Show logs since a timestamp (2026-01-02T15:04:05Z or UNIX time) or a relative time (42m, 3d)",
-    ),
-    grammar.option("-n", "--tail", default="all", help="Number of lines to show from the end of each task's log"),
-    grammar.option("-t", "--timestamps", is_flag=True, help="Show timestamps"),
-    grammar.option("--until", type=TIMESTAMP, help="Show logs before a timestamp or a relative time"),
-)
+_SEARCH_UNSUPPORTED_STATUSES = (403, 404, 409)  # how managers of an earlier release respond
 
 
 @command(usage="STACK", examples=["shoal stack logs -f --tail 20 shop"])
@@ -71,7 +59,7 @@ def print_removed_logs(
     try:
         stream_logs(client, SEARCH_PATH, search, prefixer, details=bool(query.get("details")))
     except ApiError as error:
-        if error.status == 400:  # the pattern or a time is invalid
+        if error.status not in _SEARCH_UNSUPPORTED_STATUSES and "not a swarm manager" not in error.reason:
             raise
     if not prefixer.has_prefixed_task_line:
         raise not_found
@@ -82,7 +70,8 @@ def print_service_logs(
 ) -> None:
     """Print the logs of a stack or of some services. `query` takes the same parameters as container logs."""
     details = bool(query.get("details"))
-    prefixer = ComposeLogPrefixer(client, match.services, match.stack) if prefix else None
+    is_terminal_output = not match.stack and all(map(has_tty, match.services))
+    prefixer = ComposeLogPrefixer(client, match.services, match.stack) if prefix and not is_terminal_output else None
 
     def print_stream(path: str, tty: bool, **scope: list[str]) -> None:
         used = None if tty else prefixer
@@ -90,8 +79,7 @@ def print_service_logs(
         stream_logs(client, path, parameters, used, details=details, tty=tty)
 
     def print_service(service: Service) -> None:
-        template = service["Spec"]["TaskTemplate"].get("ContainerSpec") or {}
-        print_stream(object_path("services", service["ID"], "logs"), bool(template.get("TTY")))
+        print_stream(object_path("services", service["ID"], "logs"), has_tty(service))
 
     if is_search(query):
         names = [service["Spec"]["Name"] for service in match.services]
@@ -99,7 +87,7 @@ def print_service_logs(
             print_stream(SEARCH_PATH, False, **({"stack": [match.stack]} if match.stack else {"service": names}))
             return
         except ApiError as error:
-            if error.status not in (403, 404, 409):  # how managers of an earlier release respond
+            if error.status not in _SEARCH_UNSUPPORTED_STATUSES:
                 raise
             if query.get("grep"):
                 raise CliError(f"--grep requires newer managers: upgrade the cluster ({error.reason})") from None
