@@ -12,7 +12,8 @@ PATTERNS = [LogPattern(expression) for expression in (
     "ab", "^a", "b$", "^$", r"\Aab\z", "(?i)AB", "a|b P", "[^a]b", r"[$^]", r"\^a", r"\Qa$\E", r"\p{^L}a", "[[:^alpha:]]$", r"\bab\b",
     "a.*b", r"a\sb", "stdout", "2026", "^a*$", "é",
 )]  # fmt: skip
-TEXTS = st.lists(st.sampled_from([b"a", b"b", b" ", b" P ", b"$", b"^", b"\r", b"\xff", "é".encode()]), max_size=4)
+FRAGMENTS = [b"a", b"b", b" ", b" P ", b"$", b"^", b"\r", b"\0", b"\xff", "é".encode()]
+TEXTS = st.lists(st.sampled_from(FRAGMENTS), max_size=4)
 RECORDS = st.lists(
     st.tuples(st.sampled_from([b"stdout", b"stderr"]), st.sampled_from([b"F", b"F", b"P"]), TEXTS), max_size=12
 )
