@@ -9,25 +9,20 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import timedelta
 from functools import cache, partial
-from itertools import chain, filterfalse, islice
+from itertools import chain, islice
 from operator import attrgetter
 
 from msgspec.structs import replace
 
 from common.model import EPOCH, Node, Service, Task, TaskSpec, TaskState, VolumePlacement
 from common.model.feature_gates import VOLUME_PLACEMENTS
-from common.specs.bind_mounts import writable_host_paths
 from manager.loops.base import Requeue, TaskEvent
-from manager.scheduling.scheduler.devices import device_requests, has_idle_gpus
+from manager.scheduling.scheduler.chooser import NodeChooser
 from manager.scheduling.scheduler.filters import (
-    DiskPressureFilter,
-    NodeFilterPipeline,
     VolumeLocalityFilter,
     is_schedulable,
-    node_filters_for_task,
 )
 from manager.scheduling.scheduler.pending import PendingTasks, RecentTaskFailures
-from manager.scheduling.scheduler.placement import build_spread_tree, spread_labels
 from manager.scheduling.scheduler.resources import claim_generic_resources
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, holds_resources, task_reservation
 from manager.state.slots import FAILURE_STATES
@@ -36,11 +31,8 @@ from manager.state.volumes import (
     assign_volume_primary,
     explain_volume_pinning,
     has_per_slot_volumes,
-    local_volume_names,
     nodes_with_volume,
     pinned_volume_names,
-    previous_task_node,
-    previous_volume_location,
 )
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 from manager.validation.version_skew import find_outdated_manager
@@ -149,30 +141,13 @@ def _schedule_group(
         loads, ready = ([load for load in subset if load.node.id == first.node_id] for subset in (loads, ready))
     locality = _volume_locality_filter(view, first, spec, primaries)
     reservation = task_reservation(spec)
-    filters = (*node_filters_for_task(first, spec), *([locality] if locality.volume_nodes else ()))
-    pressure = DiskPressureFilter()
-    pipeline = NodeFilterPipeline((*filters, pressure), filterfalse(is_schedulable, loads))
-    fits = NodeFilterPipeline(filters, ()).fits  # ignores disk pressure
+    chooser = NodeChooser(view, first, spec, loads, ready, locality, failures.faulty_nodes(first.service_id, view.now))
     requeue = False
-    faulty = failures.faulty_nodes(first.service_id, view.now)
-    nodes = build_spread_tree(first.service_id, ready, spread_labels(spec), faulty)
-    has_local_data = bool(local_volume_names(first, spec) or writable_host_paths(spec))
-    unpinned = has_local_data and not first.node_id and not locality.volume_nodes
     for task in chain((first,), tasks):
-        preferred = _node_with_data(view, task, spec, ready, faulty) if unpinned else None
-        if preferred is None and device_requests(spec):
-            idle = [load for load in ready if load.node.id not in faulty and has_idle_gpus(load, spec)]
-            idle_nodes = build_spread_tree(first.service_id, idle, spread_labels(spec), faulty)
-            preferred = idle_nodes.best_node(NodeFilterPipeline((*filters, DiskPressureFilter()), ()).fits)
-        best = None if preferred else nodes.best_node(pipeline.fits)
-        load = preferred or best or next(filter(fits, _own_nodes_under_pressure(view, task, locality, pressure)), None)
-        if load is not None:
+        if load := chooser.choose_node(task):
             assigned = _assign_task(view, task, spec, load)
             load.add_task(assigned, reservation)
-            if best is not None:
-                nodes.record_placement()
-            elif preferred is not None:
-                nodes = build_spread_tree(first.service_id, ready, spread_labels(spec), faulty)
+            chooser.record_placement()
             yield assigned
             for name in locality.volume_nodes.keys() - primaries.keys():
                 primaries[name] = load.node.id
@@ -180,55 +155,14 @@ def _schedule_group(
                     yield placement
             locality.pin_to_node(load.node.id)
         elif (
-            _differs_only_in_amounts(task.status.err, pipeline.rejection_reason)
+            _differs_only_in_amounts(task.status.err, chooser.rejection_reason)
             and view.now < task.status.timestamp + ERROR_REFRESH_INTERVAL
         ):
             requeue = True
-        elif task.status.err != pipeline.rejection_reason:
-            yield replace(task, status=replace(task.status, timestamp=view.now, err=pipeline.rejection_reason))
+        elif task.status.err != chooser.rejection_reason:
+            yield replace(task, status=replace(task.status, timestamp=view.now, err=chooser.rejection_reason))
     if requeue:
         yield Requeue("pending", view.now + ERROR_REFRESH_INTERVAL)
-
-
-def _own_nodes_under_pressure(
-    view: StoreView, task: Task, locality: VolumeLocalityFilter, pressure: DiskPressureFilter
-) -> list[NodeLoad]:
-    """Return the nodes under disk pressure that have the task's volumes or ran its predecessor.
-
-    They take the task if no other node can, because a restart or an update would otherwise turn low disk space into an outage.
-    """
-    if not pressure.rejected_nodes:
-        return []
-    previous = previous_task_node(view, task)
-    ids = {*chain.from_iterable(locality.volume_nodes.values()), previous.id if previous else ""}
-    return [pressure.rejected_nodes[id] for id in sorted(ids) if id in pressure.rejected_nodes]
-
-
-def _node_with_data(
-    view: StoreView, task: Task, spec: TaskSpec, ready: list[NodeLoad], faulty: frozenset[str]
-) -> NodeLoad | None:
-    """Return the preferred node for a task that can start without its data.
-
-    The node that last held the slot's volume or writable bind mount is preferred. If there is no such record, any node qualifies that
-    has the volume and runs no other task of the service. Disk pressure is ignored, because the task would otherwise start empty.
-    """
-    _, last_node = previous_volume_location(view, task, spec)
-    if not last_node and writable_host_paths(spec) and (previous := previous_task_node(view, task)):
-        last_node = previous.id
-    holders = (
-        {last_node}
-        if last_node
-        else {node.id for volume in local_volume_names(task, spec) for node in view.find(Node, "volume", volume)}
-    )
-    for load in ready if holders else ():
-        is_free = bool(last_node) or not load.services[task.service_id]
-        if (
-            load.node.id in holders - faulty
-            and is_free
-            and all(filter.accepts_node(load) for filter in node_filters_for_task(task, spec))
-        ):
-            return load
-    return None
 
 
 def _volume_locality_filter(

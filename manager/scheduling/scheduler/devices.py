@@ -45,6 +45,10 @@ def device_requests(spec: TaskSpec) -> Sequence[DeviceRequest]:
     return spec.container_spec.device_requests if spec.container_spec else ()
 
 
+def requests_gpu_count(spec: TaskSpec) -> bool:
+    return any(map(requested_gpu_count, device_requests(spec)))
+
+
 def choose_gpus(load: NodeLoad, spec: TaskSpec) -> list[GenericResource]:
     """Return the least used GPUs of the node for each request for a count."""
     chosen: dict[str, None] = {}

@@ -1,0 +1,123 @@
+"""Chooses a node for each task in a group of identical tasks.
+
+The first rule that yields a node applies:
+
+1. The node that has the task's data, if the task is not pinned to it anyway.
+2. The best node in the spread tree that has idle GPUs, if the task requests a number of GPUs.
+3. The best node in the spread tree.
+4. A node under disk pressure that has the task's volumes or ran its predecessor.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import chain, filterfalse
+
+from common.model import Node, Task, TaskSpec
+from common.specs.bind_mounts import writable_host_paths
+from manager.scheduling.scheduler.devices import has_idle_gpus, requests_gpu_count
+from manager.scheduling.scheduler.filters import (
+    DiskPressureFilter,
+    NodeFilterPipeline,
+    VolumeLocalityFilter,
+    is_schedulable,
+    node_filters_for_task,
+)
+from manager.scheduling.scheduler.placement import SpreadTreeBranch, SpreadTreeLeaf, build_spread_tree, spread_labels
+from manager.scheduling.scheduler.usage import NodeLoad
+from manager.state.volumes import local_volume_names, previous_task_node, previous_volume_location
+from manager.store.base import StoreView
+
+
+class NodeChooser:
+    """Chooses among `ready`, the schedulable subset of `loads`, which is sorted by task count. `first` represents the group."""
+
+    def __init__(
+        self,
+        view: StoreView,
+        first: Task,
+        spec: TaskSpec,
+        loads: Sequence[NodeLoad],
+        ready: Sequence[NodeLoad],
+        locality: VolumeLocalityFilter,
+        faulty_nodes: frozenset[str],
+    ) -> None:
+        self._view, self._service_id, self._spec = view, first.service_id, spec
+        self._ready, self._locality, self._faulty_nodes = ready, locality, faulty_nodes
+        self._filters = (*node_filters_for_task(first, spec), *([locality] if locality.volume_nodes else ()))
+        self._pressure = DiskPressureFilter()
+        self._pipeline = NodeFilterPipeline((*self._filters, self._pressure), filterfalse(is_schedulable, loads))
+        has_local_data = bool(local_volume_names(first, spec) or writable_host_paths(spec))
+        self._prefers_data = has_local_data and not first.node_id and not locality.volume_nodes
+        self._prefers_idle_gpus = requests_gpu_count(spec)
+        self._tree = self._build_tree(ready)
+        self._chose_from_tree = self._chose_preferred = False
+
+    @property
+    def rejection_reason(self) -> str:
+        """The error message for a task that got no node."""
+        return self._pipeline.rejection_reason
+
+    def choose_node(self, task: Task) -> NodeLoad | None:
+        """Return the node for the task. Add the task to its load and call `record_placement` before choosing again."""
+        preferred = self._find_node_with_data(task) if self._prefers_data else None
+        if preferred is None and self._prefers_idle_gpus:
+            preferred = self._find_node_with_idle_gpus()
+        best = None if preferred else self._tree.best_node(self._pipeline.fits)
+        self._chose_preferred, self._chose_from_tree = preferred is not None, best is not None
+        return preferred or best or self._find_own_node_under_pressure(task)
+
+    def record_placement(self) -> None:
+        if self._chose_from_tree:
+            self._tree.record_placement()
+        elif self._chose_preferred:
+            self._tree = self._build_tree(self._ready)
+
+    def _build_tree(self, loads: Sequence[NodeLoad]) -> SpreadTreeBranch | SpreadTreeLeaf:
+        return build_spread_tree(self._service_id, loads, spread_labels(self._spec), self._faulty_nodes)
+
+    def _passes_filters(self, load: NodeLoad) -> bool:
+        """Return whether the node is suitable apart from disk pressure. Rejections do not count toward `rejection_reason`."""
+        return all(filter.accepts_node(load) for filter in self._filters)
+
+    def _find_node_with_data(self, task: Task) -> NodeLoad | None:
+        """Return the preferred node for a task that can start without its data.
+
+        The node that last held the slot's volume or writable bind mount is preferred. If there is no such record, any node qualifies
+        that has the volume and runs no other task of the service. Disk pressure is ignored, because the task would otherwise start empty.
+        """
+        view, spec = self._view, self._spec
+        _, last_node = previous_volume_location(view, task, spec)
+        if not last_node and writable_host_paths(spec) and (previous := previous_task_node(view, task)):
+            last_node = previous.id
+        volumes = local_volume_names(task, spec)
+        holders = (
+            {last_node} if last_node else {node.id for name in volumes for node in view.find(Node, "volume", name)}
+        )
+        holders -= self._faulty_nodes
+        for load in self._ready if holders else ():
+            is_free = bool(last_node) or not load.services[task.service_id]
+            if load.node.id in holders and is_free and self._passes_filters(load):
+                return load
+        return None
+
+    def _find_node_with_idle_gpus(self) -> NodeLoad | None:
+        idle = [
+            load
+            for load in self._ready
+            if load.node.id not in self._faulty_nodes
+            and not load.node.description.disk_pressure
+            and has_idle_gpus(load, self._spec)
+        ]
+        return self._build_tree(idle).best_node(self._passes_filters)
+
+    def _find_own_node_under_pressure(self, task: Task) -> NodeLoad | None:
+        """Return a node under disk pressure that has the task's volumes or ran its predecessor.
+
+        It takes the task if no other node can, because a restart or an update would otherwise turn low disk space into an outage.
+        """
+        if not (rejected := self._pressure.rejected_nodes):
+            return None
+        previous = previous_task_node(self._view, task)
+        ids = {*chain.from_iterable(self._locality.volume_nodes.values()), previous.id if previous else ""}
+        return next(filter(self._passes_filters, (rejected[id] for id in sorted(ids) if id in rejected)), None)
