@@ -81,16 +81,15 @@ class LabCgroup:
     def thaw(self) -> None:
         self.cgroup.thaw()
 
-    def thaw_all(self) -> None:
-        """Thaw all descendants, including paused containers, because frozen processes cannot be killed on cgroup v1."""
+    def thaw_and_check_empty(self) -> bool:
+        """Thaw all descendants, and return whether all killed processes have exited.
+
+        Frozen processes cannot be killed on cgroup v1, and a daemon can pause a container as it dies, so each check thaws again.
+        """
         top = self.cgroup.controller_dir("freezer")
         mount = top.parents[self.path.count("/")]
         for folder in _walk_bottom_up(top):
             Cgroup(str(folder.relative_to(mount))).thaw()
-
-    def thaw_and_check_empty(self) -> bool:
-        """Return whether all killed processes have exited. It thaws each time, because a daemon can pause a container as it dies."""
-        self.thaw_all()
         return not self.pids()
 
     def remove(self) -> None:
