@@ -1,6 +1,8 @@
 """Tests how the proxy holds requests for a replacement task, and how it releases the connections to a removed one."""
 
 import asyncio
+import io
+import subprocess
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -11,6 +13,7 @@ from common.model import WebRoute
 from common.net.tcp_sockets import ESTABLISHED, process_net_dir, read_tcp_sockets
 from tests.harness.wait import eventually
 from tests.harness.webproxy import LOOPBACK_ADDRESS, PORT, ProxyTestbed, client_pinned_to, proxy_testbed, service
+from worker.proxy.runtime_api import BACKEND_STATS
 
 ROUTE, URL = WebRoute(host="shop.example.com"), "https://shop.example.com"
 OLD, NEW = "127.0.1.1", "127.0.1.2"
@@ -28,13 +31,18 @@ def count_connections(testbed: ProxyTestbed, address: str) -> int:
     return sum((s.state, str(s.local_address), s.local_port) == (ESTABLISHED, address, PORT) for s in sockets)
 
 
+async def wait_until_request_arrives(testbed: ProxyTestbed) -> None:
+    runtime = testbed.proxy.processes.runtime_api(testbed.proxy.processes.pid)
+    async with asyncio.timeout(10):
+        while not any(int(row["scur"]) for row in await runtime.get_counters(BACKEND_STATS)):  # noqa: ASYNC110 (polls HAProxy)
+            await asyncio.sleep(0.02)
+
+
 async def test_request_waits_only_while_a_replacement_is_starting(testbed: ProxyTestbed) -> None:
     pid, unavailable = testbed.proxy.processes.pid, service("s1", ROUTE, tasks=())
     await testbed.set_services(replace(unavailable, awaits_replacement=True))
     request = asyncio.create_task(testbed.get(URL, "--data", "order"))
-    async with asyncio.timeout(10):
-        while await testbed.proxy.traffic.idle_seconds(["s1"]) != {"s1": 0}:  # noqa: ASYNC110 (polls HAProxy)
-            await asyncio.sleep(0.02)
+    await wait_until_request_arrives(testbed)
     await testbed.set_services(service("s1", ROUTE, tasks=(NEW,)))
     assert (await request).echoed["task"] == NEW
     await testbed.set_services(unavailable)
@@ -50,6 +58,37 @@ async def test_connections_to_a_removed_task_close_when_their_requests_finish(te
         assert {(await response.json())["task"] for response in await requests} == {OLD}
         async with asyncio.timeout(4):  # HAProxy would close only half of them after 5 seconds
             await eventually(lambda: not count_connections(testbed, OLD))
+
+
+async def test_request_on_a_pooled_connection_is_retried_after_its_node_is_lost(testbed: ProxyTestbed) -> None:
+    async with client_pinned_to(LOOPBACK_ADDRESS) as client:
+        assert (await (await client.get(URL)).json())["task"] == OLD
+        rules = f"table ip lost {{ chain input {{ type filter hook input priority 0; ip daddr {OLD} drop; }}; }}"
+        await asyncio.to_thread(subprocess.run, ["nsenter", f"--net={testbed.host.inside}", "nft", rules], check=True)
+        request = asyncio.ensure_future(client.get(URL))
+        await wait_until_request_arrives(testbed)
+        await testbed.set_services(service("s1", ROUTE, tasks=(NEW,)))
+        async with asyncio.timeout(60):
+            assert (await (await request).json())["task"] == NEW
+
+
+async def test_removed_task_that_is_slow_to_read_still_gets_its_upload(testbed: ProxyTestbed) -> None:
+    slow, size, accepted = "127.0.1.9", 20_000_000, asyncio.Event()
+
+    async def respond_late(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        accepted.set()
+        await asyncio.sleep(4)  # the kernel sends four window probes in this time
+        await reader.readexactly(size)
+        writer.write(b"HTTP/1.1 204 No Content\r\n\r\n")
+        writer.close()
+
+    async with client_pinned_to(LOOPBACK_ADDRESS) as client, await asyncio.start_server(respond_late, slow, PORT):
+        await testbed.set_services(service("s1", ROUTE, tasks=(slow,)))
+        request = asyncio.ensure_future(client.post(URL, data=io.BytesIO(bytes(size))))
+        await accepted.wait()
+        await testbed.set_services(service("s1", ROUTE, tasks=(NEW,)))
+        assert (await request).status == 204
 
 
 async def test_connection_of_a_replaced_haproxy_keeps_its_service_busy(testbed: ProxyTestbed) -> None:

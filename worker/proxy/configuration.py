@@ -201,7 +201,8 @@ def _global_section(plan: ProxyConfigPlan) -> str:
 
 # A node that loses power closes no connections. The connect timeout detects that for new connections, and keepalive probes do for
 # requests in progress: a slow task's kernel still acknowledges them. A request that is sent afterward on a pooled connection is
-# detected by neither. `tcp-ut` would cover it, but Linux also applies it to an upload that a healthy task is not reading yet.
+# detected by neither, and waits until the node is marked down (worker/proxy/servers.py). `tcp-ut` would detect it sooner, but Linux also
+# applies it to an upload that a healthy task is not reading yet.
 _DEFAULTS = """defaults
   mode http
   option abortonclose

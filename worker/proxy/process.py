@@ -33,7 +33,7 @@ START_TIMEOUT = 120.0  # seconds; loading a thousand certificates is slow
 _POLL_INTERVAL = 0.005
 _PENDING_SOCKET = "next.sock"
 _OUTPUT_BUFFER_SIZE = 1 << 20  # bytes
-_NOBODY_UID = 65534
+HAPROXY_UID = 65534
 _BASE_DRAINING_LIMIT = 8  # the limit grows to one process per 128 MiB of RAM; each uses 10 MB
 _MEMORY_PER_DRAINING_PROCESS = 128 << 20
 _MAX_CONNECTIONS, _SPARE_DESCRIPTORS = 20_000, 400  # spare descriptors are not used for connections
@@ -128,7 +128,7 @@ class HAProxyProcesses:
         with ExitStack() as stack:
             listeners = {"ADMIN": self._listen_unix(_PENDING_SOCKET)}
             listeners |= {
-                name: self._listen_unix(f"{CHROOT_DIR}/{_PENDING_SOCKET}-{path}", _NOBODY_UID)
+                name: self._listen_unix(f"{CHROOT_DIR}/{_PENDING_SOCKET}-{path}", HAPROXY_UID)
                 for name, path in INTERNAL_SOCKETS.items()
             }
             fds = {name: stack.enter_context(sock).fileno() for name, sock in listeners.items()}

@@ -11,9 +11,10 @@ from contextlib import asynccontextmanager, suppress
 from itertools import cycle
 
 from common.errors import Unavailable
+from worker.network.kernel.sock_diag import abort_unresponsive_connections
 from worker.proxy.backends import haproxy_add_server_commands
 from worker.proxy.layout import HELD_BACKENDS_FILE
-from worker.proxy.process import HAProxyProcesses
+from worker.proxy.process import HAPROXY_UID, HAProxyProcesses
 from worker.proxy.sites import ProxySite, TaskWeights
 from worker.proxy.slots import (
     FREE_SLOT,
@@ -32,7 +33,7 @@ class ProxyServers:
     def __init__(self, processes: HAProxyProcesses) -> None:
         self._processes = processes
         self._held: frozenset[str] | None = frozenset()  # None if the active process's list is unknown
-        self._freed: set[tuple[str, str]] = set()  # slots that may still have connections to their last task
+        self._freed: ServerSlots = {}  # the last task of each free slot that may still have connections to it
         self._has_freed = asyncio.Event()
         self._lock = asyncio.Lock()
         self.slots: ServerSlots = {}
@@ -64,7 +65,7 @@ class ProxyServers:
                     *(f"del acl {HELD_BACKENDS_FILE} {name}" for name in (held_before or held) - held),
                 )
             )
-            self._freed.update(key for key, server in remaining.items() if server.target and self._is_free(key))
+            self._freed |= {key: server for key, server in remaining.items() if server.target and self._is_free(key)}
             if self._freed:
                 self._has_freed.set()
         try:
@@ -75,7 +76,7 @@ class ProxyServers:
     async def send_tasks(self, tasks: TaskWeights) -> None:
         """Send the tasks to the active process without recording them, for use while an `update` is delayed."""
         slots = assign_server_slots(tasks, self.slots)
-        self._freed -= {key for key, server in slots.items() if server.target}
+        self._freed = {key: task for key, task in self._freed.items() if not slots.get(key, FREE_SLOT).target}
         await self._send([*server_slot_update_commands(self.slots, slots)])
 
     async def close_idle_connections(self) -> None:
@@ -83,16 +84,20 @@ class ProxyServers:
 
         A task is not stopped while it has connections (worker/agent/draining.py), and HAProxy would keep them in its pool for many
         seconds. It has no command for this, but it empties a server's pool whenever the server's address changes.
+
+        A request to a node that has lost power would never finish. Its connection is aborted, which makes HAProxy retry it.
         """
         for port in cycle((2, 3)):
             await self._has_freed.wait()
             await asyncio.sleep(IDLE_CLOSE_INTERVAL)
             async with self._lock:
-                freed = [*filter(self._is_free, self._freed)]
-                self._freed = await self._find_busy_slots(freed)
+                freed = {key: task for key, task in self._freed.items() if self._is_free(key)}
+                self._freed = {key: freed[key] for key in await self._find_busy_slots(freed)}
                 await self._send(f"set server {site}/{name} addr 0.0.0.0 port {port}" for site, name in freed)
                 if not self._freed:
                     self._has_freed.clear()
+            for address, task_port in {task.split_target() for task in self._freed.values()}:
+                await asyncio.to_thread(abort_unresponsive_connections, address, task_port, HAPROXY_UID)
 
     def _is_free(self, key: tuple[str, str]) -> bool:
         return self.slots.get(key) == FREE_SLOT

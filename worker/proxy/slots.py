@@ -17,6 +17,10 @@ class HAProxyServerSlot(msgspec.Struct, frozen=True):
     target: str = ""
     weight: int = 1
 
+    def split_target(self) -> tuple[str, int]:
+        address, _, port = self.target.rpartition(":")
+        return address.strip("[]"), int(port)
+
 
 FREE_SLOT = HAProxyServerSlot()
 ServerSlots = dict[tuple[str, str], HAProxyServerSlot]  # by site and server name, such as "<service>.3"
@@ -73,8 +77,8 @@ def server_slot_update_commands(
     """Yield the runtime API commands that update the slots. New tasks are enabled first, so that a backend is never left empty."""
     for (site, name), server in after.items():
         if server.target and before.get((site, name)) != server:
-            address, _, port = server.target.rpartition(":")
-            yield f"set server {site}/{name} addr {address.strip('[]')} port {port}"
+            address, port = server.split_target()
+            yield f"set server {site}/{name} addr {address} port {port}"
             yield f"set server {site}/{name} weight {server.weight}"
             yield f"set server {site}/{name} state ready"
     for (site, name), server in before.items():

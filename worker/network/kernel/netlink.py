@@ -1,8 +1,8 @@
 """Encodes netlink messages and attributes, and provides a blocking socket that sends them in batches.
 
 A socket stays in the network namespace in which it was opened, even if its thread switches later. This module handles only
-framing. The message types are in worker/network/kernel/rtnl.py, worker/network/kernel/conntrack.py and
-worker/network/wireguard/genetlink.py.
+framing. The message types are in worker/network/kernel/rtnl.py, worker/network/kernel/conntrack.py,
+worker/network/kernel/sock_diag.py and worker/network/wireguard/genetlink.py.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from contextlib import nullcontext
 from types import TracebackType
 
 NETLINK_ROUTE = 0
+NETLINK_SOCK_DIAG = 4
 NETLINK_NETFILTER = 12
 NETFILTER_OPEN_LOCK = threading.Lock()  # see worker/network/kernel/low_fds.py
 
