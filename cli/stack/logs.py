@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Mapping
+from itertools import takewhile
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
@@ -50,14 +51,13 @@ class StackLogs:
             for reader in readers:
                 reader.join()
             return
-        while states := monitor.poll_health():
+        for states in takewhile(bool, monitor.watch_health()):
             for name, state in states.items():
                 if state.failure_reason and state.failure_reason != reported.get(name):
                     _print_status(f"service {name}: {state.failure_reason}")
                 reported[name] = state.failure_reason
             if not restarts and _have_all_ended(states):
                 break
-            time.sleep(max(STACK_POLL_INTERVAL, 1))
         time.sleep(STACK_POLL_INTERVAL)  # let the last lines arrive
 
     def follow_in_background(self, monitor: DeploymentMonitor) -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import math
 import time
+from collections.abc import Iterator
+from contextlib import closing
 from typing import Any
 
 from cli.api.client import DaemonClient
@@ -13,10 +15,13 @@ from cli.flags.grammar import echo
 from cli.service.health import Service, ServiceHealth, fetch_service_health, update_monitor_period
 from cli.show.status_area import StatusLines
 from cli.show.units import humanize_duration
+from cli.stack.changes import StackWatch
 from common.compose.names import STACK_LABEL
 from common.text.update_failure import summarize_update_failure
 
 STACK_POLL_INTERVAL = 0.3  # seconds
+MIN_HEALTH_REFRESH_INTERVAL = 0.05  # seconds
+MAX_HEALTH_REFRESH_INTERVAL = 1.0  # seconds; health also changes as time passes, which the watch stream reports late
 SHORT_MONITOR_PERIOD = 0.5  # seconds to monitor new tasks before their logs are shown, to catch immediate failures
 STATUS_REPORT_INTERVAL = 10.0  # seconds between reports of how long a service has been pending
 
@@ -34,7 +39,7 @@ class DeploymentMonitor:
             name for name, step in steps.items() if step.get("Restarts")
         }
         self._max_monitor_period = max_monitor_period
-        self._healthy_since: dict[str, float] = {}  # when all tasks of each service became healthy
+        self._stable_at: dict[str, float] = {}  # when each service's tasks will have been healthy for long enough
         # each pending service's status, and when it was first seen
         self._last_status: dict[str, tuple[str, float]] = {}
         self._expected_services = {
@@ -51,14 +56,27 @@ class DeploymentMonitor:
             if name in self._services_with_new_tasks and health.is_healthy and not self._is_stable(service, health):
                 health = health._replace(state="changing", reason="verifying that tasks are stable")
             elif not health.is_healthy:
-                self._healthy_since.pop(name, None)
+                self._stable_at.pop(name, None)
             if name in self._planned_services:
                 states[name.removeprefix(f"{self._stack}_")] = health
         return dict(sorted(states.items()))
 
     def _is_stable(self, service: Service, health: ServiceHealth) -> bool:
-        since = self._healthy_since.setdefault(service["Spec"]["Name"], time.monotonic())
-        return time.monotonic() - since >= min(update_monitor_period(service, health), self._max_monitor_period)
+        name, now = service["Spec"]["Name"], time.monotonic()
+        stable_at = now + min(update_monitor_period(service, health), self._max_monitor_period)
+        self._stable_at[name] = min(self._stable_at.get(name, math.inf), stable_at)
+        return now >= self._stable_at[name]
+
+    def watch_health(self) -> Iterator[dict[str, ServiceHealth]]:
+        """Yield the result of `poll_health`, first immediately and then whenever it may have changed."""
+        with closing(StackWatch(self._client, self._stack)) as watch:
+            while True:
+                polled_at = time.monotonic()
+                yield self.poll_health()
+                # A burst of changes must not keep the manager busy with these requests.
+                time.sleep(max(MIN_HEALTH_REFRESH_INTERVAL, time.monotonic() - polled_at))
+                deadlines = (polled_at + MAX_HEALTH_REFRESH_INTERVAL, *self._stable_at.values())
+                watch.wait_for_change(min(at for at in deadlines if at > polled_at) - time.monotonic())
 
     def wait_until_converged(self, lines: StatusLines, *, timeout: float = 0, strict: bool = False) -> bool:
         """Wait until all services converge, one fails, or `timeout` seconds pass. Return whether they converged.
@@ -67,8 +85,7 @@ class DeploymentMonitor:
         With `strict`, raise CliError instead of returning False.
         """
         started_at = time.monotonic()
-        while True:
-            states = self.poll_health()
+        for states in self.watch_health():
             failures = {name: health.failure_reason for name, health in states.items() if health.failure_reason}
             failures = failures or {name: health.reason for name, health in states.items() if health.dependency_failed}
             failures |= dict.fromkeys(sorted(self._expected_services - states.keys()), "removed during the deployment")
@@ -78,7 +95,6 @@ class DeploymentMonitor:
             if converged or failures or (timeout and time.monotonic() - started_at > timeout):
                 lines.finish()
                 break
-            time.sleep(STACK_POLL_INTERVAL)
         if strict and not converged:
             pending = [
                 f"service {name}: {health.reason or health.summary}"
@@ -97,8 +113,7 @@ class DeploymentMonitor:
         That includes a container whose dependency has failed. If a service has a persistent problem, such as a missing node,
         report the problem and stop waiting for that service.
         """
-        while True:
-            states = self.poll_health()
+        for states in self.watch_health():
             pending = {name: health for name, health in states.items() if not health.started}
             for name, health in pending.items():
                 text, color = self._status_line(name, health, strict=True)
@@ -117,7 +132,6 @@ class DeploymentMonitor:
             ]
             if failures or len(stuck) == len(pending):
                 break
-            time.sleep(STACK_POLL_INTERVAL)
         lines.finish()
         if failures:
             raise CliError("\n".join(failures))

@@ -61,9 +61,7 @@ def stop_after_exit(client: DaemonClient, plan: Plan, awaited: str) -> int:
 
     Raises CliError if another service fails first.
     """
-    monitor = DeploymentMonitor(client, plan)
-    while True:
-        states = monitor.poll_health()
+    for states in DeploymentMonitor(client, plan).watch_health():
         if not states or (awaited and awaited not in states):
             raise CliError(f"{f'service {awaited}' if awaited else 'the stack'} was removed before it exited")
         ended = [name for name, health in states.items() if health.has_ended]
@@ -71,7 +69,6 @@ def stop_after_exit(client: DaemonClient, plan: Plan, awaited: str) -> int:
             name for name in ended if states[name].failure_reason
         ]:
             break
-        time.sleep(STACK_POLL_INTERVAL)
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={plan['Name']}"]})
     services = {name: service for service in listed if (name := compose_service_name(service)) in states}
     name = decisive[0]

@@ -1,4 +1,4 @@
-"""Streams the cluster state to dashboards as JSON lines, so that they do not have to poll.
+"""Streams the cluster state as JSON lines, so that dashboards and `shoal up` do not have to poll.
 
 The first line is a full snapshot, and each later line holds the changes of one commit. The work per commit does not grow with the
 cluster.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Mapping
 from functools import cache
 from itertools import islice
 from typing import Any
@@ -33,7 +33,7 @@ from manager.api.summaries import (
 from manager.api.task_messages import start_wait_reason, task_status_message
 from manager.scheduling.allocator.nodes import node_network_errors
 from manager.state.health import HEALTHY
-from manager.state.scoped_view import event_for_caller
+from manager.state.scoped_view import StackScopedView, event_for_caller, event_for_stacks
 from manager.state.volume_losses import list_set_aside_volumes
 from manager.state.volumes import task_mounts_volume
 from manager.store.base import CommitEvent, ObjectChange, StoredObject, StoreView
@@ -50,16 +50,28 @@ class ClusterWatchApi(Endpoints):
         return [web.get(PATH, self.watch)]
 
     async def watch(self, request: web.Request) -> web.StreamResponse:
-        return await http.stream_response(request, self._stream_updates(), "application/x-ndjson")
+        updates = self._stream_updates(request.query.get("stack", ""))
+        return await http.stream_response(request, updates, "application/x-ndjson")
 
-    async def _stream_updates(self) -> AsyncGenerator[bytes, None]:
-        context, user = self._context, caller.current_caller()
-        events, view = context.store.watch(), context.view
+    def _view(self, stack: str) -> StoreView:
+        return StackScopedView(self._context.view, (stack,)) if stack else self._context.view
+
+    def _scope_event(self, stack: str, event: CommitEvent) -> CommitEvent:
+        view = self._context.store.view()
+        event = event_for_caller(view, caller.current_caller(), event)
+        return event_for_stacks(view, (stack,), event) if stack else event
+
+    async def _stream_updates(self, stack: str) -> AsyncGenerator[bytes, None]:
+        """Yield the lines of the stream. If `stack` is set, the services and tasks of other stacks are omitted."""
+        events, view = self._context.store.watch(), self._view(stack)
         errors, services = (
             node_network_errors(view),
             {service.id: summarize_service(view, service) for service in view.all(Service)},
         )
-        async for chunk in _stream_snapshot(view, errors, services.values()):
+        tasks = iter(
+            [task for id in services for task in view.find(Task, "service", id)] if stack else [*view.all(Task)]
+        )
+        async for chunk in _stream_snapshot(view, errors, services.values(), tasks):
             yield chunk
         deadline = _loop_time() + KEEPALIVE_INTERVAL
         while True:
@@ -67,7 +79,7 @@ class ClusterWatchApi(Endpoints):
                 async with asyncio.timeout_at(deadline):
                     event = await anext(events)
             except TimeoutError:
-                view, deadline = context.view, _loop_time() + KEEPALIVE_INTERVAL
+                view, deadline = self._view(stack), _loop_time() + KEEPALIVE_INTERVAL
                 previous, errors = errors, node_network_errors(view)
                 nodes = [
                     summarize_node(node, errors[node.id])
@@ -82,8 +94,8 @@ class ClusterWatchApi(Endpoints):
                     else _encode_line("still")
                 )
             else:
-                event = event_for_caller(context.store.view(), user, event)
-                if changed := summarize_store_commit(context.view, event, errors, services):
+                event = self._scope_event(stack, event)
+                if changed := summarize_store_commit(self._view(stack), event, errors, services):
                     yield _encode_line("change", revision=event.revision, **changed)
 
 
@@ -102,10 +114,9 @@ def _refresh_service_summaries(
 
 
 async def _stream_snapshot(
-    view: StoreView, errors: dict[str, str], services: Iterable[ServiceSummary]
+    view: StoreView, errors: dict[str, str], services: Iterable[ServiceSummary], tasks: Iterator[Task]
 ) -> AsyncIterator[bytes]:
     """Yield the snapshot line in chunks, letting other requests run in between. Concurrent changes follow in later lines."""
-    tasks = iter(list(view.all(Task)))
     nodes = [summarize_node(node, errors[node.id]) for node in view.all(Node)]
     names = {*view.sizes(Service, "stack"), *(stack.spec.name for stack in view.all(Stack))}
     stacks = [summarize_stack(view, name) for name in sorted(names)]

@@ -102,10 +102,13 @@ def view_for_caller(view: StoreView, caller: Caller, extra_ids: Collection[str] 
 
 
 def event_for_caller(view: StoreView, caller: Caller, event: CommitEvent) -> CommitEvent:
-    """Return the event with only the changes that the caller may see. The deletion of an orphaned task is visible to every user."""
-    if caller.role != DEPLOY:
-        return event
-    scoped = StackScopedView(view, caller.stacks)
+    """Return the event with only the changes that the caller may see."""
+    return event_for_stacks(view, caller.stacks, event) if caller.role == DEPLOY else event
+
+
+def event_for_stacks(view: StoreView, stacks: Collection[str], event: CommitEvent) -> CommitEvent:
+    """Return the event with only the changes that concern these stacks. The deletion of an orphaned task concerns every stack."""
+    scoped = StackScopedView(view, stacks)
     return CommitEvent(
         event.revision,
         tuple(c for c in event.changes if scoped.is_visible(c.object) or _is_orphan_deletion(view, c.after, c.object)),

@@ -166,6 +166,7 @@ def test_wait_requires_new_tasks_to_stay_up(
     now, exited = [0.0], [False]
     monkeypatch.setattr(monitor.time, "monotonic", lambda: now[0])
     monkeypatch.setattr(monitor.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
+    monkeypatch.setattr(monitor.StackWatch, "wait_for_change", lambda *_: None)
 
     def list_services(*_: object, **__: object) -> list[dict[str, Any]]:
         state, reason = ("failed", "exit 3") if exited[0] and now[0] > 24 else ("well", "")
@@ -205,6 +206,7 @@ def test_detached_up_returns_once_containers_have_started(
     now = [0.0]
     monkeypatch.setattr(monitor.time, "monotonic", lambda: now[0])
     monkeypatch.setattr(monitor.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
+    monkeypatch.setattr(monitor.StackWatch, "wait_for_change", lambda *_: None)
 
     def list_services(*_: object, **__: object) -> list[dict[str, Any]]:
         health = {

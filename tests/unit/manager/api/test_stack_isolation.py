@@ -247,10 +247,16 @@ async def test_lists_and_filters_exclude_other_stacks(cluster: TwoStackCluster) 
                 assert real == missing, (path, name, text)
 
 
-async def test_watch_stream_omits_changes_in_other_stacks(cluster: TwoStackCluster) -> None:
+@pytest.mark.parametrize(("query", "watcher"), [("", ALICE), ("?stack=shop", ALICE), ("?stack=shop", caller.DAEMON)])
+async def test_watch_stream_omits_changes_in_other_stacks(
+    cluster: TwoStackCluster, query: str, watcher: Caller
+) -> None:
     identifiers = [text for item in cluster.objects_of("blog") for text in identifiers_of(item)]
-    async with cluster.manager.client.get("/shoal/v1/cluster/watch", headers=forwarded_headers(ALICE)) as response:
+    async with cluster.manager.client.get(
+        f"/shoal/v1/cluster/watch{query}", headers=forwarded_headers(watcher)
+    ) as response:
         lines = [await response.content.readline()]
+        assert len(json.loads(lines[0])["tasks"]) == sum(isinstance(item, Task) for item in cluster.objects_of("shop"))
         for stack, (user, _) in reversed(USERS.items()):
             for method, path, body in (
                 ("DELETE", f"/services/{stack}_it", None),
@@ -261,6 +267,13 @@ async def test_watch_stream_omits_changes_in_other_stacks(cluster: TwoStackClust
         while b"shop_new" not in lines[-1]:
             lines.append(await response.content.readline())
     assert not [text for text in (*identifiers, "blog_new") if text.encode() in b"".join(lines)]
+
+
+async def test_watch_stream_of_another_users_stack_is_empty(cluster: TwoStackCluster) -> None:
+    path = "/shoal/v1/cluster/watch?stack=blog"
+    async with cluster.manager.client.get(path, headers=forwarded_headers(ALICE)) as response:
+        snapshot = json.loads(await response.content.readline())
+    assert snapshot["services"] == snapshot["tasks"] == snapshot["stacks"] == []
 
 
 async def test_registry_hides_repositories_of_other_stacks(cluster: TwoStackCluster) -> None:
