@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 from bench.daemons import IMAGE, USER_ENV, run_shoald
@@ -15,13 +16,11 @@ ROUNDS = 20
 COMMANDS = {"version": ("version",), "ps": ("ps",), "run_rm": ("run", "--rm", IMAGE, "true")}
 
 
-def main() -> list[BenchResult]:
+def main() -> Iterator[BenchResult]:
     with run_shoald() as (ours, _):
         clients = [str(Path(sys.executable).with_name("shoal")), *(["docker"] if shutil.which("docker") else [])]
-        return [
-            _compare_clients(name, [[client, "-H", ours.url, *words] for client in clients])
-            for name, words in COMMANDS.items()
-        ]
+        for name, words in COMMANDS.items():
+            yield _compare_clients(name, [[client, "-H", ours.url, *words] for client in clients])
 
 
 def _compare_clients(name: str, commands: list[list[str]]) -> BenchResult:

@@ -7,7 +7,7 @@ would take minutes.
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
@@ -19,7 +19,7 @@ FILES, ROUNDS = 50_000, 3
 _PEER = "BuildKit"
 
 
-def main() -> list[BenchResult]:
+def main() -> Iterator[BenchResult]:
     with build_clients() as run, run_shoald() as (ours, _), run_dockerd() as theirs:
         _generate_files(run.project_dir)
         quick = {"shoal": _timed_build(run.time_shoal, ours, "shoal")}
@@ -27,13 +27,14 @@ def main() -> list[BenchResult]:
             quick["buildx"] = _timed_build(run.time_docker, ours, "buildx")
             quick |= {_PEER: _timed_build(run.time_docker, theirs, "buildx")} if theirs else {}
         slow = {"classic": _timed_build(run.time_classic, ours, "classic")}
-        first, unchanged = _median_times(1, quick | slow), _median_times(ROUNDS, quick) | _median_times(1, slow)
-    return [
-        comparison_ms(f"context_{way}_{when}_ms", value, _PEER, [values[_PEER]] if _PEER in values else [])
-        for when, values in (("first", first), ("unchanged", unchanged))
-        for way, value in values.items()
-        if way != _PEER
-    ]
+        yield from _compare_with_peer("first", _median_times(1, quick | slow))
+        yield from _compare_with_peer("unchanged", _median_times(ROUNDS, quick) | _median_times(1, slow))
+
+
+def _compare_with_peer(when: str, times: dict[str, float]) -> Iterator[BenchResult]:
+    theirs = [times.pop(_PEER)] if _PEER in times else []
+    for client, value in times.items():
+        yield comparison_ms(f"context_{client}_{when}_ms", value, _PEER, theirs)
 
 
 def _median_times(rounds: int, builds: dict[str, Callable[[], float]]) -> dict[str, float]:

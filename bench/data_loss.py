@@ -35,8 +35,9 @@ EVENTS: dict[str, Callable[[ClusterLab], object]] = {
 }
 
 
-def main() -> list[BenchResult]:
-    return [result for event in EVENTS for result in measure(event)]
+def main() -> Iterator[BenchResult]:
+    for event in EVENTS:
+        yield from measure(event)
 
 
 def measure(event: str) -> Iterator[BenchResult]:

@@ -175,8 +175,8 @@ def _read_progress(directory: Path, *workers: subprocess.Popen[bytes]) -> tuple[
     """Return the counts of open sessions, started containers and known peers. Raises RuntimeError if a worker process exited."""
     if any(process.poll() is not None for process in workers):
         raise RuntimeError("a worker process exited unexpectedly")
-    told = [[int(word) for word in path.read_text().split()] for path in directory.glob("progress*[0-9]")]
-    connected, started, peers = (sum(one[number] for one in told) for number in range(3))
+    reports = [[int(word) for word in path.read_text().split()] for path in directory.glob("progress*[0-9]")]
+    connected, started, peers = (sum(one[number] for one in reports) for number in range(3))
     return connected, started, peers
 
 

@@ -6,7 +6,7 @@ It reports the cost of starting a global service on the network, and of adding o
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from statistics import median
 from typing import Any
 
@@ -19,17 +19,17 @@ NETWORK = {"Name": "mesh", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "
 QUIET_PERIOD = 3.0  # seconds without change that count as converged
 
 
-def main(nodes: int = 1000) -> list[BenchResult]:
+def main(nodes: int = 1000) -> Iterator[BenchResult]:
     with run_hollow_cluster(nodes) as cluster:
         network = cluster.client.post("/networks/create", NETWORK)["Id"]
         started_at, before = time.monotonic(), cluster.manager_cpu_seconds()
         cluster.client.post("/services/create", _service_spec("everywhere", network, {"Global": {}}))
         poll_until(lambda: cluster.count_peers() >= nodes * (nodes - 1), WAIT_TIMEOUT)
         _wait_until_quiet(cluster)
-        filled = BenchResult(
+        yield BenchResult(
             name=f"mesh_fill_{format_count(nodes)}_s", value=time.monotonic() - started_at - QUIET_PERIOD, unit="s"
         )
-        filling = BenchResult(
+        yield BenchResult(
             name=f"mesh_fill_{format_count(nodes)}_cpu_s", value=cluster.manager_cpu_seconds() - before, unit="s"
         )
         one = [
@@ -37,12 +37,8 @@ def main(nodes: int = 1000) -> list[BenchResult]:
             for number in range(ROUNDS)
         ]
         waits, costs = zip(*one, strict=True)
-        return [
-            filled,
-            filling,
-            BenchResult(name=f"mesh_one_more_{format_count(nodes)}_s", value=median(waits), unit="s"),
-            BenchResult(name=f"mesh_one_more_{format_count(nodes)}_cpu_ms", value=median(costs) * 1e3, unit="ms"),
-        ]
+        yield BenchResult(name=f"mesh_one_more_{format_count(nodes)}_s", value=median(waits), unit="s")
+        yield BenchResult(name=f"mesh_one_more_{format_count(nodes)}_cpu_ms", value=median(costs) * 1e3, unit="ms")
 
 
 def _measure_change(cluster: HollowCluster, nodes: int, change: Callable[[], None]) -> tuple[float, float]:

@@ -6,12 +6,12 @@ background load would dominate their results.
 
 from __future__ import annotations
 
-import sys
+from collections.abc import Iterator
 from itertools import pairwise
 from statistics import median
 
 from bench.figure import BenchResult
-from bench.hollow import RunStats, format_count, measure
+from bench.hollow import format_count, measure
 
 SIZES = ((100, 5), (1000, 3), (10_000, 1))  # nodes, rounds
 TASKS_PER_NODE = 30
@@ -28,33 +28,20 @@ UNITS = {
 GROWTH_METRICS = ("placed", "work", "cpu", "manager_mb")
 
 
-def main(nodes: int = 10_000) -> list[BenchResult]:
+def main(nodes: int = 10_000) -> Iterator[BenchResult]:
     """Measure all sizes up to `nodes`."""
-    costs = {size: _median_costs(size, rounds) for size, rounds in SIZES if size <= nodes}
-    return [
-        *(
-            BenchResult(name=f"{format_count(size)}_{what}", value=value, unit=UNITS[what])
-            for size, cost in costs.items()
-            for what, value in cost.items()
-        ),
-        *(
-            BenchResult(
-                name=f"{what}_{format_count(small)}_to_{format_count(large)}",
-                value=costs[large][what] / costs[small][what],
-                unit="x",
-            )
-            for small, large in pairwise(costs)
-            for what in GROWTH_METRICS
-        ),
-    ]
+    costs: dict[int, dict[str, float]] = {}
+    for size, rounds in SIZES:
+        if size <= nodes:
+            costs[size] = _median_costs(size, rounds)
+            for what, value in costs[size].items():
+                yield BenchResult(name=f"{format_count(size)}_{what}", value=value, unit=UNITS[what])
+    for small, large in pairwise(costs):
+        for what in GROWTH_METRICS:
+            name = f"{what}_{format_count(small)}_to_{format_count(large)}"
+            yield BenchResult(name=name, value=costs[large][what] / costs[small][what], unit="x")
 
 
 def _median_costs(size: int, rounds: int) -> dict[str, float]:
-    runs = [_run(size) for _ in range(rounds)]
+    runs = [measure(size, size * TASKS_PER_NODE) for _ in range(rounds)]
     return {what: median(getattr(run, what) for run in runs) for what in UNITS}
-
-
-def _run(size: int) -> RunStats:
-    run = measure(size, size * TASKS_PER_NODE)
-    print(f"{size} nodes: {run.placed:.1f} s, manager CPU {run.work:.2f} s", file=sys.stderr, flush=True)
-    return run

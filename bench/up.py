@@ -7,6 +7,7 @@ their files.
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -15,12 +16,12 @@ from bench.build_clients import BuildClients, build_clients, comparison_ms, has_
 from bench.daemons import IMAGE, run_dockerd, run_shoald
 from bench.figure import BenchResult, interleaved_medians
 
-ROUNDS = 5
+ROUNDS = 11
 _FILES_PER_SERVICE = 30
 _SERVICE_DEFAULTS = {"command": ["sleep", "3600"], "stop_signal": "SIGKILL"}
 
 
-def main() -> list[BenchResult]:
+def main() -> Iterator[BenchResult]:
     with build_clients() as run, run_shoald("--registry", "localhost:5000") as (ours, _), run_dockerd() as theirs:
         compose = [theirs.url] if theirs and has_plugin("compose") and has_plugin("buildx") else []
         plain = {f"s{number}": {"image": IMAGE, **_SERVICE_DEFAULTS} for number in range(3)}
@@ -28,10 +29,8 @@ def main() -> list[BenchResult]:
             f"s{number}": {"build": _write_build_context(run.project_dir, number), **_SERVICE_DEFAULTS}
             for number in range(20)
         }
-        return [
-            _measure_up("up_unchanged_ms", run, plain, ours.url, compose),
-            _measure_up("up_20_built_unchanged_ms", run, built, ours.url, compose, "--build"),
-        ]
+        yield _measure_up("up_unchanged_ms", run, plain, ours.url, compose)
+        yield _measure_up("up_20_built_unchanged_ms", run, built, ours.url, compose, "--build")
 
 
 def _measure_up(
