@@ -219,8 +219,9 @@ grant_access() {
     usermod --append --groups shoal "$1"
 }
 
+# Omits systemd's own messages, of which each restart logs enough to hide the cause of a crash.
 daemon_log() {
-    journalctl --unit shoald --lines 10 --output cat --no-pager
+    journalctl --identifier shoald --lines 10 --output cat --no-pager
 }
 
 leave() {

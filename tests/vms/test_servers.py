@@ -40,6 +40,7 @@ def test_bare_vms_become_a_cluster_that_survives_a_reboot_and_an_upgrade(tmp_pat
         with load(servers.lab, 8080, concurrency=1, timeout=60, hosts=[vm.ip for vm in vms]) as requests:
             _, output = run_upgrade(client, "--wheels", wheels, "--timeout", "5m")
         assert "It was reverted, and is healthy again" in output
+        assert "this release is broken" in output
         assert [vm.run("readlink", "/opt/shoal/current") in releases for vm in vms] == [True, False]
         assert [vm.run("shoal", "ps", "--quiet") for vm in vms] == containers
         assert requests.failures == {}

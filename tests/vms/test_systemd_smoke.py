@@ -25,3 +25,6 @@ def test_service_keeps_running_within_its_limit_when_systemd_restarts_shoald(tmp
         until(lambda: vm.succeeds("shoal", "service", "ls"), "the manager responds again", timeout=180, every=1)
         assert vm.run("shoal", "ps", "--quiet", "--no-trunc").strip() == container
         until(lambda: is_serving(vm), "the published port still responds", timeout=120, every=1)
+        assert "acquired leadership" in vm.run("journalctl", "--identifier", "shoald"), (
+            "a failed upgrade shows this log"
+        )
