@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 
+from common.aio.shielded_thread import run_in_thread_shielded
 from common.aio.timeouts import wait_event
 from worker.runtime.base import LogLine
 from worker.runtime.cri import CriLogParser, find_log_offset_since, find_log_tail_offset, has_log_record_before
@@ -26,7 +27,9 @@ from worker.runtime.rotation import log_paths_newest_first, rotated_log_path
 
 _READ_BUDGET = 256 * 1024  # bytes per read, divided among the active readers
 _MIN_READ_SIZE = 8 * 1024
-_SEARCH_BLOCK_SIZE = 1 << 20
+_SEARCH_BLOCK_SIZE = 512 * 1024  # bytes; small enough to stay in the CPU cache between passes
+_SEARCH_TIME_SLICE = 0.05  # seconds
+_RECORD_HEADER_SIZE = 45  # bytes
 
 
 class LogReadScheduler:
@@ -57,10 +60,22 @@ class LogReadScheduler:
             return lines
 
     async def search(self, files: _OpenLogFiles, parser: CriLogParser) -> list[LogLine] | None:
-        """Like `read`, but parse a larger block in a thread, because a user's pattern can take long. Searches share that thread."""
+        """Like `read`, but in a thread, because a user's pattern can take long. Searches share that thread."""
         async with self._search_lock:
-            data = files.read(_SEARCH_BLOCK_SIZE)
-            return await asyncio.to_thread(parser.feed, data) if data else None
+            return await run_in_thread_shielded(_search_blocks, files, parser)
+
+
+def _search_blocks(files: _OpenLogFiles, parser: CriLogParser) -> list[LogLine] | None:
+    """Search for one time slice, or until a block's worth of lines match. Handing each block to a thread would halve the speed."""
+    deadline, size = time.monotonic() + _SEARCH_TIME_SLICE, 0
+    lines: list[LogLine] = []
+    while data := files.read(_SEARCH_BLOCK_SIZE):
+        found = parser.feed(data)
+        lines += found
+        size += sum(len(line.data) + _RECORD_HEADER_SIZE for line in found)
+        if size >= _SEARCH_BLOCK_SIZE or time.monotonic() >= deadline:
+            return lines
+    return lines or None
 
 
 RunIteratorFactory = Callable[[], AsyncGenerator[None, None]]

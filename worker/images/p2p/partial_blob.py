@@ -8,10 +8,11 @@ import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 import aiohttp
 
+from common.aio.shielded_thread import run_in_thread_shielded
 from common.errors import NoSpace, ShoalError
 from worker.host.registry_errors import RegistryError
 from worker.images.layout import translate_disk_full
@@ -26,7 +27,6 @@ CONNECTION_ERRORS = (
     ConnectionError,
 )
 ProgressCallback = Callable[[int], None]
-T = TypeVar("T")
 
 
 class BlobStream(NamedTuple):
@@ -172,16 +172,6 @@ class PartialBlob:
         self.bytes_done, self._last_chunk = self.bytes_done + len(data), data
         self._changed.set()
         on_progress(self.bytes_done)
-
-
-async def run_in_thread_shielded(work: Callable[..., T], *arguments: Any) -> T:
-    """Run `work` in a thread. Wait for it even if canceled, so the caller cannot close a descriptor that it still uses."""
-    future = asyncio.get_running_loop().run_in_executor(None, work, *arguments)
-    try:
-        return await asyncio.shield(future)
-    except asyncio.CancelledError:
-        await asyncio.wait([future])
-        raise
 
 
 def _file_digest(file: int) -> str:

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from aiohttp import web
 
+from common.aio.shielded_thread import run_in_thread_shielded
 from common.auth import grants
 from common.errors import Forbidden, InvalidArgument, NotFound, Unavailable
 from common.identity.tls import PeerIdentity
@@ -28,7 +29,7 @@ from worker.images.p2p.client import (
 )
 from worker.images.p2p.downloads import ActiveBlobDownloads
 from worker.images.p2p.locator import raw_digest
-from worker.images.p2p.partial_blob import SEND_CHUNK_SIZE, run_in_thread_shielded
+from worker.images.p2p.partial_blob import SEND_CHUNK_SIZE
 from worker.peers.client import GRANT_HEADER
 from worker.peers.server import PeerRoute
 

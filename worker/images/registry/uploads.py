@@ -17,8 +17,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+from common.aio.shielded_thread import run_in_thread_shielded
 from worker.images.layout import translate_disk_full
-from worker.images.p2p.partial_blob import run_in_thread_shielded
 from worker.images.registry.errors import RegistryError
 
 _CHUNK_SIZE = 1 << 20  # bytes per write or read

@@ -23,6 +23,7 @@ from pathlib import Path
 import msgspec
 from aiohttp import web
 
+from common.aio.shielded_thread import run_in_thread_shielded
 from common.aio.timeouts import wait_event
 from common.api import http
 from common.errors import Forbidden, InvalidArgument, NotFound, Unavailable
@@ -32,7 +33,6 @@ from common.ids import random_hex_id
 from common.model import Target
 from worker.host.locks import KeyedLocks
 from worker.images.layout import translate_disk_full
-from worker.images.p2p.partial_blob import run_in_thread_shielded
 from worker.peers.server import PeerRoute
 from worker.storage.replication.steps import require_free_space
 

@@ -10,8 +10,8 @@ from pathlib import Path
 import aiohttp
 import msgspec
 
+from common.aio.shielded_thread import run_in_thread_shielded
 from common.errors import ShoalError, Unavailable, leaf_exceptions
-from worker.images.p2p.partial_blob import run_in_thread_shielded
 from worker.peers.client import PeerClient
 from worker.storage.replication.receiver import REPLICATION_PATH, ReplicaStateResponse
 from worker.storage.replication.replica_store import ReplicaSyncCommit

@@ -20,13 +20,13 @@ from pathlib import Path
 import msgspec
 import structlog
 
+from common.aio.shielded_thread import run_in_thread_shielded
 from common.errors import Conflict, NoSpace, ShoalError, Unavailable
 from common.fs.durable import write_all, write_file_atomically
 from common.ids import random_hex_id
 from worker.host.locks import KeyedLocks
 from worker.images.diff import disk_usage
 from worker.images.layout import remove_tree, translate_disk_full
-from worker.images.p2p.partial_blob import run_in_thread_shielded
 from worker.runtime.syscalls import syncfs
 from worker.storage.replication.child_client import ReplicationHelperPool
 from worker.storage.replication.steps import require_free_space
