@@ -18,10 +18,7 @@ from common.model import EPOCH, Node, Service, Task, TaskSpec, TaskState, Volume
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from manager.loops.base import Requeue, TaskEvent
 from manager.scheduling.scheduler.chooser import NodeChooser
-from manager.scheduling.scheduler.filters import (
-    VolumeLocalityFilter,
-    is_schedulable,
-)
+from manager.scheduling.scheduler.filters import VolumeLocalityFilter, is_schedulable
 from manager.scheduling.scheduler.pending import PendingTasks, RecentTaskFailures
 from manager.scheduling.scheduler.resources import claim_generic_resources
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, holds_resources, task_reservation

@@ -14,8 +14,6 @@ from cli.terminal.frames import copy_raw_to_stdout, demux_frames_to_stdio
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any
-
     from cli.names.services import ServiceOrStackMatch
 
 
@@ -32,18 +30,38 @@ if TYPE_CHECKING:
 @log_options
 @names_argument("CONTAINER|SERVICE|STACK", required=False)
 @grammar.pass_session
-def logs(session: CliSession, /, names: tuple[str, ...], **options: Any) -> None:
+def logs(
+    session: CliSession,
+    details: bool,
+    follow: bool,
+    grep: str | None,
+    since: str | None,
+    tail: str,
+    timestamps: bool,
+    until: str | None,
+    names: tuple[str, ...],
+) -> None:
     """Without a name, shows the logs of the project in the current directory.
 
     With --since, --until or --grep, the logs of a stack or service include those of its removed tasks.
     """
-    query = {"stdout": True, "stderr": True, **options}
+    query = {
+        "stdout": True,
+        "stderr": True,
+        "follow": follow,
+        "grep": grep,
+        "tail": tail,
+        "timestamps": timestamps,
+        "details": details,
+        "since": since,
+        "until": until,
+    }
     client = session.client
 
     def print_container_logs(name: str) -> None:
         tty = client.get(object_path("containers", name, "json"))["Config"]["Tty"]
         with client.stream("GET", object_path("containers", name, "logs"), query=query) as response:
-            if query["grep"] and "shoal-filtered" not in response.headers:
+            if grep and "shoal-filtered" not in response.headers:
                 raise CliError(f"--grep requires a newer daemon: upgrade the node that runs {name}")
             copy = copy_raw_to_stdout if tty else demux_frames_to_stdio
             copy(response.chunks())
