@@ -3,6 +3,7 @@
 import asyncio
 import gzip
 from collections.abc import AsyncIterator
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -181,8 +182,9 @@ async def test_allowlist_rate_limit_and_max_body_are_enforced(testbed: ProxyTest
     for size, status in ((100_000, 200), (100_001, 413)):
         body = testbed.directory / "body"
         body.write_bytes(bytes(size))
-        response = await testbed.get("https://small.example.com/", "--data-binary", f"@{body}", "-H", "Expect:")
-        assert response.status == status
+        for version, expect in product(("--http1.1", "--http2"), ("Expect:", "Expect: 100-continue")):
+            upload = ("--data-binary", f"@{body}", "-H", expect, version)  # 100-continue delays the body
+            assert (await testbed.get("https://small.example.com/", *upload)).status == status
     body.write_bytes(bytes(1_000_000))
     for version in ("--http1.1", "--http2"):
         chunked = ("-H", "Transfer-Encoding: chunked", "-H", "Content-Length:", "-H", "Expect:", version)

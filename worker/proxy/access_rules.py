@@ -48,7 +48,8 @@ def request_rules(plan: ProxyConfigPlan, route: WebRoute) -> Iterator[str]:
         yield f"  http-request lua.login {' '.join(map(quoting.quote_haproxy_word, _forward_auth_target(plan, route.login)))}"
         yield "  http-response lua.login_cookies if { var(txn.has_login_cookies) -m found }"
     if route.max_body:
-        yield f"  http-request use-service lua.too_large if {{ req.body_size gt {route.max_body} }}"
+        # With HTTP/2, req.body_size is 0 until the first DATA frame arrives. The filter handles bodies of unknown length.
+        yield f"  http-request use-service lua.too_large if {{ req.hdr_val(content-length) gt {route.max_body} }}"
         yield f"  http-request set-var(txn.most) int({route.max_body})"
         yield "  filter lua.limit"
         yield "  http-after-response set-status 413 if { var(txn.too_large) -m found } { status 400 }"
