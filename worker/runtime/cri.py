@@ -7,7 +7,6 @@ files.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable
 from datetime import datetime
 
 from worker.runtime.base import LogLine
@@ -30,12 +29,9 @@ class CriLogParser:
 
     def feed(self, data: bytes) -> list[LogLine]:
         """Return the lines that `data` completes."""
-        return [line for record in self._split_records(data) if (line := self._parse_record(record)) is not None]
-
-    def _split_records(self, data: bytes) -> Iterable[bytes]:
         records = (self._remainder + data).split(b"\n")
         self._remainder = records.pop()
-        return records
+        return [line for record in records if (line := self._parse_record(record)) is not None]
 
     def flush(self) -> list[LogLine]:
         """Return the buffered lines whose final record was never written."""

@@ -12,6 +12,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from contextlib import ExitStack, aclosing, contextmanager
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 
 from common.aio.shielded_thread import run_in_thread_shielded
@@ -22,14 +23,11 @@ from worker.runtime.inotify import Inotify
 from worker.runtime.layout import OciBundleLayout
 from worker.runtime.log_compression import decompress_to_tempfile, first_log_timestamp, is_compressed
 from worker.runtime.log_handoff import get_inode
-from worker.runtime.log_search import LogPattern, MatchingLineParser
+from worker.runtime.log_search import SEARCH_BLOCK_SIZE, LogPattern, MatchingLineParser
 from worker.runtime.rotation import log_paths_newest_first, rotated_log_path
 
 _READ_BUDGET = 256 * 1024  # bytes per read, divided among the active readers
 _MIN_READ_SIZE = 8 * 1024
-_SEARCH_BLOCK_SIZE = 512 * 1024  # bytes; small enough to stay in the CPU cache between passes
-_SEARCH_TIME_SLICE = 0.05  # seconds
-_RECORD_HEADER_SIZE = 45  # bytes
 
 
 class LogReadScheduler:
@@ -59,23 +57,10 @@ class LogReadScheduler:
             await asyncio.sleep(0)
             return lines
 
-    async def search(self, files: _OpenLogFiles, parser: CriLogParser) -> list[LogLine] | None:
-        """Like `read`, but in a thread, because a user's pattern can take long. Searches share that thread."""
+    async def search(self, files: _OpenLogFiles, parser: MatchingLineParser) -> list[LogLine] | None:
+        """Like `read`, but in threads, because a user's pattern can take long. Searches take turns."""
         async with self._search_lock:
-            return await run_in_thread_shielded(_search_blocks, files, parser)
-
-
-def _search_blocks(files: _OpenLogFiles, parser: CriLogParser) -> list[LogLine] | None:
-    """Search for one time slice, or until a block's worth of lines match. Handing each block to a thread would halve the speed."""
-    deadline, size = time.monotonic() + _SEARCH_TIME_SLICE, 0
-    lines: list[LogLine] = []
-    while data := files.read(_SEARCH_BLOCK_SIZE):
-        found = parser.feed(data)
-        lines += found
-        size += sum(len(line.data) + _RECORD_HEADER_SIZE for line in found)
-        if size >= _SEARCH_BLOCK_SIZE or time.monotonic() >= deadline:
-            return lines
-    return lines or None
+            return await run_in_thread_shielded(parser.search, partial(files.read, SEARCH_BLOCK_SIZE))
 
 
 RunIteratorFactory = Callable[[], AsyncGenerator[None, None]]
@@ -131,7 +116,7 @@ class ContainerLog:
         """
         with self.scheduler.register_reader(), _OpenLogFiles(self.path) as files:
             if files.has_compressed_files():
-                await asyncio.to_thread(files.open, tail, since)  # decompression is slow
+                await run_in_thread_shielded(files.open, tail, since)  # decompression is slow
             else:
                 files.open(tail, since)
             if not follow and until is None:
@@ -150,12 +135,15 @@ class ContainerLog:
         self, files: _OpenLogFiles, parser: CriLogParser, follow: bool, until: int | None
     ) -> AsyncIterator[list[LogLine]]:
         """Yield the existing lines and, with `follow`, new ones until the run ends or `until` is reached."""
-        read = self.scheduler.search if isinstance(parser, MatchingLineParser) else self.scheduler.read
+        if isinstance(parser, MatchingLineParser):
+            read = partial(self.scheduler.search, files, parser)
+        else:
+            read = partial(self.scheduler.read, files, parser)
         with self._watch_changes(follow, until) as changes:
             last = False
             while not last:
                 last = not await changes.wait_for_change()
-                while (lines := await read(files, parser)) is not None:
+                while (lines := await read()) is not None:
                     yield lines
         yield parser.flush()
 

@@ -1,12 +1,15 @@
 """Tests that searching a log's blocks finds exactly the lines that matching each parsed line finds."""
 
+import io
+from functools import partial
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from common.errors import InvalidArgument
 from worker.runtime.cri import CriLogParser
-from worker.runtime.log_search import LogPattern, MatchingLineParser
+from worker.runtime.log_search import SEARCH_BLOCK_SIZE, LogPattern, MatchingLineParser
 
 PATTERNS = [LogPattern(expression) for expression in (
     "ab", "^a", "b$", "^$", r"\Aab\z", "(?i)AB", "a|b P", "[^a]b", r"[$^]", r"\^a", r"\Qa$\E", r"\p{^L}a", "[[:^alpha:]]$", r"\bab\b",
@@ -37,6 +40,21 @@ def test_search_equals_matching_every_line(records, block_size) -> None:
     lines = parse(CriLogParser(), data, len(data) or 1)
     for pattern in PATTERNS:
         assert parse(MatchingLineParser(pattern), data, block_size) == [*filter(pattern.matches, lines)]
+
+
+@given(RECORDS, st.integers(1, 200), st.sampled_from(PATTERNS))
+def test_parallel_search_returns_the_matching_lines_in_order(records, block_size, pattern) -> None:
+    data = encode(records) * 5
+    parser, file = MatchingLineParser(pattern), io.BytesIO(data)
+    batches = iter(lambda: parser.search(partial(file.read, block_size)), None)
+    found = [line for batch in batches for line in batch] + parser.flush()
+    assert found == [*filter(pattern.matches, parse(CriLogParser(), data, len(data) or 1))]
+
+
+def test_search_returns_a_bounded_batch_if_every_line_matches() -> None:
+    block = encode([(b"stdout", b"F", [b"a" * 1000])] * 100)
+    lines = MatchingLineParser(LogPattern("a")).search(lambda: block)
+    assert 0 < len(lines) * 1000 < 3 * SEARCH_BLOCK_SIZE
 
 
 @pytest.mark.parametrize(
