@@ -95,6 +95,7 @@ class DataPathResults:
                     if expected := self.packet_size(sender, receiver, encrypted=encrypted):
                         yield LinkResult(sender, receiver, encrypted, expected, tunnel.received.get(sender, 0))
 
-    def nodes_with_missing_packets(self) -> set[str]:
-        incomplete = (link for link in self.links() if link.received < link.expected)
+    def nodes_with_missing_packets(self, *, encrypted_only: bool) -> set[str]:
+        links = (link for link in self.links() if link.encrypted or not encrypted_only)
+        incomplete = (link for link in links if link.received < link.expected)
         return {node_id for link in incomplete for node_id in (link.sender, link.receiver)}

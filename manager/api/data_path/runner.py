@@ -26,6 +26,7 @@ from manager.store.base import StoreView
 MAX_PROBED_NODES = 200
 MAX_CONCURRENT_REQUESTS = 100
 MAX_SENDING_ROUNDS = 8
+MAX_ENCRYPTED_ROUNDS = 24  # WireGuard retries a failed handshake only after 5 seconds
 ROUND_INTERVAL = 0.3  # seconds for packets to arrive
 REQUEST_TIMEOUT = 10.0  # seconds
 _PROBE_VNIS = range(0xF00000, 0xFFFFFE, 2)  # above those that the allocator picks; a test also uses the next VNI
@@ -99,8 +100,9 @@ class _ProbeRounds:
     async def run(self) -> dict[str, str]:
         """Run the test, and return why nodes dropped out, by node ID. The first round only opens the devices and tests TCP."""
         await asyncio.gather(*(self._run_round(node_id, connect=True) for node_id in self._results.peers))
-        for number in range(MAX_SENDING_ROUNDS):
-            if not (pending := self._results.nodes_with_missing_packets()):
+        for number in range(MAX_ENCRYPTED_ROUNDS):
+            pending = self._results.nodes_with_missing_packets(encrypted_only=number >= MAX_SENDING_ROUNDS)
+            if not pending:
                 break
             await asyncio.sleep(ROUND_INTERVAL if number else 0)
             await asyncio.gather(*(self._run_round(node_id, connect=False) for node_id in pending))

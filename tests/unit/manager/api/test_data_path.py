@@ -92,6 +92,19 @@ async def test_occasional_packet_loss_is_not_reported() -> None:
     assert (await SimulatedNodes(passes).check(*NODES)).findings == []
 
 
+async def test_encrypted_links_are_probed_until_a_retried_handshake_completes() -> None:
+    class SlowHandshakes(SimulatedNodes):
+        async def send(self, node_id: str, request: NetworkRequest) -> NetworkReport:
+            report = (await super().send(node_id, request)).data_path
+            is_connected = self.requests[node_id] > 20  # 6 seconds of rounds
+            tunnel = replace(report.plain, received=report.plain.received if is_connected else {})
+            return NetworkReport(id="", data_path=replace(report, encrypted=tunnel, encrypted_peers=[*"abc"]))
+
+    simulation = SlowHandshakes()
+    assert (await simulation.check(*NODES)).findings == []
+    assert min(simulation.requests.values()) > 20
+
+
 async def test_blocked_sender_is_blamed_instead_of_its_receivers() -> None:
     checkup = await SimulatedNodes(lambda sender, _, size: sender != "b" or not size).check(*NODES)
     assert summarize(checkup) == [("error", "b", "overlay traffic from this node does not reach a, c")]
