@@ -6,13 +6,20 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from common.errors import Conflict, Unavailable
 from manager.store.raft import compactor
+from manager.store.raft.core import RaftCoreSettings
 from manager.store.raft.peers import peers
 from tests.harness.ports import free_port
-from tests.harness.raft_group import InProcessNetwork, Network, RaftGroup, TlsNetwork
+from tests.harness.raft_group import OPTIONS, InProcessNetwork, Network, RaftGroup, TlsNetwork
 from tests.harness.wait import eventually
+
+# The election timeout is one minute, so a stalled test process does not change the leader.
+without_election_timeouts = pytest.mark.parametrize(
+    "group", [replace(OPTIONS, core=RaftCoreSettings(election=6000, heartbeat=4))], ids=["stable"], indirect=True
+)
 
 
 @pytest.fixture(params=["calls", "tls"])
@@ -26,8 +33,8 @@ async def network(request: pytest.FixtureRequest) -> AsyncIterator[Network]:
 
 
 @pytest.fixture
-async def group(tmp_path: Path, network: Network) -> AsyncIterator[RaftGroup]:
-    raft_group = RaftGroup(tmp_path, network)
+async def group(request: pytest.FixtureRequest, tmp_path: Path, network: Network) -> AsyncIterator[RaftGroup]:
+    raft_group = RaftGroup(tmp_path, network, getattr(request, "param", OPTIONS))
     yield raft_group
     network.cut = set()
     await raft_group.close()
@@ -134,19 +141,21 @@ async def test_removing_follower_is_idempotent(group: RaftGroup) -> None:
     assert [m.id for m in group.logs["a"].members()] == ["a", "b"]
 
 
+@without_election_timeouts
 async def test_leader_transfers_leadership_before_removal(group: RaftGroup) -> None:
     await group.bootstrap("a", "b", "c")
-    new = "a"
-    while new == "a":  # a later election may make it the leader again
-        with pytest.raises(Unavailable, match="the new leader can now remove it"):
-            await group.logs["a"].remove("a")
-        new = await group.leader()
+    with pytest.raises(Unavailable, match="the new leader can now remove it"):
+        await group.logs["a"].remove("a")
+    new = await group.leader("b", "c")
     await group.logs[new].remove("a")
     await group.stop("a")
     await group.write(new, b"x")
     assert [m.id for m in group.logs[new].members()] == ["b", "c"]
+    for id in "bc":  # a graceful stop would wait for the election timeout
+        await group.kill(id)
 
 
+@without_election_timeouts
 async def test_two_member_group_shrinks_to_one_by_removing_leader(group: RaftGroup) -> None:
     await group.bootstrap("a", "b")
     with pytest.raises(Unavailable):

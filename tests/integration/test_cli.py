@@ -234,7 +234,10 @@ def test_logs_follow_exits_cleanly_on_sigint(shoald: Daemon) -> None:
         assert re.match(r"\d{4}-\S+Z one\n", run_ok(shoald, "logs", "--tail", "all", "-t", name))
         process = start_in_background(shoald, "logs", "-f", name)
         assert process.stdout is not None
-        assert process.stdout.readline() == "one\n"
+        assert process.stderr is not None
+        assert (process.stdout.readline(), process.stderr.readline()) == ("one\n", "two\n")
+        # Python does not notice a signal that arrives just before a blocking system call until that call returns.
+        until(lambda: "State:\tS" in Path(f"/proc/{process.pid}/status").read_text(), "the client waits for more lines")
         process.send_signal(signal.SIGINT)
         _, err = process.communicate(timeout=20)
         assert process.returncode == 130
