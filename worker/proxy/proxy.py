@@ -159,7 +159,7 @@ class WebProxy:
         async with asyncio.TaskGroup() as group:
             group.create_task(run_with_restarts("web proxy", self._reconcile_forever), name="web proxy")
             group.create_task(
-                run_with_restarts("web connections", self._servers.close_idle_connections), name="web connections"
+                run_with_restarts("web connections", self._servers.release_removed_tasks), name="web connections"
             )
             if self._access_log:
                 group.create_task(run_with_restarts("web access log", self._access_log.run), name="web access log")

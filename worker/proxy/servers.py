@@ -79,7 +79,7 @@ class ProxyServers:
         self._freed = {key: task for key, task in self._freed.items() if not slots.get(key, FREE_SLOT).target}
         await self._send([*server_slot_update_commands(self.slots, slots)])
 
-    async def close_idle_connections(self) -> None:
+    async def release_removed_tasks(self) -> None:
         """Close the connections to removed tasks as their requests finish, until canceled.
 
         A task is not stopped while it has connections (worker/agent/draining.py), and HAProxy would keep them in its pool for many
