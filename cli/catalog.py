@@ -259,7 +259,7 @@ COMPOSE = {
     "build": CommandEntry(f"{_COMPOSE}.images:build", "Build the images of services"),
     "config": CommandEntry(f"{_COMPOSE}.config:config", "Show the project after merging and interpolation"),
     "cp": CommandEntry(f"{_COMPOSE}.containers:cp", "Copy files between a service and the local filesystem"),
-    "down": CommandEntry(f"{_STACK}.up:down", "Stop and remove what `shoal up` deployed"),
+    "down": CommandEntry(f"{_STACK}.down:down", "Stop and remove what `shoal up` deployed"),
     "exec": CommandEntry(f"{_COMPOSE}.containers:execute", "Run a command in a running task of a service"),
     "logs": CommandEntry(f"{_COMPOSE}.services:logs", "Show the logs of services"),
     "ps": CommandEntry(f"{_COMPOSE}.containers:ps", "List the containers of services on all nodes"),

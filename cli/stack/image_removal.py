@@ -12,8 +12,8 @@ from cli.compose.find import ComposeProjectOptions, load_compose_project
 from cli.flags import grammar
 from cli.names.services import compose_service_name
 from cli.stack.images import target_image_name
-from cli.stack.monitor import STACK_POLL_INTERVAL
 from cli.stack.node import DeployTargetNode
+from cli.stack.teardown import REMOVAL_POLL_INTERVAL
 from common.compose.names import STACK_LABEL
 from common.text.image_reference import parse_reference
 
@@ -45,7 +45,7 @@ def remove_project_images(client: DaemonClient, stack: str, images: Iterable[str
     deadline = time.monotonic() + CONTAINER_REMOVAL_TIMEOUT
     for image in images:
         while _has_containers(client, stack) and time.monotonic() < deadline:
-            time.sleep(STACK_POLL_INTERVAL)
+            time.sleep(REMOVAL_POLL_INTERVAL)
         try:
             client.delete(image_api_path(image))
         except ApiError as error:

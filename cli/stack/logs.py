@@ -15,9 +15,11 @@ from cli.service.health import ServiceHealth
 from cli.show.logs import SWARM_DETAIL_PREFIX, LogPrefixer, stream_logs
 from cli.show.style import COLOR_PALETTE, colorize, should_use_color
 from cli.show.tasks import IdToNameResolver
-from cli.stack.monitor import STACK_POLL_INTERVAL, DeploymentMonitor
+from cli.stack.monitor import DeploymentMonitor
 from cli.terminal.frames import STDERR, write_frame_to_stdio
 from common.compose.names import STACK_LABEL
+
+LOG_DRAIN_DELAY = 0.3  # seconds for the last lines of stopped tasks to arrive
 
 
 class StackLogs:
@@ -58,7 +60,7 @@ class StackLogs:
                 reported[name] = state.failure_reason
             if not restarts and _have_all_ended(states):
                 break
-        time.sleep(STACK_POLL_INTERVAL)  # let the last lines arrive
+        time.sleep(LOG_DRAIN_DELAY)
 
     def follow_in_background(self, monitor: DeploymentMonitor) -> None:
         threading.Thread(target=self._follow_reporting_errors, args=(monitor,), daemon=True).start()

@@ -19,7 +19,6 @@ from cli.stack.changes import StackWatch
 from common.compose.names import STACK_LABEL
 from common.text.update_failure import summarize_update_failure
 
-STACK_POLL_INTERVAL = 0.3  # seconds
 MIN_HEALTH_REFRESH_INTERVAL = 0.05  # seconds
 MAX_HEALTH_REFRESH_INTERVAL = 1.0  # seconds; health also changes as time passes, which the watch stream reports late
 SHORT_MONITOR_PERIOD = 0.5  # seconds to monitor new tasks before their logs are shown, to catch immediate failures

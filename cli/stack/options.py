@@ -12,6 +12,15 @@ from cli.flags.shared import names_argument
 from cli.flags.types import OptionValueType
 from cli.session import CliSession
 
+origin_yes_option = grammar.option(
+    "-y", "--yes", is_flag=True, help="Do not prompt if the stack was deployed from other files"
+)
+remove_orphans_option = grammar.option(
+    "--remove-orphans",
+    is_flag=True,
+    help="Also remove services that were deployed from another directory of the same name",
+)
+
 
 def _parse_scale(text: str) -> tuple[str, int]:
     name, _, number = text.partition("=")

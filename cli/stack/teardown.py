@@ -11,11 +11,11 @@ from cli.api.urls import object_path
 from cli.names.actions import stop_services_in_order
 from cli.names.services import Service, compose_service_name
 from cli.show.status_area import StatusLines
-from cli.stack.monitor import STACK_POLL_INTERVAL
 from cli.stack.plan import print_plan_notes
 from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL
 
+REMOVAL_POLL_INTERVAL = 0.3  # seconds
 VOLUME_REMOVAL_TIMEOUT = 10.0  # seconds to wait for an unused volume to be removed
 
 
@@ -50,7 +50,7 @@ def remove_stack(
                 f"service {service}", "stopping" if stopping else "removed", "yellow" if stopping else "green"
             )
         services = [service for service in services if service in remaining]
-        time.sleep(STACK_POLL_INTERVAL if services else 0)
+        time.sleep(REMOVAL_POLL_INTERVAL if services else 0)
     for step in steps:
         if step["Kind"] not in ("service", "volume"):  # These were in use until the services stopped.
             lines.set_status(f"{step['Kind']} {step['Name']}", "removed", "green")
@@ -88,5 +88,5 @@ def _wait_for_volume_removal(client: DaemonClient, volume: str) -> bool:
             client.get(object_path("volumes", volume))
         except ApiError:
             return True
-        time.sleep(STACK_POLL_INTERVAL)
+        time.sleep(REMOVAL_POLL_INTERVAL)
     return False

@@ -13,7 +13,8 @@ from cli.compose.find import ComposeProject
 from cli.names.actions import stop_services_in_order, wait_task_exit_codes
 from cli.names.services import compose_service_name
 from cli.service.health import fetch_service_health
-from cli.stack.monitor import STACK_POLL_INTERVAL, DeploymentMonitor
+from cli.stack.logs import LOG_DRAIN_DELAY
+from cli.stack.monitor import DeploymentMonitor
 from cli.stack.plan import Plan
 from common.compose.names import STACK_LABEL
 from common.composefile.normalize import drop_dependencies
@@ -78,4 +79,4 @@ def stop_after_exit(client: DaemonClient, plan: Plan, awaited: str) -> int:
         return next(filter(None, wait_task_exit_codes(client, [services[name]])), 0)
     finally:
         stop_services_in_order(client, [services[key] for key in services if key not in ended], None)
-        time.sleep(STACK_POLL_INTERVAL)  # let the last log lines arrive
+        time.sleep(LOG_DRAIN_DELAY)

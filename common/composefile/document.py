@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from common.compose.errors import first_path_segment
 from common.compose.override import YamlOverrideTag
 from common.compose.scalars import resolve_yaml_scalar
-from common.composefile.yaml_hints import explain_yaml_error, format_source_excerpt
 from common.errors import InvalidArgument
 from common.limits import MAX_COMPOSE_DEPTH, MAX_COMPOSE_VALUES
 from common.text.suggest import closest_match
@@ -79,6 +78,8 @@ def parse_yaml_documents(text: str, name: str) -> list[YamlDocument]:
 
 
 def _syntax_error(error: yaml.MarkedYAMLError, text: str, name: str) -> InvalidArgument:
+    from common.composefile.yaml_hints import explain_yaml_error, format_source_excerpt  # slow to import
+
     hint = explain_yaml_error(text, error)
     if hint is None:
         return InvalidArgument(f"{name}: invalid YAML: {error}")

@@ -1,4 +1,4 @@
-"""Implements `shoal up`, `shoal plan` and `shoal down`, which work the same on one machine and on a cluster."""
+"""Implements `shoal up` and `shoal plan`, which work the same on one machine and on a cluster."""
 
 from __future__ import annotations
 
@@ -7,24 +7,26 @@ import time
 from typing import Any
 
 from cli.api.client import DaemonClient
-from cli.api.errors import EXIT_INTERRUPTED, ApiError, CliError, SilentExit
-from cli.compose.find import ComposeProject, directory_scope, find_project_files, project_name
+from cli.api.errors import EXIT_INTERRUPTED, CliError, SilentExit
+from cli.compose.find import ComposeProject
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import stop_timeout_option
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.stack.addresses import print_service_addresses
-from cli.stack.image_removal import list_project_images, remove_project_images
-from cli.stack.images import build_project_images, deployed_images, find_built_images
 from cli.stack.logs import StackLogs
 from cli.stack.monitor import SHORT_MONITOR_PERIOD, DeploymentMonitor
 from cli.stack.node import DeployTargetNode
-from cli.stack.options import project_options, project_options_from, service_options
+from cli.stack.options import (
+    origin_yes_option,
+    project_options,
+    project_options_from,
+    remove_orphans_option,
+    service_options,
+)
 from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
 from cli.stack.request import build_deployment, send_deployment
-from cli.stack.target import announce_target, confirm_origin, confirm_project_origin, load_and_announce_project
-from cli.stack.teardown import remove_stack
+from cli.stack.target import confirm_project_origin, load_and_announce_project
 from cli.stack.up_flags import (
     PULL_POLICIES,
     override_pull_policy,
@@ -38,14 +40,6 @@ if TYPE_CHECKING:
     from cli.develop.session import FileWatchSession
 
 EXIT_CHANGES_PENDING = 2  # returned by `shoal plan` if anything would change
-_yes_option = grammar.option(
-    "-y", "--yes", is_flag=True, help="Do not prompt if the stack was deployed from other files"
-)
-_remove_orphans_option = grammar.option(
-    "--remove-orphans",
-    is_flag=True,
-    help="Also remove services that were deployed from another directory of the same name",
-)
 
 
 @command(
@@ -75,7 +69,7 @@ _remove_orphans_option = grammar.option(
     metavar="SERVICE",
     help="Stop all services when this one exits, and use its exit code",
 )
-@_remove_orphans_option
+@remove_orphans_option
 @grammar.option(
     "-V", "--renew-anon-volumes", "renew", is_flag=True, help="Recreate the anonymous volumes of replaced tasks"
 )
@@ -94,7 +88,7 @@ _remove_orphans_option = grammar.option(
 @grammar.option(
     "-w", "--watch", "develop", is_flag=True, help="Watch files and apply the develop.watch rules when they change"
 )
-@_yes_option
+@origin_yes_option
 @grammar.pass_session
 def up(
     session: CliSession,
@@ -153,13 +147,11 @@ def up(
     confirm_project_origin(client, project, prompt=not (yes or dry_run))
     node = DeployTargetNode(client)
     if dry_run:
-        _print_plan(
-            _compute_plan(node, project, find_built_images(node, project) if no_build else None), as_json=as_json
-        )
+        _print_plan(_compute_plan(node, project, no_build=no_build), as_json=as_json)
         return
     watcher = _create_watch_session(client, project, builds=not no_build) if develop else None
     lines, started_at = StatusLines(project.only or project.compose["services"], quiet=as_json), time.time()
-    built = find_built_images(node, project) if no_build else build_project_images(node, project, lines)
+    built = _prepare_images(node, project, lines, no_build=no_build)
     plan = send_deployment(node, project, {**build_deployment(node, project, built), "RenewVolumes": renew})
     if force_recreate:
         recreate_unchanged_tasks(client, plan, given["names"] or changed)
@@ -189,12 +181,25 @@ def up(
     except KeyboardInterrupt:
         lines.finish()
         if rm:
+            from cli.stack.teardown import remove_stack
+
             remove_stack(client, project.name, scope=_removal_scope(project))
         else:
             grammar.echo(
                 f"\nStack {project.name} is still running. Run `shoal down -p {project.name}` to remove it.", err=True
             )
         raise SilentExit(EXIT_INTERRUPTED) from None
+
+
+def _prepare_images(
+    node: DeployTargetNode, project: ComposeProject, lines: StatusLines, *, no_build: bool
+) -> dict[str, tuple[str, str]]:
+    """Return (image, digest) for each service with `build`."""
+    if not any(service.get("build") for service in project.compose["services"].values()):
+        return {}  # importing the build client would add a tenth to the time of a deploy that changes nothing
+    from cli.stack.images import build_project_images, find_built_images
+
+    return find_built_images(node, project) if no_build else build_project_images(node, project, lines)
 
 
 def _removal_scope(project: ComposeProject) -> dict[str, str]:
@@ -244,57 +249,13 @@ def plan(session: CliSession, as_json: bool, **given: Any) -> None:
         raise SilentExit(EXIT_CHANGES_PENDING)
 
 
-@command(examples=["shoal down", "shoal down -v -p shop"])
-@project_options
-@grammar.option("-v", "--volumes", is_flag=True, help="Also remove the stack's volumes on all nodes")
-@grammar.option(
-    "--rmi",
-    type=grammar.ChoiceType(("local", "all")),
-    help="Also remove images from this node: those built without an image name (local), or all",
-)
-@stop_timeout_option
-@_remove_orphans_option
-@_yes_option
-@grammar.pass_session
-def down(
-    session: CliSession,
-    volumes: bool,
-    rmi: str | None,
-    timeout: int | None,
-    remove_orphans: bool,
-    yes: bool,
-    **given: Any,
-) -> None:
-    """Removes the stack's services, and its networks, secrets and configs once nothing else uses them.
+def _compute_plan(node: DeployTargetNode, project: ComposeProject, *, no_build: bool = False) -> Plan:
+    """Return a dry-run plan. With `no_build`, it uses the most recently built images. Otherwise it assumes that images are unchanged."""
+    from cli.stack.images import deployed_images, find_built_images
 
-    Succeeds if the stack does not exist.
-    """
-    options = project_options_from(session, given)
-    name = project_name(options)
-    files = find_project_files(options) if options.files or not options.name else None
-    announce_target(session, name, files)
-    scope = {} if remove_orphans else directory_scope(options, name)
-    if files:
-        services = scope["services"].split(",") if scope else []
-        confirm_origin(session.client, name, files, services, "removes", prompt=not yes)
-    images = list_project_images(session.client, options, only_unnamed=rmi == "local") if rmi else []
-    try:
-        remove_stack(session.client, name, volumes=volumes, scope=scope, timeout=timeout)
-    except ApiError as error:
-        if error.status != 404:
-            raise
-        grammar.echo(f"Nothing to remove: stack {name} does not exist", err=True)
-    remove_project_images(session.client, name, images)
-
-
-def _compute_plan(
-    node: DeployTargetNode, project: ComposeProject, built: dict[str, tuple[str, str]] | None = None
-) -> Plan:
-    """Return a dry-run plan. If `built` is None, nothing has been built yet, so the plan assumes that images are unchanged."""
-    unknown = built is None
-    built = deployed_images(node, project) if built is None else built
+    built = find_built_images(node, project) if no_build else deployed_images(node, project)
     result = send_deployment(node, project, build_deployment(node, project, built), dry_run=True)
-    if built and unknown:
+    if built and not no_build:
         result["Notes"] = [
             *(result.get("Notes") or []),
             f"Images were not built, so this plan does not include image changes for: {', '.join(built)}",

@@ -1,0 +1,59 @@
+"""Implements `shoal down`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cli.api.errors import ApiError
+from cli.compose.find import directory_scope, find_project_files, project_name
+from cli.flags import grammar
+from cli.flags.grammar import command
+from cli.flags.shared import stop_timeout_option
+from cli.session import CliSession
+from cli.stack.image_removal import list_project_images, remove_project_images
+from cli.stack.options import origin_yes_option, project_options, project_options_from, remove_orphans_option
+from cli.stack.target import announce_target, confirm_origin
+from cli.stack.teardown import remove_stack
+
+
+@command(examples=["shoal down", "shoal down -v -p shop"])
+@project_options
+@grammar.option("-v", "--volumes", is_flag=True, help="Also remove the stack's volumes on all nodes")
+@grammar.option(
+    "--rmi",
+    type=grammar.ChoiceType(("local", "all")),
+    help="Also remove images from this node: those built without an image name (local), or all",
+)
+@stop_timeout_option
+@remove_orphans_option
+@origin_yes_option
+@grammar.pass_session
+def down(
+    session: CliSession,
+    volumes: bool,
+    rmi: str | None,
+    timeout: int | None,
+    remove_orphans: bool,
+    yes: bool,
+    **given: Any,
+) -> None:
+    """Removes the stack's services, and its networks, secrets and configs once nothing else uses them.
+
+    Succeeds if the stack does not exist.
+    """
+    options = project_options_from(session, given)
+    name = project_name(options)
+    files = find_project_files(options) if options.files or not options.name else None
+    announce_target(session, name, files)
+    scope = {} if remove_orphans else directory_scope(options, name)
+    if files:
+        services = scope["services"].split(",") if scope else []
+        confirm_origin(session.client, name, files, services, "removes", prompt=not yes)
+    images = list_project_images(session.client, options, only_unnamed=rmi == "local") if rmi else []
+    try:
+        remove_stack(session.client, name, volumes=volumes, scope=scope, timeout=timeout)
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        grammar.echo(f"Nothing to remove: stack {name} does not exist", err=True)
+    remove_project_images(session.client, name, images)
