@@ -6,6 +6,7 @@ share this machine's CPUs, so per-byte cost dominates on a slow machine; `taskse
 
 from __future__ import annotations
 
+import hashlib
 import os
 import time
 from collections.abc import Sequence
@@ -29,8 +30,22 @@ def main() -> list[BenchResult]:
     return [
         BenchResult(name="five_hosts", value=all_hosts, unit="s", peer="one host alone", peer_value=alone),
         BenchResult(name="five_hosts_read_upstream", value=read, unit="MB", peer="size", peer_value=BYTES / 1e6),
-        BenchResult(name="five_hosts_cpu_per_gb", value=work / (HOSTS * BYTES / 1e9), unit="s"),
+        BenchResult(
+            name="five_hosts_cpu_per_gb",
+            value=work / (HOSTS * BYTES / 1e9),
+            unit="s",
+            peer="two SHA-256 digests",
+            peer_value=_measure_digests(),
+        ),
     ]
+
+
+def _measure_digests() -> float:
+    """Return the CPU seconds per GB for a layer's two digests, of the blob and of its tar. Every pull must compute both."""
+    data, started_at = bytes(BYTES // LAYERS), time.process_time()
+    for _ in range(2 * LAYERS):
+        hashlib.sha256(data)
+    return (time.process_time() - started_at) / (BYTES / 1e9)
 
 
 def _limit_links(testbed: Lab) -> None:
