@@ -27,6 +27,7 @@ import common.masking
 from common.compose.errors import ComposeError
 from common.compose.names import is_external_resource
 from common.compose.project import translate_project
+from common.composefile import yaml_hints
 from common.composefile.bind_mounts import first_relative_bind_source
 from common.composefile.contents import SECTIONS, read_secrets_and_configs
 from common.composefile.dotenv import read_dotenv
@@ -47,6 +48,7 @@ _PRELOADED_MODULES = (
     yaml,
     common.masking,
     textfiles,
+    yaml_hints,
 )
 _PRELOADED_ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be", "idna", "punycode")
 
