@@ -55,11 +55,10 @@ def main() -> None:
         sock.bind((interface, 0))
         sys.stdout.write(f"{READY}\n")
         sys.stdout.flush()
-        while sys.stdin not in (ready := select.select([sock, sys.stdin], [], [])[0]):
-            if sock in ready:
-                frame = sock.recv(1 << 16)
-                kinds[classify_frame(frame)] += 1
-                texts[classify_frame(frame)] += text.encode() in frame
+        while sock in select.select([sock, sys.stdin], [], [])[0]:  # frames still queued when stdin closes count too
+            frame = sock.recv(1 << 16)
+            kinds[classify_frame(frame)] += 1
+            texts[classify_frame(frame)] += text.encode() in frame
     sys.stdout.write(json.dumps({"kinds": kinds, "texts": +texts}))
 
 

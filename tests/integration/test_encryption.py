@@ -250,13 +250,17 @@ def test_plaintext_vxlan_frames_are_dropped(lab: ClusterLab) -> None:
         address = worker1.run(
             "sh", "-c", "ip -6 -o addr show eth0 scope global | grep -o 'fd[0-9a-f:]*' | head -1"
         ).strip()
-        worker2.run("nft", "delete", "table", "inet", "shoal_wg")  # otherwise the frame would not leave the sender
-        with capture_frames(worker1, PLAINTEXT, tunnel) as dropped:
-            worker2.run("python3", "-c", FORGE_FRAME_SCRIPT, vni, address)
-        worker1.run("nft", "delete", "table", "inet", "shoal_wg")
-        with capture_frames(worker1, PLAINTEXT, tunnel) as accepted:
-            worker2.run("python3", "-c", FORGE_FRAME_SCRIPT, vni, address)
-        assert (dropped.texts.total(), accepted.texts.total()) == (0, 5), "only the nftables rules drop the frame"
+
+        def count_delivered_frames(*hosts_without_rules: Host) -> int:
+            with capture_frames(worker1, PLAINTEXT, tunnel) as capture:
+                for host in hosts_without_rules:
+                    host.run("nft", "add table inet shoal_wg; delete table inet shoal_wg")
+                worker2.run("python3", "-c", FORGE_FRAME_SCRIPT, vni, address)
+            return capture.texts.total()
+
+        assert count_delivered_frames(worker2) == 0  # with its own rules, worker2 would not even send the frames
+        # A daemon's background scan may restore its rules at any time.
+        lab.cluster.until(lambda: count_delivered_frames(worker1, worker2) == 5, "only the rules drop the frames")
         with pytest.raises(LabError, match="table shoal_wg"):
             run_doctor(lab)
         assert "repaired" in lab.managers[0].shoal("network", "doctor", "--repair")
