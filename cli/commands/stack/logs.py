@@ -70,7 +70,7 @@ def print_service_logs(
 ) -> None:
     """Print the logs of a stack or of some services. `query` takes the same parameters as container logs."""
     details = bool(query.get("details"))
-    is_terminal_output = not match.stack and {*map(has_tty, match.services)} == {True}
+    is_terminal_output = not match.stack and all(map(has_tty, match.services))
     prefixer = ComposeLogPrefixer(client, match.services, match.stack) if prefix and not is_terminal_output else None
 
     def print_stream(path: str, tty: bool, **scope: list[str]) -> None:
