@@ -6,6 +6,7 @@ The node has no TLS files: the cluster's CA issues its certificate.
 import json
 import re
 import sys
+import time
 from collections.abc import Iterable, Iterator
 from typing import Any
 from unittest.mock import MagicMock
@@ -159,7 +160,9 @@ def test_view_role_is_read_only_and_sees_redacted_secrets(site: NodeWithUsers) -
             details = site.docker("vera", *command)
             assert "PASSWORD=***" in details
             assert "hunter2" not in details
-        events = site.docker("vera", "events", "--since", "1", "--until", "0s", "--filter", f"container={container}")
+        # The Docker CLI rounds a relative time down to a whole second, which could exclude the container's events.
+        period = ("--since", "1", "--until", f"{time.time():.6f}")
+        events = site.docker("vera", "events", *period, "--filter", f"container={container}")
         assert "api_token=***" in events
         site.docker("vera", "service", "ps", "seen")
         assert "(role view) is not allowed to" in site.docker_error("vera", "exec", container, "env")
