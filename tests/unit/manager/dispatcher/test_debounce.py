@@ -1,10 +1,13 @@
 """A change after an idle period is sent immediately, and the changes of a burst are sent together."""
 
 import asyncio
+from functools import partial
+from itertools import pairwise
 
 import pytest
 
 from manager.dispatcher.debounce import (
+    MAX_CONCURRENT_FLUSHES,
     MAX_ROUND_INTERVAL,
     MAX_SERIES_WAIT,
     MIN_ROUND_INTERVAL,
@@ -66,3 +69,17 @@ def test_burst_is_flushed_at_its_end_and_periodically_if_long(changes: int, roun
         assert flush_times[-1] - last == pytest.approx(SERIES_GAP, abs=SERIES_GAP / 4)
 
     virtual_time.run(run_scenario)
+
+
+async def test_large_round_lets_other_tasks_run_between_flushes() -> None:
+    debouncer, flushed, progress = AssignmentDebouncer(), list[int](), [0]
+    sessions = range(10 * MAX_CONCURRENT_FLUSHES)
+    for session in sessions:
+        debouncer.schedule(partial(flushed.append, session))
+    running = asyncio.create_task(debouncer.run())
+    while len(flushed) < len(sessions):
+        await asyncio.sleep(0)
+        progress.append(len(flushed))
+    running.cancel()
+    assert flushed == [*sessions]
+    assert max(after - before for before, after in pairwise(progress)) == MAX_CONCURRENT_FLUSHES
