@@ -87,10 +87,12 @@ def has_service_started(view: StoreView, service: Service) -> bool:
 
 def _is_condition_met(view: StoreView, service: Service, condition: str) -> bool:
     """Return whether the service satisfies `condition`. Assumes that the task loops have already run (see manager/loops/all.py)."""
-    counts, slots = count_service_tasks(view, service), desired_replicas(service.spec.mode) or 0
     if condition == "completed" and has_completed_during_current_run(service):
         return True
-    if service.stopped or not is_rollout_settled(service) or counts.pending:
+    if service.stopped or not is_rollout_settled(service):
+        return False  # before counting tasks: assessing health calls this for each service of a dependency chain
+    counts, slots = count_service_tasks(view, service), desired_replicas(service.spec.mode) or 0
+    if counts.pending:
         return False
     if awaits_first_run(service):
         return condition != "completed"
