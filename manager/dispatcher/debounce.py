@@ -16,9 +16,9 @@ from common.aio.timeouts import wait_event
 
 MIN_ROUND_INTERVAL, MAX_ROUND_INTERVAL = 0.02, 5.0  # seconds between rounds
 TARGET_MESSAGE_RATE = 1000  # messages per second, above which rounds are spaced out
-# A flush can take milliseconds on a large network. If all of them ran in one iteration of the event loop, heartbeats would go
-# unanswered, and the workers would reconnect and need full snapshots.
-MAX_CONCURRENT_FLUSHES = 20
+# Flushing one session can take milliseconds on a large network. A whole round in one iteration of the event loop would delay
+# heartbeat responses until the workers time out, reconnect and need full snapshots.
+FLUSHES_PER_LOOP_ITERATION = 20
 # seconds: the idle gap that ends a series, and the longest wait for it
 SERIES_GAP, MAX_SERIES_WAIT = (
     0.04,
@@ -52,7 +52,7 @@ class AssignmentDebouncer:
             callbacks, self._callbacks = self._callbacks, {}
             for count, callback in enumerate(callbacks, 1):
                 callback()
-                if count % MAX_CONCURRENT_FLUSHES == 0:
+                if count % FLUSHES_PER_LOOP_ITERATION == 0:
                     await asyncio.sleep(0)
             await asyncio.sleep(debounce_interval(len(callbacks)))
 

@@ -90,7 +90,8 @@ def _is_condition_met(view: StoreView, service: Service, condition: str) -> bool
     if condition == "completed" and has_completed_during_current_run(service):
         return True
     if service.stopped or not is_rollout_settled(service):
-        return False  # before counting tasks: assessing health calls this for each service of a dependency chain
+        return False
+    # Counting is the expensive part, and this function runs for every service in a dependency chain.
     counts, slots = count_service_tasks(view, service), desired_replicas(service.spec.mode) or 0
     if counts.pending:
         return False

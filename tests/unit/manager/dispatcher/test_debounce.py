@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 
 from manager.dispatcher.debounce import (
-    MAX_CONCURRENT_FLUSHES,
+    FLUSHES_PER_LOOP_ITERATION,
     MAX_ROUND_INTERVAL,
     MAX_SERIES_WAIT,
     MIN_ROUND_INTERVAL,
@@ -73,7 +73,7 @@ def test_burst_is_flushed_at_its_end_and_periodically_if_long(changes: int, roun
 
 async def test_large_round_lets_other_tasks_run_between_flushes() -> None:
     debouncer, flushed, progress = AssignmentDebouncer(), list[int](), [0]
-    sessions = range(10 * MAX_CONCURRENT_FLUSHES)
+    sessions = range(10 * FLUSHES_PER_LOOP_ITERATION)
     for session in sessions:
         debouncer.schedule(partial(flushed.append, session))
     running = asyncio.create_task(debouncer.run())
@@ -82,4 +82,4 @@ async def test_large_round_lets_other_tasks_run_between_flushes() -> None:
         progress.append(len(flushed))
     running.cancel()
     assert flushed == [*sessions]
-    assert max(after - before for before, after in pairwise(progress)) == MAX_CONCURRENT_FLUSHES
+    assert max(after - before for before, after in pairwise(progress)) == FLUSHES_PER_LOOP_ITERATION
