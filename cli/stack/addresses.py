@@ -10,6 +10,7 @@ from typing import Any
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.flags import grammar
+from cli.names.services import compose_service_name
 from cli.show.ports import join_host_port
 from cli.stack.node import DeployTargetNode
 from common.compose.names import STACK_LABEL
@@ -71,7 +72,7 @@ def _wait_for_ports(client: DaemonClient, stack: str) -> dict[str, Service]:
     while True:
         services = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
         if all(map(_has_allocated_ports, services)) or time.monotonic() > deadline:
-            by_name = {service["Spec"]["Name"].removeprefix(f"{stack}_"): service for service in services}
+            by_name = {compose_service_name(service): service for service in services}
             return dict(sorted(by_name.items()))
         time.sleep(_POLL_INTERVAL)
 

@@ -41,9 +41,11 @@ class DeploymentMonitor:
         self._stable_at: dict[str, float] = {}  # when each service's tasks will have been healthy for long enough
         # each pending service's status, and when it was first seen
         self._last_status: dict[str, tuple[str, float]] = {}
-        self._expected_services = {
-            name.removeprefix(f"{self._stack}_") for name, step in steps.items() if step["Action"] != "remove"
+        self._keys = {  # names in the compose file; the step of a removed service has none
+            name: step.get("Key", "").removeprefix("services.") or name.removeprefix(f"{self._stack}_")
+            for name, step in steps.items()
         }
+        self._expected_services = {self._keys[name] for name, step in steps.items() if step["Action"] != "remove"}
 
     def poll_health(self) -> dict[str, ServiceHealth]:
         """Return each service's health by short name. A rollback counts as a failure only if this deployment changed the service."""
@@ -57,7 +59,7 @@ class DeploymentMonitor:
             elif not health.is_healthy:
                 self._stable_at.pop(name, None)
             if name in self._planned_services:
-                states[name.removeprefix(f"{self._stack}_")] = health
+                states[self._keys[name]] = health
         return dict(sorted(states.items()))
 
     def _is_stable(self, service: Service, health: ServiceHealth) -> bool:

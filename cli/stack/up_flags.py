@@ -17,6 +17,7 @@ from cli.stack.logs import LOG_DRAIN_DELAY
 from cli.stack.monitor import DeploymentMonitor
 from cli.stack.plan import Plan
 from common.compose.names import STACK_LABEL
+from common.compose.service_names import cluster_service_name
 from common.composefile.normalize import drop_dependencies
 
 PULL_POLICIES = ("always", "missing", "never")
@@ -45,7 +46,7 @@ def override_pull_policy(project: ComposeProject, policy: str) -> ComposeProject
 
 def recreate_unchanged_tasks(client: DaemonClient, plan: Plan, names: Collection[str]) -> None:
     """Force an update of the named services whose tasks the deployment kept, and record that in the plan."""
-    full_names = {f"{plan['Name']}_{name}" for name in names}
+    full_names = {cluster_service_name(plan["Name"], name) for name in names}
     for step in plan["Steps"]:
         is_kept = step["Action"] in ("keep", "update") and not step.get("Restarts")
         if step["Kind"] == "service" and step["Name"] in full_names and is_kept:

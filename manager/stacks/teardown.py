@@ -14,6 +14,7 @@ from common.compose.names import (
     anonymous_volume_pattern,
     is_external_resource,
 )
+from common.compose.service_names import cluster_service_name
 from common.errors import NotFound
 from common.ids import random_object_id
 from common.model import Service, Volume, VolumeSpec
@@ -39,7 +40,7 @@ def plan_stack_removal(
     `volumes` also removes its volumes from all nodes. `keep` lists the compose keys of services that stay, together with the stack's
     record and everything that they need.
     """
-    kept = {f"{name}_{key}" for key in keep}
+    kept = {cluster_service_name(name, key) for key in keep}
     services = [s for s in view.find(Service, "stack", name) if not s.pending_delete and s.spec.name not in kept]
     changes = [change for service in services for change in service_removal_changes(view, service)]
     steps = [DeployPlanStep(kind="service", name=service.spec.name, action="remove") for service in services]

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from common.compose.service_names import cluster_service_name
 from common.model import EPOCH, Revision, Service, Stack
 from common.model.stack import DEPLOYING, FAILED, SUCCEEDED, SUPERSEDED
 from common.text.update_failure import summarize_update_failure
@@ -67,7 +68,7 @@ def with_outcome(stack: Stack, outcome: RevisionOutcome) -> Stack:
 
 
 def _revision_services(view: StoreView, stack: Stack) -> list[Service]:
-    names = {f"{stack.spec.name}_{key}" for key in stack.current_revision.project.get("services", {})}
+    names = {cluster_service_name(stack.spec.name, key) for key in stack.current_revision.project.get("services", {})}
     services = (service for service in view.find(Service, "stack", stack.spec.name) if not service.pending_delete)
     return sorted((service for service in services if service.spec.name in names), key=lambda each: each.spec.name)
 

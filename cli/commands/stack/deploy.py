@@ -22,6 +22,7 @@ from cli.stack.request import encode_deployment
 from cli.stack.request import send_deployment as deploy_stack
 from common.compose.images import LOCAL_PULL_POLICIES
 from common.compose.names import IMAGE_LABEL, STACK_LABEL, check_stack_name
+from common.compose.service_names import cluster_service_name
 from common.composefile.contents import read_secrets_and_configs
 from common.composefile.load import MergedComposeFiles, load_compose
 from common.composefile.normalize import apply_profiles, normalize_project
@@ -82,7 +83,7 @@ def deploy(
             existing["Spec"]["Name"]: existing["Spec"]["Labels"].get(IMAGE_LABEL)
             for existing in _stack_services(client, name)
         }
-        skip_resolve = [key for key, image in images.items() if deployed.get(f"{name}_{key}") == image]
+        skip_resolve = [key for key, image in images.items() if deployed.get(cluster_service_name(name, key)) == image]
     else:
         skip_resolve = [*images] if resolve_image == "never" else []
     body = encode_deployment(

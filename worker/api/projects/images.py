@@ -16,6 +16,7 @@ from common.api.parse import convert_json_object
 from common.compose.extensions import PULL_POLICY_BY_NAME
 from common.compose.images import LOCAL_PULL_POLICIES, pinned_image_from_distribution
 from common.compose.names import is_compose_mode
+from common.compose.service_names import cluster_service_name
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.model import Deployment, PinnedImage
 from common.text.image_reference import ImageReference, parse_reference
@@ -89,7 +90,7 @@ def find_stale_tasks(
     A pinned task counts only if its service prefers the node's image. Otherwise, a registry outage could move it to an old local tag.
     """
     services = {
-        f"{stack}_{key}": service
+        cluster_service_name(stack, key): service
         for key, service in deployment.project.get("services", {}).items()
         if is_compose_mode(service)
     }
