@@ -287,7 +287,8 @@ class WorkerDaemon:
             group.create_task(self._replicator.run(), name="volume replication")
             group.create_task(self._peer_server.run(self._peer_routes(tunnel.serve)), name="peer port")
             group.create_task(run_with_restarts("blob cache", self._sharing.trim_cache_periodically), name="blob cache")
-            group.create_task(self._registry.run([audit.record_request] if audit else [], users), name="registry")
+            observers = [audit.record_request] if audit else []
+            group.create_task(self._registry.run(observers, users, self._networks.registry_sockets), name="registry")
             group.create_task(self._builder.cache.run(), name="build cache")
             group.create_task(run_with_restarts("collect images", self._image_collector.run), name="collect images")
             group.create_task(run_with_restarts("disk pressure", self._disk_monitor.run), name="disk pressure")

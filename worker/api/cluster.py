@@ -16,12 +16,10 @@ from common.auth.caller import FORWARDED_HEADER
 from common.auth.route_policy import MANAGERS, ROUTE_POLICY, has_route_flag
 from common.compose.names import STACK_LABEL
 from common.model import Deployment
-from common.net.registry_address import registry_listen_addresses
-from common.protocol import used_ports
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.settings import DaemonSettings
+from worker.api.used_ports import used_ports_headers
 from worker.api.versions.negotiation import api_version_of_request
-from worker.engine.container.container import TASK_LABEL
 from worker.engine.containers import ContainerManager
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.store import LocalImageStore
@@ -76,7 +74,7 @@ def routes(
             manager,
             request,
             path,
-            extra_headers=_used_ports_header(settings, networks, containers) if publishes else _NO_HEADERS,
+            extra_headers=used_ports_headers(settings, networks, containers) if publishes else _NO_HEADERS,
         )
 
     async def deploy(request: web.Request, action: str = "") -> web.StreamResponse:
@@ -94,7 +92,7 @@ def routes(
         deployment = replace(deployment, volumes=_stack_volume_names(volumes, stack), stale_tasks=stale_tasks)
         path = f"{_STACKS_PATH}/{quote(stack, safe='')}{action}"
         return await forward_to_manager(
-            manager, request, path, msgspec.json.encode(deployment), _used_ports_header(settings, networks, containers)
+            manager, request, path, msgspec.json.encode(deployment), used_ports_headers(settings, networks, containers)
         )
 
     async def run_one_off(request: web.Request) -> web.StreamResponse:
@@ -112,22 +110,6 @@ def _stack_volume_names(volumes: LocalVolumeStore, stack: str) -> list[str]:
     return [
         v.name for v in volumes.list() if v.name.startswith(f"{stack}_") or (v.labels or {}).get(STACK_LABEL) == stack
     ]
-
-
-def _used_ports_header(
-    settings: DaemonSettings, networks: LocalNetworkManager, containers: ContainerManager
-) -> dict[str, str]:
-    """Return a header listing the local ports that services cannot publish. The manager already knows the ports of tasks."""
-    owners = {
-        f"{binding.host_port}/{text.partition('/')[2]}": container.name
-        for container in containers.list()
-        if container.active and TASK_LABEL not in container.labels and (sandbox := networks.find_sandbox(container.id))
-        for text, bindings in sandbox.ports.items()
-        for binding in bindings or ()
-    }
-    return used_ports.used_ports_header(
-        owners, [address.port for address in registry_listen_addresses(settings.registry)]
-    )
 
 
 def _route_prefix(route: str) -> str:
