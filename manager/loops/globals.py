@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from common.model import Node, Service, Task
 from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
+from manager.loops.stopped import stop_slot
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.slots import (
     accepts_tasks,
@@ -76,12 +77,11 @@ class GlobalServiceLoop(TaskCreatingLoop):
             return
         node = view.get(Node, node_id)
         alive = [task for task in tasks if should_task_run(task)]
-        if (
-            service.stopped
-            or node is None
-            or not node_satisfies_placement(node, task_template_at_version(service, stable_spec_version(service).index))
-        ):
+        template = task_template_at_version(service, stable_spec_version(service).index)
+        if node is None or not node_satisfies_placement(node, template):
             yield from map(remove_task, alive)
+        elif service.stopped:
+            yield from stop_slot(view, service, tasks)
         elif not alive and accepts_tasks(node) and not (tasks and is_slot_finished(service, tasks)):
             must_wait = not all(is_task_stopped(view, task) for task in tasks)
             yield PutObject(

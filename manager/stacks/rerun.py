@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from common.model import Service, Task, Version
 from common.one_off import ONE_OFF_LABEL
+from manager.loops.stopped import disregard_finished_task
 from manager.state.slots import (
     IdGenerator,
     current_job_iteration,
@@ -17,7 +18,6 @@ from manager.state.slots import (
     new_task,
     should_task_run,
 )
-from manager.state.specs import task_spec
 from manager.store.base import PutObject, StoreView
 from manager.validation.admission import advance_job_iteration
 
@@ -50,13 +50,10 @@ def finished_tasks(view: StoreView, service: Service) -> list[Task]:
 
 
 def rerun_tasks(view: StoreView, service: Service, tasks: list[Task], ids: IdGenerator) -> tuple[PutObject, ...]:
-    """Return the changes that replace `tasks` with new ones, which wait for the service's dependencies again.
-
-    The old tasks get an invalid spec version, so that they no longer count as completed.
-    """
+    """Return the changes that replace `tasks` with new ones, which wait for the service's dependencies again."""
     if is_job(service):
         return (PutObject(advance_job_iteration(view, service, service)),)
     service = replace(service, unblocked_generation=(0, 0))
-    old = (replace(task, spec=task_spec(view, task), spec_version=Version(index=-1)) for task in tasks)
+    old = (disregard_finished_task(view, task) for task in tasks)
     new = (new_task(service, ids(), slot=task.slot, node_id="" if task.slot else task.node_id) for task in tasks)
     return PutObject(service), *map(PutObject, (*old, *new))

@@ -4,6 +4,7 @@ from msgspec.structs import replace
 
 from common.model import Node, NodeDescription, Service, Task
 from common.model.node import EngineDescription
+from manager.state.slots import should_task_run
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_services import create_and_settle, current_service_version, make_service_spec
@@ -22,12 +23,12 @@ async def test_a_stopped_service_keeps_its_specification(manager: Api) -> None:
     assert await manager.call("POST", f"{PATH}/stop") == (204, None)
     await manager.settle()
     assert await desired_and_stopped(manager) == (0, True)
-    assert not manager.store.view().find(Task, "service", id)
+    assert not any(map(should_task_run, manager.store.view().find(Task, "service", id)))
     assert (await manager.get("/services/web"))["Spec"]["Mode"] == {"Replicated": {"Replicas": 3}}
     assert await manager.call("POST", f"{PATH}/start") == (204, None)
     await manager.settle()
     assert await desired_and_stopped(manager) == (3, False)
-    assert len(manager.store.view().find(Task, "service", id)) == 3
+    assert sum(map(should_task_run, manager.store.view().find(Task, "service", id))) == 3
 
 
 async def test_update_starts_a_stopped_service(manager: Api) -> None:

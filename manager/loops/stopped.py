@@ -1,0 +1,39 @@
+"""Stops the tasks of a stopped service.
+
+The tasks stay in their slots' history, so that their logs and files remain available, and their successors can inherit the files.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from msgspec.structs import replace
+
+from common.model import Service, Task, TaskState, Version
+from manager.state.slots import is_slot_finished, is_task_stopped, remove_task, should_task_run, shut_down_task
+from manager.state.specs import task_spec
+from manager.store.base import Change, PutObject, StoreView
+
+
+def stop_slots(view: StoreView, service: Service, slots: Iterable[list[Task]]) -> Iterator[Change]:
+    """Stop all slots concurrently or, for a one-by-one service, the highest one once the previous one has stopped."""
+    for tasks in sorted(slots, key=lambda tasks: tasks[0].slot, reverse=True):
+        yield from stop_slot(view, service, tasks)
+        if service.spec.one_by_one and not all(is_task_stopped(view, task) for task in tasks):
+            return
+
+
+def stop_slot(view: StoreView, service: Service, tasks: list[Task]) -> Iterator[Change]:
+    """Stop a slot, whose tasks are sorted oldest first. A slot that has already finished runs again when the service starts."""
+    live = [task for task in tasks if should_task_run(task)]
+    for task in live:
+        is_assigned = task.status.state.order >= TaskState.ASSIGNED.order
+        yield shut_down_task(task) if is_assigned else remove_task(task)
+
+    if not live and tasks and is_slot_finished(service, tasks):
+        yield PutObject(disregard_finished_task(view, tasks[-1]))
+
+
+def disregard_finished_task(view: StoreView, task: Task) -> Task:
+    """Return the task with an invalid spec version, so that its slot no longer counts as finished."""
+    return replace(task, spec=task_spec(view, task), spec_version=Version(index=-1))
