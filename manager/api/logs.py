@@ -17,7 +17,7 @@ from common.model import Node, Service, Task
 from common.model.feature_gates import LOG_SEARCH
 from common.protocol import wire
 from manager.api.base import Endpoints
-from manager.api.merged_logs import MergedTaskLogs, TaskLogLine, has_log
+from manager.api.merged_logs import MergedTaskLogs, TaskLogLine, find_replaced_task_ids, has_log
 from manager.api.summaries import stack_name_of
 from manager.context import Context
 from manager.state.lookup import require_object
@@ -91,10 +91,15 @@ class LogsApi(Endpoints):
         archives: Sequence[wire.ArchiveSelector] = (),
     ) -> web.StreamResponse:
         tasks = [task for service in services for task in self._context.view.find(Task, "service", service.id)]
+        skipped = set() if http.query_bool(request, "replaced", default=True) else find_replaced_task_ids(tasks)
+
+        def is_included(task: Task) -> bool:
+            return task.id not in skipped and belongs(task)
+
         return await self._stream_logs(
             request,
-            [task for task in tasks if has_log(task) and belongs(task)],
-            belongs,
+            [task for task in tasks if has_log(task) and is_included(task)],
+            is_included,
             framed=framed,
             archives=archives,
         )

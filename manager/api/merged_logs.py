@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
 from datetime import UTC, datetime
 from functools import partial
 from typing import NamedTuple
@@ -18,10 +18,12 @@ from common.protocol.wire import ArchiveSelector, LogRequest
 from manager.api.log_merge import IDLE_LOG_TIMEOUT, LogMerger
 from manager.api.log_reader import TaskLogReader
 from manager.context import Context
+from manager.state.slots import group_by_slot
 from manager.store.base import CommitEvent
 
 STDERR = 2
 SEARCH_IDLE_TIMEOUT = 30.0  # seconds; a node sends nothing while it scans lines that do not match
+_STARTED_STATES = (TaskState.STARTING, TaskState.RUNNING, TaskState.COMPLETE, TaskState.FAILED)
 
 
 class TaskLogLine(NamedTuple):
@@ -106,8 +108,21 @@ class MergedTaskLogs:
             for change in event.changes:
                 task = change.after
                 if isinstance(task, Task) and task.id not in self._started_task_ids and has_log(task) and accepts(task):
-                    self._start_reader(group, task, self._options)
+                    self._start_reader(group, task, replace(self._options, tail=-1))  # all of its lines are new
 
 
 def has_log(task: Task) -> bool:
     return bool(task.node_id) and task.status.state.order >= TaskState.STARTING.order
+
+
+def find_replaced_task_ids(tasks: Iterable[Task]) -> set[str]:
+    """Return the IDs of the exited tasks whose slot has a newer task that has started."""
+    replaced = set()
+    for slot in group_by_slot(tasks).values():
+        newest = max((position for position, task in enumerate(slot) if _has_started(task)), default=0)
+        replaced |= {task.id for task in slot[:newest] if task.status.state.terminal}
+    return replaced
+
+
+def _has_started(task: Task) -> bool:
+    return task.status.up_since is not None or task.status.state in _STARTED_STATES
