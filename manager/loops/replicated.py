@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
-from itertools import count, islice
+from itertools import chain, count, islice
 
 from common.ids import random_object_id
 from common.model import Service, Task, TaskState
 from manager.loops.base import Requeue, TaskEvent
 from manager.loops.ordered import has_ordered_slots, removable_slots, startable_tasks, task_became_healthy
+from manager.loops.stopped import stop_slots
 from manager.state.canary import requires_approval
 from manager.state.slots import (
     MAX_TASKS_PER_RECONCILE,
@@ -59,8 +60,12 @@ class ReplicatedServiceLoop:
         desired = (
             desired_replicas(service.spec.mode) if service and service_mode_name(service) == "replicated" else None
         )
-        desired = 0 if desired and service and service.stopped else desired
-        if service is None or service.pending_delete or desired is None or self._is_converged(view, service, desired):
+        if service is None or service.pending_delete or desired is None:
+            return []
+        if service.stopped:
+            stops = stop_slots(view, service, group_by_slot(view.find(Task, "service", key)).values())
+            return [*islice(stops, MAX_TASKS_PER_RECONCILE)]
+        if self._is_converged(view, service, desired):
             return []
         slots = {tasks[0].slot: tasks for tasks in group_by_slot(view.find(Task, "service", key)).values()}
         filled = {slot: tasks for slot, tasks in slots.items() if any(map(should_task_run, tasks))}
@@ -71,23 +76,27 @@ class ReplicatedServiceLoop:
             surplus = removable_slots(view, service, slots, sorted({*filled, *done})[desired:])
         else:
             surplus = _surplus_slots(service, filled, done, desired)
-        tasks = (task for slot in surplus for task in slots[slot] if task.desired_state != TaskState.REMOVE)
+        unused = [slot for slot in slots if slot not in filled and slot not in done]  # scaled down while stopped
+        tasks = (task for slot in (*surplus, *unused) for task in slots[slot] if task.desired_state != TaskState.REMOVE)
         return [*map(remove_task, islice(tasks, MAX_TASKS_PER_RECONCILE))]
 
     def _is_converged(self, view: StoreView, service: Service, desired: int) -> bool:
-        """Return whether exactly `desired` slots are filled or finished. Reads only the slots that have no live task."""
+        """Return whether exactly `desired` slots are filled or finished, and no other is left. Reads only the slots that have no live task."""
         slots = self._slot_index.for_service(service.id)
         vacant = group_by_slot(
             t for slot in slots.vacant_slots for t in view.find(Task, "slot", f"{service.id}.{slot}")
         )
-        return slots.filled_slot_count + sum(is_slot_finished(service, tasks) for tasks in vacant.values()) == desired
+        unfinished = [tasks for tasks in vacant.values() if not is_slot_finished(service, tasks)]
+        used_count = slots.filled_slot_count + len(vacant) - len(unfinished)
+        return used_count == desired and not any(map(_has_kept_task, unfinished))
 
     def _scale_up(
         self, view: StoreView, service: Service, slots: Slots, taken: set[int], desired: int
     ) -> Iterator[Change]:
-        free = islice(
-            (number for number in count(1) if number not in taken), min(desired - len(taken), MAX_TASKS_PER_RECONCILE)
-        )
+        # The slots of stopped tasks come first, so that their successors inherit their files.
+        resumed = {number for number, tasks in slots.items() if number not in taken and _has_kept_task(tasks)}
+        unused = (number for number in count(1) if number not in taken and number not in resumed)
+        free = islice(chain(sorted(resumed), unused), min(desired - len(taken), MAX_TASKS_PER_RECONCILE))
         tasks = (
             new_task(
                 service,
@@ -99,6 +108,10 @@ class ReplicatedServiceLoop:
             for slot in free
         )
         yield from map(PutObject, startable_tasks(view, service, tasks))
+
+
+def _has_kept_task(tasks: Iterable[Task]) -> bool:
+    return any(task.desired_state != TaskState.REMOVE for task in tasks)
 
 
 def _has_stopping_task(view: StoreView, tasks: Iterable[Task]) -> bool:

@@ -27,6 +27,7 @@ from manager.state.slots import (
     FAILURE_STATES,
     awaits_dependencies,
     is_job,
+    is_task_stopped,
     should_task_run,
     total_completions,
 )
@@ -82,7 +83,7 @@ class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
 def assess_health(view: StoreView, service: Service) -> ServiceHealth:
     counts, update = count_service_tasks(view, service), service.update_status
     if service.stopped:
-        stopping = any(not task.status.state.terminal for task in view.find(Task, "service", service.id))
+        stopping = not all(is_task_stopped(view, task) for task in view.find(Task, "service", service.id))
         state, reason = (CONVERGING, "stopping") if stopping else (HEALTHY, "")
     elif service.spec.schedule:
         state, reason = _assess_scheduled_job(view, service)
