@@ -23,6 +23,7 @@ from worker.agent.connection import CurrentConnection
 from worker.agent.hooks import LifecycleHooks
 from worker.agent.host import EngineTaskHost
 from worker.agent.metrics import SessionMetrics
+from worker.agent.naming import find_stopped_name_holder
 from worker.agent.service_networks import ServiceNetworkProgrammer
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.usage import UsageReporter
@@ -82,6 +83,7 @@ from worker.disk.pressure import DiskPressureMonitor
 from worker.engine.container.index import ContainerIndex
 from worker.engine.containers import ContainerManager, find_user_namespace
 from worker.engine.lifecycle.execs import ExecManager
+from worker.engine.lifecycle.socket_mounts import refresh_socket_mounts
 from worker.engine.resource_usage import UsageSampler
 from worker.host.events import EventBus
 from worker.host.userns import UserNamespace
@@ -272,7 +274,8 @@ class WorkerDaemon:
             else None
         )
         app = server.create_api_app([*self.local_only_routes(pool), *routes], authenticate, audit, public)
-        app.middlewares.append(RemoteContainerProxy(manager.get, membership, pool).middleware)
+        find_name_holder = partial(find_stopped_name_holder, self._containers)
+        app.middlewares.append(RemoteContainerProxy(manager.get, membership, pool, find_name_holder).middleware)
         app.middlewares.append(DeployRoleAccessControl(self._containers, self._execs, manager.get).authorize)
         stack.push_async_callback(self._containers.stop_on_host_shutdown)
         async with asyncio.TaskGroup() as group:
@@ -298,6 +301,7 @@ class WorkerDaemon:
             if tls is not None:
                 group.create_task(run_with_restarts("API certificates", tls.run), name="API certificates")
             async with server.serve_api(app, settings, tls):
+                group.create_task(refresh_socket_mounts(self._containers.list(), settings.socket), name="socket mounts")
                 self._events.publish("daemon", "start", membership.node_id, {"name": settings.socket.name})
                 log.info("ready", socket=str(settings.socket), node=membership.node_id)
                 await asyncio.Event().wait()

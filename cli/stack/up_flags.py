@@ -17,7 +17,7 @@ from cli.stack.logs import LOG_DRAIN_DELAY
 from cli.stack.monitor import DeploymentMonitor
 from cli.stack.plan import Plan
 from common.compose.names import STACK_LABEL
-from common.compose.service_names import cluster_service_name
+from common.compose.service_names import cluster_service_name, is_pre_start_job
 from common.composefile.normalize import drop_dependencies
 
 PULL_POLICIES = ("always", "missing", "never")
@@ -25,6 +25,8 @@ PULL_POLICIES = ("always", "missing", "never")
 
 def select_without_dependencies(client: DaemonClient, project: ComposeProject, names: Sequence[str]) -> ComposeProject:
     """Select only `names`. Dependencies that are stopped or not deployed are dropped, because tasks would wait for them forever."""
+    jobs = [key for name in names for key in project.compose["services"] if is_pre_start_job(key, name)]
+    names = [*names, *jobs]
     deployed = fetch_service_health(client, label=[f"{STACK_LABEL}={project.name}"])
     available = {*names, *(compose_service_name(service) for service, health in deployed if health.desired)}
     services = project.compose["services"]
@@ -67,7 +69,8 @@ def stop_after_exit(client: DaemonClient, plan: Plan, awaited: str) -> int:
         if not states or (awaited and awaited not in states):
             raise CliError(f"{f'service {awaited}' if awaited else 'the stack'} was removed before it exited")
         ended = [name for name, health in states.items() if health.has_ended]
-        if decisive := [name for name in ended if awaited in ("", name)] or [
+        exited = [name for name in ended if not is_pre_start_job(name)]
+        if decisive := [name for name in exited if awaited in ("", name)] or [
             name for name in ended if states[name].failure_reason
         ]:
             break

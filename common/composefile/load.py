@@ -24,6 +24,7 @@ from common.composefile.ignored_keys import IgnoredKey, find_ignored_keys
 from common.composefile.includes import IncludeResolver
 from common.composefile.interpolate import interpolate, unset_variable_warning
 from common.composefile.merge import merge_compose_maps
+from common.composefile.pre_start import expand_pre_start_hooks, pre_start_job_names
 from common.errors import InvalidArgument
 from common.fs.textfiles import decode_text, read_text
 from common.limits import MAX_USER_FILE_SIZE
@@ -160,6 +161,8 @@ def load_compose(
             merged = merge_compose_maps(merged, resolver.resolve(interpolate_document(file, env)))
         sections = _parse_sections(merged)
         name = env["COMPOSE_PROJECT_NAME"] if compose_mode else as_str(merged.get("name"), "name")
+        if compose_mode:
+            sections["services"] = expand_pre_start_hooks(name, sections["services"])
     ignored = [*islice(find_ignored_keys(merged), MAX_ERRORS)]
     return MergedComposeFiles(
         sections,
@@ -184,7 +187,8 @@ def read_project_name(paths: Sequence[str], env: Mapping[str, str], directory: s
 def read_service_names(paths: Sequence[str]) -> set[str]:
     """Return the service names, even if the files are otherwise invalid. Raises InvalidArgument."""
     sections = [file.content.get("services") for file in _read_documents(paths)]
-    return {name for services in sections if isinstance(services, dict) for name in services}
+    entries = [entry for services in sections if isinstance(services, dict) for entry in services.items()]
+    return {key for name, service in entries for key in (name, *pre_start_job_names(name, service))}
 
 
 def _read_documents(paths: Sequence[str]) -> list[YamlDocument]:

@@ -142,7 +142,7 @@ class StoreView(Protocol):
         * Task: "secret", "config" (IDs that its own spec references).
         * Service: "depends_on" (lowercase full names), "port" (claimed ports, as "80/tcp"), "volume" (mounted names, "{{" for
           templates), "web" ("shop.example.com/api"), "host" and "redirect" (route hostnames), "stack" (its stack label),
-          "scale" (see `scale_key`).
+          "scale" (see `scale_key`), "container_name" ("postgres", or "shop-db-*" if a compose service sets none).
         * Service: "uses", "past_uses" and "rollback" (resources of the current spec, past templates and the previous spec).
           Stack: "rollback" (resources of all revisions). Only manager/state/references.py interprets these.
         * Service, Network, Secret and Config: "pending_delete" ("true").

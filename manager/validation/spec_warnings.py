@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from common.compose.names import COMPOSE_MODE_LABEL
-from common.model import ServiceSpec
+from common.model import Node, ServiceSpec
+from common.specs.docker_socket import is_docker_socket_mount
 from manager.scheduling.scheduler.placement import spread_preference_warnings
 from manager.scheduling.scheduler.volume_topology import replication_warnings
+from manager.state.slots import desired_replicas
 from manager.state.volumes import shared_volume_warnings
 from manager.store.base import StoreView
 from manager.validation.ignored_settings import ignored_setting_warnings
@@ -22,6 +24,21 @@ def spec_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     yield from replication_warnings(view, spec)
     yield from shared_volume_warnings(view, spec)
     yield from traefik_label_warnings(view, spec)
+    yield from _docker_socket_warnings(view, spec)
+
+
+def _docker_socket_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
+    """Warn if a service may expect its project's containers on its own node. Constraints and global mode show that it does not."""
+    template = spec.task_template
+    mounts = template.container_spec.mounts if template.container_spec else ()
+    if COMPOSE_MODE_LABEL not in spec.labels or not any(map(is_docker_socket_mount, mounts)):
+        return
+    is_placed = bool(template.placement and template.placement.constraints) or desired_replicas(spec.mode) is None
+    if not is_placed and sum(view.sizes(Node, "role").values()) > 1:
+        yield (
+            "the Docker socket lists only the containers of the task's own node: give this service and those that it "
+            "watches the same constraint under deploy.placement, or use node.role==manager if it reads Swarm services"
+        )
 
 
 def _restart_policy_warnings(spec: ServiceSpec) -> Iterator[str]:
