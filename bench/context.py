@@ -21,7 +21,8 @@ _PEER = "BuildKit"
 
 def main() -> Iterator[BenchResult]:
     with build_clients() as run, run_shoald() as (ours, _), run_dockerd() as theirs:
-        _generate_files(run.project_dir)
+        generate_files(run.project_dir, FILES)
+        (run.project_dir / "Dockerfile").write_text("FROM busybox\nARG way\nCOPY . /app/$way\n")
         quick = {"shoal": _timed_build(run.time_shoal, ours, "shoal")}
         if has_plugin("buildx"):
             quick["buildx"] = _timed_build(run.time_docker, ours, "buildx")
@@ -46,12 +47,11 @@ def _timed_build(client: Callable[..., float], peer: BenchDaemon, way: str) -> C
     return partial(client, peer.url, "build", "-q", "--build-arg", f"way={way}", ".")
 
 
-def _generate_files(top: Path) -> None:
+def generate_files(top: Path, count: int) -> None:
     """Generate a tree that resembles node_modules: small files, twenty per directory."""
     chance = random.Random(1)
-    for number in range(FILES):
+    for number in range(count):
         directory = top / f"node_modules/package-{number // 100}/lib{number // 20 % 5}"
         if number % 20 == 0:
             directory.mkdir(parents=True)
         (directory / f"module-{number}.js").write_text(chance.randbytes(chance.randrange(50, 2000)).hex())
-    (top / "Dockerfile").write_text("FROM busybox\nARG way\nCOPY . /app/$way\n")

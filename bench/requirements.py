@@ -14,7 +14,7 @@ _LAB_PROGRAMS = (*_NODE_PROGRAMS, "nft", "tc")
 _PROGRAMS_BY_BENCHMARK = {
     **dict.fromkeys(("consensus", "scheduler", "hollow", "scale", "stall", "mesh"), ()),
     **dict.fromkeys(("managers", "etcd_log"), ("etcd",)),
-    **dict.fromkeys(("reach", "changes"), _LAB_PROGRAMS),
+    **dict.fromkeys(("reach", "changes", "project_files"), _LAB_PROGRAMS),
     "failover": (*_LAB_PROGRAMS, "etcd", "haproxy"),
     "pull": (*_NODE_PROGRAMS, "docker-registry", "skopeo", "curl", "mkfs.ext4"),
     "serve": (*_NODE_PROGRAMS, "docker-registry", "curl", "ss"),

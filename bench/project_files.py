@@ -1,0 +1,149 @@
+"""Measures `shoal up -d` of a project with mounted files, from a client whose files the daemon cannot see.
+
+An unchanged deploy is compared with the same deploy without the mount, in time and in bytes sent. Peak memory during a large upload
+is compared with a small upload.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from bench.build_clients import BuildClients, build_clients
+from bench.context import generate_files
+from bench.daemons import IMAGE, USER_ENV
+from bench.figure import BenchResult, interleaved_medians
+from examples.lab.host import Host
+from tests.harness.lab import lab
+
+ROUNDS = 11
+FILE_COUNTS = (5_000, 50_000)
+SMALL_UPLOAD_MB = 20
+LARGE_UPLOAD_MB = 800
+_MOUNT_MODES = ("ro", "rw")
+_DISK_SIZE = 8 << 30  # bytes; only what is used takes memory
+_MAX_CONNECTIONS = 32
+
+
+def main() -> Iterator[BenchResult]:
+    # Lab hosts have their own /dev/shm, which is where the clients keep their projects.
+    with lab(1, 0, new=True, disk=_DISK_SIZE) as cluster_lab, build_clients() as baseline:
+        host = cluster_lab.hosts[0]
+        _write_compose_file(baseline, "baseline", [])
+        baseline.time_shoal(host.url, "up", "--wait")
+        for mode in _MOUNT_MODES:
+            for count in FILE_COUNTS:
+                yield from _measure_unchanged_up(host, baseline, count, mode)
+        yield from _measure_upload_memory(host)
+
+
+def _write_compose_file(client: BuildClients, stack: str, volumes: list[str]) -> None:
+    service = {"image": IMAGE, "pull_policy": "never", "command": "sleep 3600", "stop_signal": "SIGKILL"}
+    project = {"name": stack, "services": {"app": {**service, "volumes": volumes}}}
+    (client.project_dir / "compose.yaml").write_text(json.dumps(project))
+
+
+def _measure_unchanged_up(host: Host, baseline: BuildClients, count: int, mode: str) -> Iterator[BenchResult]:
+    name = f"up_{count}_files_{mode}"
+    with build_clients() as client:
+        generate_files(client.project_dir, count)
+        _write_compose_file(client, name, [f"./node_modules:/files:{mode}"])
+        client.time_shoal(host.url, "up", "--wait")
+        listing = host.shoal("exec", f"{name}_app", "find", "/files", "-type", "f")
+        if len(listing.splitlines()) != count:
+            raise RuntimeError(f"the task of {name} has {len(listing.splitlines())} of {count} files")
+
+        ups = [partial(each.time_shoal, host.url, "up", "-d") for each in (client, baseline)]
+        with_files, without_files = interleaved_medians(ROUNDS, *ups)
+        yield BenchResult(name=f"{name}_ms", value=with_files, unit="ms", peer="no mount", peer_value=without_files)
+
+        sent = _count_sent_bytes(host, client)
+        baseline_sent = _count_sent_bytes(host, baseline)
+        yield BenchResult(name=f"{name}_sent", value=sent, unit="bytes", peer="no mount", peer_value=baseline_sent)
+        client.time_shoal(host.url, "down")
+
+
+def _count_sent_bytes(host: Host, client: BuildClients) -> int:
+    """Run `up -d` through a relay, and return the size of all its requests, including headers and the compose file."""
+    path = client.project_dir.with_name("relay.sock")
+    uploads = []
+    with socket.socket(socket.AF_UNIX) as listener, ThreadPoolExecutor(2 * _MAX_CONNECTIONS) as pool:
+        listener.bind(str(path))
+        listener.listen()
+        up = pool.submit(client.time_shoal, f"unix://{path}", "up", "-d")
+        up.add_done_callback(lambda _: listener.shutdown(socket.SHUT_RDWR))
+        connections = []
+        with suppress(OSError):  # the listener is shut down
+            while True:
+                downstream, _ = listener.accept()
+                upstream = socket.socket(socket.AF_UNIX)
+                upstream.connect(host.url.removeprefix("unix://"))
+                connections += [downstream, upstream]
+                uploads.append(pool.submit(_relay, downstream, upstream))
+                pool.submit(_relay, upstream, downstream)
+        up.result()
+
+    path.unlink()
+    for connection in connections:
+        connection.close()
+    return sum(upload.result() for upload in uploads)
+
+
+def _relay(source: socket.socket, destination: socket.socket) -> int:
+    """Copy until `source` closes, and return the number of bytes."""
+    total = 0
+    with suppress(OSError):
+        while data := source.recv(1 << 16):
+            total += len(data)
+            destination.sendall(data)
+    with suppress(OSError):
+        destination.shutdown(socket.SHUT_RDWR)
+    return total
+
+
+def _measure_upload_memory(host: Host) -> Iterator[BenchResult]:
+    small = _peak_memory_mb(host, SMALL_UPLOAD_MB)
+    large = _peak_memory_mb(host, LARGE_UPLOAD_MB)
+    for process, peak in large.items():
+        name = f"upload_{LARGE_UPLOAD_MB}mb_{process}_peak"
+        yield BenchResult(name=name, value=peak, unit="MB", peer=f"{SMALL_UPLOAD_MB} MB", peer_value=small[process])
+
+
+def _peak_memory_mb(host: Host, megabytes: int) -> dict[str, float]:
+    """Deploy one incompressible file, and return the peak resident memory of the client, the daemon and the manager."""
+    assert host.shoald is not None
+    assert host.manager is not None
+    servers = {"daemon": Path(f"/proc/{host.shoald.pid}"), "manager": Path(f"/proc/{host.manager.pid}")}
+    with build_clients() as client:
+        (client.project_dir / "assets").mkdir()
+        with open(client.project_dir / "assets/video.bin", "wb") as file:
+            file.writelines(os.urandom(1_000_000) for _ in range(megabytes))
+        _write_compose_file(client, f"upload{megabytes}", ["./assets:/assets:ro"])
+
+        for process in servers.values():
+            (process / "clear_refs").write_text("5")  # resets the peak
+        # A direct child would inherit this process's peak.
+        report = client.project_dir.with_name("peak")
+        timed = ["busybox", "time", "-f", "%M", "-o", str(report), str(Path(sys.executable).with_name("shoal"))]
+        up = [*timed, "-H", host.url, "up", "--wait"]
+        done = subprocess.run(up, cwd=client.project_dir, env=USER_ENV, capture_output=True, text=True, check=False)
+        if done.returncode:
+            raise RuntimeError(f"the upload of {megabytes} MB failed:\n{done.stderr[-2000:]}")
+
+        peaks_kib = {"client": int(report.read_text())}
+        peaks_kib |= {name: _read_peak_kib(process) for name, process in servers.items()}
+        client.time_shoal(host.url, "down")
+    return {name: kib * 1024 / 1e6 for name, kib in peaks_kib.items()}
+
+
+def _read_peak_kib(process: Path) -> int:
+    status = (process / "status").read_text()
+    return int(status.partition("VmHWM:")[2].split()[0])
