@@ -35,6 +35,7 @@ from common.model.service import (
     UpdateStatus,
     VirtualIP,
 )
+from common.model.slot_pin import SlotPin, SlotPinSpec
 from common.model.stack import Deployment, GitOpsSource, PinnedImage, Revision, Stack, StackSpec
 from common.model.target import BackupTarget, BackupTargetSpec, Target
 from common.model.task import ContainerStatus, NetworkAttachment, Task, TaskState, TaskStatus
@@ -94,6 +95,8 @@ __all__ = [
     "ServiceMode",
     "ServiceSpec",
     "Spec",
+    "SlotPin",
+    "SlotPinSpec",
     "Stack",
     "StackSpec",
     "Target",

@@ -16,6 +16,7 @@ from common.model.policy import (
 from common.model.registry import RegistryConfig
 from common.model.service import SECOND
 from common.model.shared import Driver, GenericResource, Platform
+from common.model.slot_pin import AnonymousVolume
 from common.model.task import NetworkAttachment
 from common.model.volume_copy import VolumeCopy
 from common.model.web import ProxyListenConfig, WebConfig
@@ -79,6 +80,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `volumes`: its volume names; None for an earlier release or if there are too many. `volume_stacks`: their stacks.
     - `volume_fingerprints`: of each volume's driver options, by name (common/ids.py); None if not reported.
     - `volume_copies`: the lineage and epoch of its volumes and replicas, by name; None for an earlier release or if there are too many.
+    - `anonymous_volumes`: those of `shoal up` tasks; None for an earlier release.
     - `exposes_all_containers`: manager nodes can access all of its containers, not only those of tasks.
     - `proxy_error`: why its proxy cannot serve routes, if it cannot. `proxy_listen`: where that proxy listens.
     - `haproxy_version`: the major and minor version; empty until its proxy has started.
@@ -109,6 +111,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     volume_stacks: list[str] = []
     volume_fingerprints: dict[str, str] | None = field(name="VolumeMarks", default=None)
     volume_copies: dict[str, list[VolumeCopy]] | None = None
+    anonymous_volumes: list[AnonymousVolume] | None = None
     exposes_all_containers: bool = field(name="Open", default=False)
     proxy_error: str = field(name="Web", default="")
     raw_config_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = field(
@@ -264,6 +267,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     - `key`, `next_key`: the digests of the current cluster key (empty for the initial one) and of its successor
       (manager/loops/key_rotation.py). Only managers hold the keys themselves.
     - `places_all_volumes`: volumes of all services get placements, not only those deployed by `shoal up`.
+    - `shared_paths`: the host directories that have the same content on all nodes, and therefore pin no task.
     - `auto_rebalance`: tasks are rebalanced when a node becomes available.
     - `rebalancing_since`: the start of the running rebalance, or None once it has finished.
     - `network_keys`: the number of requested key rotations for encrypted networks.
@@ -292,6 +296,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     implicit: bool = False
     network_keys: int = 0
     places_all_volumes: bool = field(name="Homes", default=False)
+    shared_paths: list[str] = []
     auto_rebalance: bool = field(name="Rebalances", default=False)
     rebalancing_since: datetime | None = field(name="Rebalancing", default=None)
     web: WebConfig = WebConfig()

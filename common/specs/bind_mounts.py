@@ -2,11 +2,20 @@
 
 from __future__ import annotations
 
+import posixpath
+from collections.abc import Iterable
+
 from common.model import TaskSpec
 from common.model.shared import Mount
 
-# These paths give access to the host itself, and do not hold a service's data.
-_SYSTEM_DIRECTORIES = ("/dev/", "/etc/", "/proc/", "/run/", "/sys/", "/var/run/")
+# These paths, and everything below them, give access to the host itself and do not hold a service's data. Many files mount them
+# without `:ro`.
+_SYSTEM_PATHS = (
+    "/dev", "/proc", "/run", "/sys", "/var/run", "/lib/modules", "/usr/lib/modules", "/usr/share/zoneinfo", "/tmp/.X11-unix",
+    "/etc/localtime", "/etc/timezone", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/etc/passwd", "/etc/group",
+    "/etc/machine-id", "/etc/os-release", "/etc/ssl/certs",
+)  # fmt: skip
+_SYSTEM_ROOTS = ("/", "/etc")  # only their subdirectories can hold data
 
 
 def writable_host_paths(template: TaskSpec) -> dict[str, str]:
@@ -16,12 +25,35 @@ def writable_host_paths(template: TaskSpec) -> dict[str, str]:
     return {target: path for target, path in paths.items() if _can_hold_data(path)}
 
 
+def mounted_host_paths(template: TaskSpec) -> list[str]:
+    """Return the host paths that can hold data, including those that are mounted read-only."""
+    mounts = template.container_spec.mounts if template.container_spec else ()
+    return [*dict.fromkeys(filter(_can_hold_data, map(_host_path, mounts)))]
+
+
+def is_within(path: str, directories: Iterable[str]) -> bool:
+    """Return whether `path` is one of the directories or lies below one."""
+    return any(f"{path}/".startswith(f"{directory.rstrip('/')}/") for directory in directories)
+
+
+def parent_directories(path: str) -> list[str]:
+    """Return the directories above an absolute path, except for the root."""
+    parts = path.split("/")
+    return ["/".join(parts[:count]) for count in range(2, len(parts))]
+
+
+def normalize_host_path(path: str) -> str:
+    return "/" + posixpath.normpath(path).lstrip("/") if path.startswith("/") else path
+
+
 def _host_path(mount: Mount) -> str:
     if mount.type == "bind":
-        return mount.source
+        return normalize_host_path(mount.source)
     driver = mount.volume_options.driver_config if mount.volume_options else None
-    return driver.options.get("device", "") if driver and "bind" in driver.options.get("o", "").split(",") else ""
+    if driver is None or {"bind", "rbind"}.isdisjoint(driver.options.get("o", "").split(",")):
+        return ""
+    return normalize_host_path(driver.options.get("device", ""))
 
 
 def _can_hold_data(path: str) -> bool:
-    return path not in ("", "/") and not path.endswith(".sock") and not f"{path}/".startswith(_SYSTEM_DIRECTORIES)
+    return bool(path) and path not in _SYSTEM_ROOTS and not path.endswith(".sock") and not is_within(path, _SYSTEM_PATHS)

@@ -27,6 +27,7 @@ from common.model import (
     RegistryTag,
     Secret,
     Service,
+    SlotPin,
     Stack,
     Task,
     User,
@@ -37,7 +38,9 @@ from common.model import (
 from manager.store.audit_trail import AuditEntry
 
 RegistryObject = RegistryTag | RegistryManifest | RegistryBlob | RegistryContent
-ExtensionObject = Stack | User | Receiver | WebCertificate | VolumePlacement | BackupTarget | ClusterCredentials
+ExtensionObject = (
+    Stack | User | Receiver | WebCertificate | VolumePlacement | SlotPin | BackupTarget | ClusterCredentials
+)
 StoredObject = Cluster | Node | Service | Task | Network | Volume | Secret | Config | ExtensionObject | RegistryObject
 KINDS: tuple[type, ...] = get_args(StoredObject)
 T = TypeVar(
@@ -55,6 +58,7 @@ T = TypeVar(
     Receiver,
     WebCertificate,
     VolumePlacement,
+    SlotPin,
     BackupTarget,
     ClusterCredentials,
     RegistryTag,
@@ -153,6 +157,8 @@ class StoreView(Protocol):
         * RegistryContent: "node" (desired and actual holders), "count" (number of desired holders).
         * VolumePlacement: "node" (nodes that have, had or will have the data), "short" ("true" if replicas are missing),
           "lost" ("true" if a data loss is unacknowledged).
+        * SlotPin: "service" (its name), "stack", "node". Node: "anonymous_volume" (service names).
+        * Service and SlotPin: "host_path" (see manager/store/host_path_keys.py).
         """
 
     def latest(self, kind: type[T], index: str, key: str) -> Iterator[T]:

@@ -1,0 +1,54 @@
+"""Defines the record that keeps a `shoal up` task on the node with its host paths, anonymous volumes or node-local ports."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+import msgspec
+
+from common.model.base import EPOCH, Object, Spec
+
+
+class AnonymousVolume(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Holds a node's report about an anonymous volume that outlives its container."""
+
+    service_id: str
+    service_name: str
+    slot: int
+    spec_version: int  # of the task that created it
+    path: str  # in the container
+    has_data: bool
+
+
+class SlotPinSpec(Spec, frozen=True, kw_only=True):
+    name: str = ""
+
+
+class SlotPin(Object, frozen=True, kw_only=True):
+    """Records the node on which a service's slot last started. It outlives the tasks, the service and the node.
+
+    - `service_name`, `slot`: identify the slot across `shoal down`. Both are unset if the record only locates a host path that no
+      slot mounts on that node anymore.
+    - `service_id`: the service that owns `volume_paths`. A service that is created again gets new anonymous volumes.
+    - `node_name`: names the node after its removal.
+    - `host_paths`: the host directories that the slot writes to.
+    - `volume_paths`: the container paths of its anonymous volumes that are not empty.
+    - `has_ports`: it publishes a fixed port only on its own node.
+    - `repinned_at`: when a user last chose the node. Tasks that were created before then do not change it back.
+    """
+
+    spec: SlotPinSpec
+    service_name: str = ""
+    slot: int = 0
+    stack: str = ""
+    service_id: str = ""
+    node_id: str = ""
+    node_name: str = ""
+    host_paths: list[str] = []
+    volume_paths: list[str] = []
+    has_ports: bool = False
+    repinned_at: datetime = EPOCH
+
+
+def slot_pin_name(service_name: str, slot: int) -> str:
+    return f"{service_name}.{slot}"

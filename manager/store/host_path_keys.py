@@ -1,0 +1,34 @@
+"""Builds the keys of the "host_path" indices, which find the objects whose paths equal, contain or lie below a given path."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.model import Service
+from common.specs.bind_mounts import mounted_host_paths, parent_directories
+
+ANY_PATH_KEY = "*"  # every object that has a path
+
+
+def host_path_keys(paths: Iterable[str]) -> Iterable[str]:
+    """Return the keys under which an object with these paths is indexed. A templated path differs for each task, and is skipped."""
+    keys: list[str] = []
+    for path in paths:
+        if "{{" not in path:
+            keys += [ANY_PATH_KEY, f"at:{path}"]
+            keys += [f"below:{parent}" for parent in parent_directories(path)]
+    return dict.fromkeys(keys)
+
+
+def overlap_keys(path: str) -> list[str]:
+    """Return the keys to look up for the objects whose paths overlap `path`."""
+    if "{{" in path:
+        return []
+    return [f"at:{path}", f"below:{path}", *(f"at:{parent}" for parent in parent_directories(path))]
+
+
+def service_host_path_keys(service: Service) -> Iterable[str]:
+    if COMPOSE_MODE_LABEL not in service.spec.labels:
+        return ()
+    return host_path_keys(mounted_host_paths(service.spec.task_template))
