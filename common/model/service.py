@@ -462,6 +462,13 @@ class CanaryState(Spec, frozen=True, kw_only=True):
     superseded_versions: list[int] = []
 
 
+class UpdateFallback(Spec, frozen=True, kw_only=True):
+    """Describes the working version that an unfinished update replaces. `healthy` is false if its tasks fail their health check."""
+
+    spec_version: int
+    healthy: bool = True
+
+
 class JobRun(Spec, frozen=True, kw_only=True):
     """Records one run of a job.
 
@@ -519,6 +526,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `dependency_generations`: the same pair for each dependency with `restart`, as of that time.
     - `stopped`: a user has stopped all tasks, regardless of the spec. A new spec clears it.
     - `canary_state`: the canary state, written only by manager/state/canary.py.
+    - `fallback`: set while `previous_spec` is the last version that worked (manager/state/fallback.py).
     - `updated_by`: the deploy user who made the last update, or "" for an admin. An automatic rollback has that user's permissions.
     - `credentials`, `previous_credentials`: registry credentials for `spec` and `previous_spec`, encrypted by the Vault and never shown.
     """
@@ -540,5 +548,6 @@ class Service(Object, frozen=True, kw_only=True):
     previous_credentials: bytes = field(name="PreviousAccount", default=b"")
     stopped: bool = False
     canary_state: CanaryState | None = field(name="Trial", default=None)
+    fallback: UpdateFallback | None = None
     updated_by: str = ""
     pending_delete: bool = False

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from common.model import Node, Service, Task, TaskState, VolumePlacement
 from manager.scheduling.allocator.addresses import address_to_int
 from manager.scheduling.allocator.services import all_published_ports
+from manager.scheduling.scheduler.takeover import shares_predecessor_resources
 from manager.scheduling.scheduler.usage import holds_resources, port_keys, task_reservation
 from manager.state.slots import group_by_slot, should_task_run
 from manager.state.specs import task_spec
@@ -50,7 +51,7 @@ def find_transition_violations(change: ObjectChange) -> list[str]:
 
 
 def _check_slots(view: StoreView) -> Iterator[str]:
-    """Check that a slot has one live task, or two during a start-first update, a drain or a rebalancing move."""
+    """Check that a slot has one live task, or two during an update, a drain or a rebalancing move."""
     for service in view.all(Service):
         for slot, tasks in group_by_slot(view.find(Task, "service", service.id)).items():
             alive = [task for task in tasks if should_task_run(task)]
@@ -80,6 +81,7 @@ def _check_ingress_ports(view: StoreView) -> Iterator[str]:
 def _check_node_resources(view: StoreView) -> Iterator[str]:
     for node in view.all(Node):
         tasks = [task for task in view.find(Task, "node", node.id) if holds_resources(task)]
+        tasks = [task for task in tasks if not shares_predecessor_resources(view, task)]
         cpus = sum(task_reservation(task_spec(view, task)).nano_cpus for task in tasks)
         if cpus > node.description.resources.nano_cpus:
             yield f"node {node.id} has {node.description.resources.nano_cpus} CPUs, {cpus} are reserved"

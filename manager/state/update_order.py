@@ -26,6 +26,11 @@ def update_order(spec: ServiceSpec, *, rollback: bool = False) -> str:
     return START_FIRST if is_shoal_service and route_ports(spec) and _can_overlap_tasks(spec) else STOP_FIRST
 
 
+def default_failure_action(spec: ServiceSpec) -> str:
+    """Return the failure action of a service that has no `update_config`."""
+    return "rollback" if COMPOSE_MODE_LABEL in spec.labels else "pause"
+
+
 def starts_replacement_first(view: StoreView, service: Service, task: Task, *, rollback: bool = False) -> bool:
     """Return whether `task` keeps running until its replacement is ready."""
     spec = service.spec

@@ -1,7 +1,8 @@
 """Passes the data of a `shoal up` task to its successor on the same node, as `docker compose` does.
 
 Anonymous volumes outlive their containers and are labeled with their slot. If the spec is unchanged, the successor also inherits the
-container's writable layer. Two tasks never share this data: a task inherits nothing if its predecessor is still running.
+container's writable layer. Two tasks never share this data: a task that starts while its predecessor is still running inherits
+nothing. A task that is only prepared in the meantime inherits the volumes.
 """
 
 from __future__ import annotations
@@ -50,9 +51,12 @@ class SlotAnonymousVolumes:
         if STACK_LABEL in annotations:
             labels[STACK_LABEL] = annotations[STACK_LABEL]
         previous = self._slot_containers(slot)
-        if any(_keeps_running(container, assignments) for container in previous):
+        has_live_predecessor = any(_keeps_running(container, assignments) for container in previous)
+        if has_live_predecessor and task.desired_state is not TaskState.READY:
             return InheritedStorage(labels)
         names = self._inheritable_volumes(slot, previous, int(annotations.get(VOLUMES_RENEWED_LABEL, 0)))
+        if has_live_predecessor:
+            return InheritedStorage(labels, names)
         return InheritedStorage(labels, names, _find_same_spec_container(previous, task, assignments))
 
     def _inheritable_volumes(self, slot: str, previous: Sequence[Container], since: int) -> dict[str, str]:
