@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterator, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -32,6 +32,7 @@ from worker.agent.naming import claim_container_name
 from worker.agent.one_off import kill_if_abandoned, wait_for_claim
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.templates import build_template_context, task_name
+from worker.agent.web_port import default_web_port
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.containers import ContainerManager
 from worker.host.events import EventBus
@@ -244,7 +245,7 @@ class EngineTaskHost:
             health=health,
             oom_killed=state.oom_killed,
             ports=self._host_ports(id),
-            web_port=_sole_tcp_port(container.config.exposed_ports),
+            web_port=default_web_port(container.config.exposed_ports, container.labels),
             stateless=not any(point.rw and point.type in ("volume", "bind") for point in container.record.mounts),
             failure=self.hooks.get_failure(container),
             fencing_reason=self.lease.fencing_reason(container),
@@ -270,12 +271,6 @@ class EngineTaskHost:
 def _listen_address(binding: PortBinding) -> tuple[str, int]:
     """Return the host address, which is "" for all addresses, and the port."""
     return "" if binding.host_ip in ("0.0.0.0", "::") else binding.host_ip, int(binding.host_port)
-
-
-def _sole_tcp_port(exposed: Iterable[str]) -> int:
-    """Return the exposed TCP port if there is exactly one, otherwise 0. It is the default backend port for routes."""
-    numbers = [name.removesuffix("/tcp") for name in exposed if name.endswith("/tcp")]
-    return int(numbers[0]) if len(numbers) == 1 and numbers[0].isdecimal() else 0
 
 
 def _with_networks(task: Task, assignments: Assignments) -> Task:
