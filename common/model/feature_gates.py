@@ -55,6 +55,8 @@ CLUSTER_BACKUPS = "cluster backups"  # an older leader would not take the schedu
 ONE_OFF = "one-off commands"  # an older node would not wait for the client, and an older leader would not clean up
 LOG_SEARCH = "log search"  # an older manager or node would drop the pattern, and has no archived logs
 IMAGE_COLLECTION = "image collection"  # an older manager would not record that a user pushed a collectible manifest
+# An older manager would start a prepared task next to its predecessor, and an older node would give it empty anonymous volumes.
+PREPARED_UPDATES = "prepared updates"
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -83,6 +85,7 @@ SUPPORTED_FEATURES = [
     ONE_OFF,
     LOG_SEARCH,
     IMAGE_COLLECTION,
+    PREPARED_UPDATES,
 ]
 # assumed for older nodes that join without a feature list
 LEGACY_FEATURES = (

@@ -21,6 +21,7 @@ from manager.scheduling.scheduler.chooser import NodeChooser
 from manager.scheduling.scheduler.filters import VolumeLocalityFilter, is_schedulable
 from manager.scheduling.scheduler.pending import PendingTasks, RecentTaskFailures
 from manager.scheduling.scheduler.resources import claim_generic_resources
+from manager.scheduling.scheduler.takeover import find_takeover
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, holds_resources, task_reservation
 from manager.state.slots import FAILURE_STATES
 from manager.state.specs import task_spec
@@ -141,8 +142,11 @@ def _schedule_group(
     chooser = NodeChooser(view, first, spec, loads, ready, locality, failures.faulty_nodes(first.service_id, view.now))
     requeue = False
     for task in chain((first,), tasks):
-        if load := chooser.choose_node(task):
-            assigned = _assign_task(view, task, spec, load)
+        load = available = chooser.choose_node(task)
+        if load is None and (takeover := find_takeover(view, task, spec, ready, locality)):
+            load, available = takeover
+        if load and available:
+            assigned = _assign_task(view, task, spec, available)
             load.add_task(assigned, reservation)
             chooser.record_placement()
             yield assigned
