@@ -52,6 +52,7 @@ BENCHMARKS = (
     "build",
     "context",
     "up",
+    "project_files",
     "one_off",
     "web",
     "cp",
