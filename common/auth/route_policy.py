@@ -229,6 +229,7 @@ POST   /shoal/v1/checkup                                    view
 GET    /shoal/v1/containers                          deploy view         lists
 POST   /shoal/v1/doctor
 GET    /shoal/v1/file-stamp
+GET    /shoal/v1/image-presence                                          tunnel
 GET    /shoal/v1/node-data
 POST   /shoal/v1/registry/collect
 POST   /shoal/v1/registry/configure

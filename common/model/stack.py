@@ -18,10 +18,14 @@ Project = dict[str, dict[str, dict[str, Any]]]  # section ("services", "networks
 
 
 class PinnedImage(Spec, frozen=True, kw_only=True):
-    """Records what a service's image name resolved to at deploy time."""
+    """Records what a service's image name resolved to at deploy time.
+
+    `error` is set only in a request, which it causes to be rejected: neither a registry nor a node has an image of the service.
+    """
 
     digest: str = ""
     platforms: list[Platform] = []
+    error: str = ""
 
 
 class ProjectOrigin(Spec, frozen=True, kw_only=True):
@@ -35,6 +39,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     """Holds the body of POST /shoal/v1/cluster/stacks/{name}.
 
     - `images`, `credentials`: pinned images and X-Registry-Auth headers, by service.
+    - `build_inputs`: a digest of the files and settings in the `build` section, by service. Plans compare it.
     - `contents`: data keyed by secrets.NAME or configs.NAME.
     - `keep_contents`: the keys of the secrets and configs that keep their data from the current revision.
     - `author`: the deploying USER@HOST.
@@ -53,6 +58,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
 
     project: Project = {}
     images: dict[str, PinnedImage] = {}
+    build_inputs: dict[str, str] = {}
     contents: dict[str, bytes] = {}
     keep_contents: list[str] = []
     credentials: dict[str, str] = msgspec.field(name="Accounts", default_factory=dict)
@@ -81,6 +87,7 @@ class Revision(Spec, frozen=True, kw_only=True):
     number: int
     project: Project = {}
     images: dict[str, PinnedImage] = {}
+    build_inputs: dict[str, str] = {}
     contents: dict[str, str] = {}
     author: str = msgspec.field(name="By", default="")
     at: datetime = EPOCH

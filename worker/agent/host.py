@@ -26,6 +26,7 @@ from worker.agent.description import describe_local_node
 from worker.agent.exit_message import read_exit_message
 from worker.agent.files import TaskSecretConfigFiles
 from worker.agent.hooks import POST_START_EVENT, LifecycleHooks
+from worker.agent.image_access import authorize_task_images
 from worker.agent.images import ensure_task_images
 from worker.agent.manual_stop import ManualStopHandler, TaskDrainer
 from worker.agent.naming import claim_container_name
@@ -93,6 +94,7 @@ class EngineTaskHost:
         if task.id in self._container_ids:
             return self._inspect(self._container_ids[task.id])
         await ensure_task_images(self.images, self.distribution, task, assignments)
+        await authorize_task_images(self.images, self.distribution, task, assignments, self.containers.list)
         task = _with_networks(task, assignments)
         for attachment in task.networks_attachments:
             if attachment.network is not None and attachment.network.spec.driver not in ("host", "null"):

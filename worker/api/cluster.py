@@ -18,6 +18,7 @@ from common.compose.names import STACK_LABEL
 from common.model import Deployment
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.settings import DaemonSettings
+from worker.api.tunnel.pool import NodeTunnelPool
 from worker.api.used_ports import used_ports_headers
 from worker.api.versions.negotiation import api_version_of_request
 from worker.engine.containers import ContainerManager
@@ -57,13 +58,7 @@ async def _forward_once(
 
 
 def routes(
-    settings: DaemonSettings,
-    images: LocalImageStore,
-    distribution: RegistryOperations,
-    volumes: LocalVolumeStore,
-    networks: LocalNetworkManager,
-    containers: ContainerManager,
-    manager: LocalManagerClient,
+    settings: DaemonSettings, networks: LocalNetworkManager, containers: ContainerManager, manager: LocalManagerClient
 ) -> list[web.RouteDef]:
     names = "|".join(sorted({_route_prefix(route) for route in ROUTE_POLICY if has_route_flag(route, MANAGERS)}))
 
@@ -77,7 +72,23 @@ def routes(
             extra_headers=used_ports_headers(settings, networks, containers) if publishes else _NO_HEADERS,
         )
 
+    return [web.route("*", f"/{{cluster_path:(?:{names})(?:/.*)?}}", forward_request)]
+
+
+def deploy_routes(
+    settings: DaemonSettings,
+    images: LocalImageStore,
+    distribution: RegistryOperations,
+    volumes: LocalVolumeStore,
+    networks: LocalNetworkManager,
+    containers: ContainerManager,
+    manager: LocalManagerClient,
+    pool: NodeTunnelPool,
+) -> list[web.RouteDef]:
+    """Return the routes that deploy stacks. Register them before `routes`, which matches the same paths."""
+
     async def deploy(request: web.Request, action: str = "") -> web.StreamResponse:
+        from worker.api.projects.cluster_images import ClusterImageLookup
         from worker.api.projects.images import find_stale_tasks, pin_deployment_images
 
         manager.require_local_manager()
@@ -86,7 +97,8 @@ def routes(
                 await http.read_json(request, Deployment),
                 await manager.get(REGISTRY_CREDENTIALS_PATH, {}),
             )
-            deployment = await pin_deployment_images(distribution, deployment, request.headers, credentials)
+            lookup = ClusterImageLookup(request.match_info["name"], images, manager, pool)
+            deployment = await pin_deployment_images(distribution, deployment, request.headers, credentials, lookup)
         stack = request.match_info["name"]
         stale_tasks = find_stale_tasks(stack, deployment, containers.list(), images)
         deployment = replace(deployment, volumes=_stack_volume_names(volumes, stack), stale_tasks=stale_tasks)
@@ -98,11 +110,9 @@ def routes(
     async def run_one_off(request: web.Request) -> web.StreamResponse:
         return await deploy(request, "/run")
 
-    catch_all = web.route("*", f"/{{cluster_path:(?:{names})(?:/.*)?}}", forward_request)
     return [
         web.post(f"{_STACKS_PATH}/{{name}}", deploy),
         web.post(f"{_STACKS_PATH}/{{name}}/run", run_one_off),
-        catch_all,
     ]
 
 

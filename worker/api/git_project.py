@@ -2,25 +2,31 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 from aiohttp import web
 
 from common.api import http
 from common.protocol.gitops_api import REPOSITORY_PATH, FetchGitProjectRequest
+from worker.api.tunnel.pool import NodeTunnelPool
 from worker.builder.builder import LocalImageBuilder
 from worker.images.distribution.distribution import RegistryOperations
+from worker.images.store import LocalImageStore
+from worker.membership.manager_api import LocalManagerClient
 
 
-def routes(distribution: RegistryOperations, builder: LocalImageBuilder) -> list[web.RouteDef]:
-    return [web.post(REPOSITORY_PATH, partial(_load_project, distribution, builder))]
+def routes(
+    distribution: RegistryOperations,
+    builder: LocalImageBuilder,
+    images: LocalImageStore,
+    manager: LocalManagerClient,
+    pool: NodeTunnelPool,
+) -> list[web.RouteDef]:
+    async def load_project(request: web.Request) -> web.Response:
+        from worker.api.projects.cluster_images import ClusterImageLookup
+        from worker.api.projects.repository import fetch_git_deployment
 
+        body = await http.read_json(request, FetchGitProjectRequest)
+        lookup = ClusterImageLookup(body.stack, images, manager, pool)
+        async with http.interrupt_on_disconnect(request):
+            return http.json_response(await fetch_git_deployment(distribution, builder, body, lookup))
 
-async def _load_project(
-    distribution: RegistryOperations, builder: LocalImageBuilder, request: web.Request
-) -> web.Response:
-    from worker.api.projects.repository import fetch_git_deployment
-
-    body = await http.read_json(request, FetchGitProjectRequest)
-    async with http.interrupt_on_disconnect(request):
-        return http.json_response(await fetch_git_deployment(distribution, builder, body))
+    return [web.post(REPOSITORY_PATH, load_project)]

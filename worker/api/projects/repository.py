@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from common.errors import InvalidArgument
 from common.fs.gitsource import GitSource, isolated_git_environment, uses_ssh
 from common.protocol.gitops_api import FetchGitProjectRequest, FetchGitProjectResponse
+from worker.api.projects.cluster_images import ClusterImageLookup
 from worker.api.projects.compose_file import load_compose_file
 from worker.api.projects.images import pin_deployment_images
 from worker.builder.builder import LocalImageBuilder
@@ -22,7 +23,10 @@ from worker.images.distribution.distribution import RegistryOperations
 
 
 async def fetch_git_deployment(
-    distribution: RegistryOperations, builder: LocalImageBuilder, request: FetchGitProjectRequest
+    distribution: RegistryOperations,
+    builder: LocalImageBuilder,
+    request: FetchGitProjectRequest,
+    lookup: ClusterImageLookup,
 ) -> FetchGitProjectResponse:
     """Fetch the project and pin its images. Raises InvalidArgument, Unsupported."""
     async with builder.workspace() as directory:
@@ -32,7 +36,7 @@ async def fetch_git_deployment(
     return replace(
         response,
         deployment=await pin_deployment_images(
-            distribution, response.deployment, {CONFIG_HEADER: request.credentials}, request.cluster_credentials
+            distribution, response.deployment, {CONFIG_HEADER: request.credentials}, request.cluster_credentials, lookup
         ),
     )
 
