@@ -13,6 +13,7 @@ from cli.flags import grammar
 from cli.names.services import compose_service_name
 from cli.show.ports import join_host_port
 from cli.stack.node import DeployTargetNode
+from cli.stack.pins import node_port_addresses, print_data_warnings
 from common.compose.names import STACK_LABEL
 
 PORT_ALLOCATION_TIMEOUT = 3.0  # seconds for the managers to assign published ports
@@ -34,6 +35,7 @@ def print_service_addresses(
     by_name = {name: [*service_addresses(node, service)] for name, service in services.items() if name in names}
     if any(service.get("URLs") for name, service in services.items() if name in names):
         _wait_for_routes(node.client)
+    print_data_warnings(node.client, stack)
     width = max(map(len, by_name), default=0)
     for name, addresses in by_name.items():
         if addresses or include_empty:
@@ -57,8 +59,9 @@ def service_addresses(node: DeployTargetNode, service: Service) -> Iterator[str]
     ports = [port for port in (service.get("Endpoint") or {}).get("Ports") or () if port.get("PublishedPort")]
     for port in sorted(ports, key=lambda port: int(port["PublishedPort"])):
         number, protocol = port["PublishedPort"], port["Protocol"]
-        if port.get("PublishMode") == "host" and not node.is_only_node:
-            yield f"port {number}/{protocol} on each node that runs a task"
+        is_remote_loopback = port.get("HostIP") in ("127.0.0.1", "::1") and node.client.host != "localhost"
+        if port.get("PublishMode") == "host" and (is_remote_loopback or not node.is_only_node):
+            yield from node_port_addresses(node.client, service, port)
             continue
         address = port.get("HostIP") or node.client.host
         host_port = join_host_port("localhost" if address in ("127.0.0.1", "0.0.0.0", "::") else address, str(number))

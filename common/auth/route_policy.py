@@ -176,6 +176,9 @@ POST   /shoal/v1/cluster/recover
 POST   /shoal/v1/cluster/restore
 GET    /shoal/v1/cluster/node-data/{id}                                  managers
 GET    /shoal/v1/cluster/nodes/{id}/absence                 view
+GET    /shoal/v1/cluster/pins                        deploy view         managers
+POST   /shoal/v1/cluster/pins                                            managers
+POST   /shoal/v1/cluster/pins/{name}                                     managers
 GET    /shoal/v1/cluster/receivers                                       managers
 POST   /shoal/v1/cluster/receivers                                       managers
 DELETE /shoal/v1/cluster/receivers/{name}                                managers

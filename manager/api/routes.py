@@ -27,6 +27,7 @@ from manager.api.repository_owner import RepositoryOwnerApi
 from manager.api.secrets_configs import ConfigsApi, SecretsApi
 from manager.api.service_plan import ServicePlanApi
 from manager.api.services import ServicesApi
+from manager.api.slot_pins import SlotPinsApi
 from manager.api.stacks import StacksApi
 from manager.api.start_stop import ServiceStartStopApi
 from manager.api.swarm import SwarmApi
@@ -79,6 +80,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         VolumesApi,
         VolumeChoiceApi,
         VolumeLossesApi,
+        SlotPinsApi,
         ReferencesApi,
         PruneCheckApi,
         BackupTargetsApi,

@@ -12,7 +12,7 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from common.model import EPOCH, Node, Service, Task, Version, Volume, VolumePlacement, VolumeState
+from common.model import EPOCH, Node, Service, SlotPin, Task, Version, Volume, VolumePlacement, VolumeState
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.model.list_index import find_entries
 from common.model.shared import Mount
@@ -63,7 +63,7 @@ class VolumePlacementLoop:
 
     name = "homes"
     serial = True
-    kinds = (Service, Node, VolumePlacement, Volume)
+    kinds = (Service, Node, VolumePlacement, Volume, SlotPin)
 
     def __init__(self, heartbeat_age: Callable[[str], float] = lambda node_id: 0.0) -> None:
         self._heartbeat_age = heartbeat_age
@@ -88,6 +88,8 @@ class VolumePlacementLoop:
                 )
             case Volume() as volume:
                 return (f"volume:{volume.spec.name}",)
+            case SlotPin(service_id=id) if id:  # a service's volumes follow its pins
+                return (f"service:{id}",)
         return ()
 
     def start(self, view: StoreView) -> Iterable[str]:

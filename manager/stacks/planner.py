@@ -88,6 +88,7 @@ def plan_deploy(
     )
     revised = record_project_directory(revised, deployment)
     notes = [*deployment.notes, *translated.notes, *volume_warnings.placement_warnings(view, prepared.services)]
+    notes += volume_warnings.foreign_volume_warnings(view, name, prepared.services)
     notes += planner.warnings
     if outdated := find_outdated_manager(view, CONTAINER_EXTENSIONS[0]):
         notes = [

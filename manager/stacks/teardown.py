@@ -17,7 +17,7 @@ from common.compose.names import (
 from common.compose.service_names import cluster_service_name
 from common.errors import NotFound
 from common.ids import random_object_id
-from common.model import Service, Volume, VolumeSpec
+from common.model import Service, SlotPin, Volume, VolumeSpec
 from manager.loops.reaper import service_removal_changes
 from manager.stacks.plan import DeployPlanStep
 from manager.stacks.revisions import find_stack
@@ -60,6 +60,8 @@ def plan_stack_removal(
         return changes, steps
     if volumes and any(COMPOSE_MODE_LABEL in service.spec.labels for service in services):
         changes += _request_volume_removal(view, anonymous_volume_pattern(name), name, ids)
+    if volumes:  # host paths are not deleted, so their pins stay
+        changes += [DeleteObject(pin) for pin in view.find(SlotPin, "stack", name) if not pin.host_paths]
     stack = find_stack(view, name)
     if not steps and stack is None:
         raise NotFound(f"nothing found in stack: {name}", ("stack", name))

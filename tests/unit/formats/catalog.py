@@ -39,6 +39,7 @@ import common.protocol.doctor
 import common.protocol.gitops_api
 import common.protocol.node_data
 import common.protocol.references
+import common.protocol.slot_pins
 import common.protocol.registry_api
 import common.protocol.users_api
 import common.protocol.wire
@@ -388,6 +389,10 @@ API: dict[str, Any] = {
     "doctor response": common.protocol.checkup.CheckupReport,
     "node absence response": common.protocol.checkup.NodeStopImpact,
     "volume create request": worker.api.volumes.VolumeCreateRequest,
+    "pin listing": common.protocol.slot_pins.PinListing,
+    "repin request": common.protocol.slot_pins.RepinRequest,
+    "repin result": common.protocol.slot_pins.RepinResult,
+    "shared paths request": common.protocol.slot_pins.SharedPathsRequest,
     "volume choice request": manager.api.volume_choice.ChooseVolumeRequest,
     "volume move request": manager.api.volumes.MoveVolumeRequest,
     "volume revert request": manager.api.volume_losses.RevertVolumeRequest,
