@@ -32,6 +32,7 @@ from manager.stacks.project_directories import (
     find_foreign_services,
 )
 from manager.stacks.revisions import (
+    default_rollback_revision,
     deployment_from_revision,
     find_stack,
     get_stack_revision,
@@ -123,7 +124,7 @@ class StacksApi(Endpoints):
         )
 
     async def roll_back(self, request: web.Request) -> web.Response:
-        """Roll back to revision `to`, by default the previous one."""
+        """Roll back to revision `to`, by default the last one that succeeded."""
         name, to, author = (
             request.match_info["name"],
             http.query_int(request, "to"),
@@ -137,7 +138,7 @@ class StacksApi(Endpoints):
                 raise NotFound(
                     f"stack {name} has no revisions: `docker stack deploy` does not record them", ("stack", name)
                 )
-            number = stack.current_revision.number - 1 if to is None else to
+            number = default_rollback_revision(stack) if to is None else to
             deployment = deployment_from_revision(stack, get_stack_revision(stack, number), self._context.vault, author)
             prepared = prepare_deployment(name, deployment)._replace(spared=untracked_services(view, stack))
             planned = plan_deploy(view, prepared, self._context.vault, note=f"rollback to {number}")

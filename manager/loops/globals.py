@@ -79,7 +79,8 @@ class GlobalServiceLoop(TaskCreatingLoop):
         alive = [task for task in tasks if should_task_run(task)]
         template = task_template_at_version(service, stable_spec_version(service).index)
         if node is None or not node_satisfies_placement(node, template):
-            yield from map(remove_task, alive)
+            if node is None or not alive or service.stopped or not _awaits_rollback(view, service):
+                yield from map(remove_task, alive)
         elif service.stopped:
             yield from stop_slot(view, service, tasks)
         elif not alive and accepts_tasks(node) and not (tasks and is_slot_finished(service, tasks)):
@@ -89,3 +90,9 @@ class GlobalServiceLoop(TaskCreatingLoop):
                     service, self._new_id(), node_id=node_id, ready=must_wait, version=stable_spec_version(service)
                 )
             )
+
+
+def _awaits_rollback(view: StoreView, service: Service) -> bool:
+    """Return whether the new version fits on no node at all, in which case the updater fails it and the old tasks stay."""
+    template = service.spec.task_template
+    return service.fallback is not None and not any(node_satisfies_placement(node, template) for node in view.all(Node))

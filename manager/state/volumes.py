@@ -311,15 +311,18 @@ def is_node_ready(view: StoreView, id: str) -> bool:
 
 
 def previous_task_node(view: StoreView, task: Task) -> Node | None:
-    """Return the node of the slot's previous task, unless an earlier task of the slot is still meant to run."""
+    """Return the node of the slot's previous task, unless that task keeps running next to `task`."""
     previous = [
         other
         for other in view.find(Task, "slot", base_slot_key(task))
         if other.node_id and other.created_at < task.created_at
     ]
-    if not previous or any(map(should_task_run, previous)):
-        return None
-    return view.get(Node, max(previous, key=lambda other: other.created_at).node_id)
+    if live := next(filter(should_task_run, previous), None):
+        is_waiting_for_it = task.desired_state is TaskState.READY
+        return view.get(Node, live.node_id) if is_waiting_for_it else None
+    # A task that never came up, as in a failed update, has no data.
+    last = max(previous, key=lambda other: (other.status.up_since is not None, other.created_at), default=None)
+    return view.get(Node, last.node_id) if last else None
 
 
 def previous_volume_location(view: StoreView, task: Task, spec: TaskSpec) -> tuple[str, str]:
