@@ -199,6 +199,7 @@ GET    /shoal/v1/cluster/stacks/{name}/logs          deploy view         manager
 GET    /shoal/v1/cluster/logs                        deploy view         managers
 POST   /shoal/v1/cluster/stacks/{name}/rollback      deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/run           deploy
+DELETE /shoal/v1/cluster/stacks/{name}/services      deploy              managers
 GET    /shoal/v1/cluster/store                                           managers
 GET    /shoal/v1/cluster/usage                       deploy view
 GET    /shoal/v1/cluster/usage/history               deploy view         managers

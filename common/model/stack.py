@@ -54,6 +54,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `directory`: the project directory on the client.
     - `keep_orphans`: keep services that were deployed from another directory, because they may belong to another project.
     - `origin`: the files that the project was read from, which clients compare before the next deploy.
+    - `no_start`: services that are not running are stored as stopped.
     """
 
     project: Project = {}
@@ -74,6 +75,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     directory: str = ""
     keep_orphans: bool = False
     origin: ProjectOrigin | None = None
+    no_start: bool = False
 
 
 class Revision(Spec, frozen=True, kw_only=True):

@@ -22,6 +22,7 @@ from manager.dispatcher.liveness import current_heartbeat_timing
 from manager.stacks.capacity import add_capacity_errors_to_plan
 from manager.stacks.gitops import disable_gitops_sync, enable_gitops_sync, validate_gitops_settings
 from manager.stacks.history import build_stack_history
+from manager.stacks.no_start import without_starting_services
 from manager.stacks.one_off import OneOffOptions
 from manager.stacks.plan import DeployPlan, DeployRejected
 from manager.stacks.planner import PlannedDeploy, plan_deploy, plan_one_off
@@ -108,7 +109,8 @@ class StacksApi(Endpoints):
 
         def build(view: StoreView) -> PlannedDeploy:
             deployment = with_kept_contents(view, name, prepared.deployment, self._context.vault)
-            return plan_deploy(view, prepared._replace(deployment=deployment), self._context.vault)
+            planned = plan_deploy(view, prepared._replace(deployment=deployment), self._context.vault)
+            return without_starting_services(view, planned) if deployment.no_start else planned
 
         return await self._plan_or_apply(request, build)
 
