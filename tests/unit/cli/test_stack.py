@@ -301,7 +301,8 @@ def test_urls_are_printed_after_proxies_are_ready(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], status: str
 ) -> None:
     """An older daemon has no readiness endpoint, so the URLs are printed without waiting."""
-    responses = {"GET /services": json_response([{"Spec": {"Name": "shop_web"}, "URLs": ["https://shop.example.com"]}])}
+    spec = {"Name": "shop_web", "Labels": {"com.docker.stack.namespace": "shop"}}
+    responses = {"GET /services": json_response([{"Spec": spec, "URLs": ["https://shop.example.com"]}])}
     with fake_daemon(tmp_path, responses | {"GET /shoal/v1/cluster/web/ready": json_response({}, status)}) as daemon:
         client = DaemonClient(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://")))
         print_service_addresses(DeployTargetNode(client), "shop", ["web"])
