@@ -339,6 +339,8 @@ def _top_level_entries(
 ROOT = {
     "up": COMPOSE["up"].in_section(COMMON),
     "plan": CommandEntry(f"{_STACK}.up:plan", "Show what `shoal up` would change", COMMON),
+    "status": CommandEntry(f"{_STACK}.status:status", "Show whether the project or the cluster works", COMMON),
+    "rollback": STACK["rollback"].in_section(COMMON),
     "down": COMPOSE["down"].in_section(COMMON),
     "watch": COMPOSE["watch"].in_section(COMMON),
     "run": CONTAINER["run"].in_section(COMMON),

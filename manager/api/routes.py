@@ -30,6 +30,7 @@ from manager.api.services import ServicesApi
 from manager.api.slot_pins import SlotPinsApi
 from manager.api.stacks import StacksApi
 from manager.api.start_stop import ServiceStartStopApi
+from manager.api.status import StatusApi
 from manager.api.swarm import SwarmApi
 from manager.api.tasks import TasksApi
 from manager.api.tokens import UserTokensApi
@@ -59,6 +60,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         SecretsApi,
         ConfigsApi,
         StacksApi,
+        StatusApi,
         NetworksApi,
         NetworkAttachmentsApi,
         RegistryApi,

@@ -15,6 +15,7 @@ from datetime import datetime
 import msgspec
 
 from common.model import Task, TaskState, TaskStatus
+from common.model.task import ClosedPorts
 from common.protocol.wire import Assignments
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase, ObservedContainer
@@ -160,6 +161,17 @@ class TaskReconciler:
 
     def route_ports(self, task_id: str) -> tuple[int, ...]:
         return self._tasks[task_id].route_ports if task_id in self._tasks else ()
+
+    def has_visible_sockets(self, task_id: str) -> bool:
+        """Return whether the task is running and healthy, and the kernel lists its sockets."""
+        tracked = self._tasks.get(task_id)
+        if tracked is None or tracked.should_stop or tracked.has_own_network_stack:
+            return False
+        return tracked.status.state is TaskState.RUNNING and tracked.status.healthy
+
+    def record_closed_ports(self, task_id: str, closed: ClosedPorts | None) -> None:
+        if self.has_visible_sockets(task_id) and (tracked := self._tasks[task_id]).status.closed_ports != closed:
+            self._set_status(task_id, tracked, msgspec.structs.replace(tracked.status, closed_ports=closed))
 
     def started_container_id(self, task_id: str) -> str | None:
         """Return the task's container ID, or None until it has started and has a log to follow."""
