@@ -172,7 +172,7 @@ class FileWatchSession:
         self._stack_removed = not tasks and not self._client.get("/services", filters=label)
         targets = [
             target
-            for target in find_file_sync_targets(self._project.name, tasks)
+            for target in find_file_sync_targets(self._project.name, tasks, self._project.compose["services"])
             if target.location.service in self._change_logs
         ]
         self._syncers = {target.container: self._get_syncer(target) for target in targets}

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 from cli.service.progress import LIVE_STATES
+from common.compose.service_names import cluster_service_name
 
 _ACTIVE_STATES = ("ready", "starting", "running")
 _EXITED_STATES = ("complete", "failed")
@@ -37,11 +38,15 @@ class FileSyncTarget(NamedTuple):
         return self.state in _EXITED_STATES
 
 
-def find_file_sync_targets(stack: str, tasks: Iterable[Task]) -> Iterator[FileSyncTarget]:
-    """Yield the running and starting containers. If a slot has no live task, yield its last task's exited container."""
+def find_file_sync_targets(stack: str, tasks: Iterable[Task], keys: Iterable[str] = ()) -> Iterator[FileSyncTarget]:
+    """Yield the running and starting containers. If a slot has no live task, yield its last task's exited container.
+
+    `keys` are the names of the services in the compose file.
+    """
+    keys_by_name = {cluster_service_name(stack, key): key for key in keys}
     slots = defaultdict[str, list[Task]](list)
     for task in sorted(tasks, key=lambda task: str(task["CreatedAt"])):
-        slots[".".join(str(task["Name"]).removeprefix(f"{stack}_").split(".")[:2])].append(task)
+        slots[".".join(str(task["Name"]).split(".")[:2])].append(task)
     for name, history in slots.items():
         live = [
             task for task in history if task["Status"]["State"] in LIVE_STATES and task["DesiredState"] in LIVE_STATES
@@ -49,7 +54,8 @@ def find_file_sync_targets(stack: str, tasks: Iterable[Task]) -> Iterator[FileSy
         for task in live or history[-1:]:
             container, state = task["Status"].get("ContainerStatus") or {}, task["Status"]["State"]
             if container.get("ContainerID") and state in (_ACTIVE_STATES if live else _EXITED_STATES):
-                service, _, slot = name.partition(".")
+                service_name, _, slot = name.partition(".")
+                service = keys_by_name.get(service_name) or service_name.removeprefix(f"{stack}_")
                 yield FileSyncTarget(
                     TaskLocation(service, slot, task["NodeID"]), task["ServiceID"], container["ContainerID"], state
                 )

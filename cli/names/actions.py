@@ -13,6 +13,7 @@ from cli.names.services import Service, service_stack_name
 from cli.service.health import fetch_service_health
 from cli.service.progress import LIVE_STATES, current_tasks
 from common.compose.names import STACK_LABEL
+from common.compose.service_names import cluster_service_name
 from common.one_off import ONE_OFF_LABEL
 
 POLL_INTERVAL = 0.3  # seconds
@@ -72,8 +73,8 @@ def _without_dependents(dependents_first: Iterable[Service]) -> list[Service]:
 
 def _dependency_names(service: Service) -> list[str]:
     stack = service_stack_name(service)
-    prefix = f"{stack}_" if stack else ""
-    return [prefix + dependency["Service"] for dependency in service["Spec"].get("DependsOn") or ()]
+    keys = [dependency["Service"] for dependency in service["Spec"].get("DependsOn") or ()]
+    return [cluster_service_name(stack, key) for key in keys] if stack else keys
 
 
 def start_services_and_wait(client: DaemonClient, services: Iterable[Service]) -> None:
@@ -133,7 +134,7 @@ def _with_restart_dependents(client: DaemonClient, services: Iterable[Service]) 
 
 def _is_restart_dependent(service: Service, stack: str, restarted: Container[str]) -> bool:
     dependencies = service["Spec"].get("DependsOn") or ()
-    return any(dep.get("Restart") and f"{stack}_{dep['Service']}" in restarted for dep in dependencies)
+    return any(dep.get("Restart") and cluster_service_name(stack, dep["Service"]) in restarted for dep in dependencies)
 
 
 def wait_task_exit_codes(client: DaemonClient, services: Iterable[Service]) -> Iterator[int]:

@@ -13,6 +13,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from common.compose.names import STACK_LABEL
+from common.compose.service_names import cluster_service_name, compose_service_key
 
 Service = dict[str, Any]
 SIMILARITY_CUTOFF = 0.75  # minimum similarity, from 0 to 1, for "Did you mean"
@@ -55,7 +56,7 @@ def resolve_service_or_stack(client: DaemonClient, name: str, error: ApiError) -
 
 def find_service_or_stack(client: DaemonClient, name: str, error: ApiError) -> ServiceOrStackMatch | None:
     """Find a service or stack by name. Raises CliError for an ambiguous name. Raises `error` if listing services fails."""
-    scoped = f"{project}_{name}" if (project := local_project_name()) else name
+    scoped = cluster_service_name(project, name) if (project := local_project_name()) else name
     try:
         by_name = {
             service["Spec"]["Name"]: service for service in client.get("/services", filters={"name": [name, scoped]})
@@ -81,7 +82,7 @@ def has_tty(service: Service) -> bool:
 
 def compose_service_name(service: Service) -> str:
     """Return the service's name in its compose file."""
-    return str(service["Spec"]["Name"]).removeprefix(f"{service_stack_name(service)}_")
+    return compose_service_key(service["Spec"]["Name"], service["Spec"].get("Labels") or {})
 
 
 def short_container_name(name: str) -> str:
@@ -130,10 +131,17 @@ def _is_in_compose_file(name: str) -> bool:
         return False
 
 
+def _container_name(service: Service) -> str:
+    container = service["Spec"].get("TaskTemplate", {}).get("ContainerSpec") or {}
+    return str(container.get("ContainerName", ""))
+
+
 def _suggest_similar_names(client: DaemonClient, name: str) -> str:
     import difflib
 
     services = client.get("/services")
+    if holders := sorted(service["Spec"]["Name"] for service in services if _container_name(service) == name):
+        return f". It is the container_name of {' and '.join(holders)}: use the service's name"
     names = {service["Spec"]["Name"] for service in services} | {
         service_stack_name(service) for service in services
     } - {""}

@@ -40,9 +40,7 @@ class StackLogs:
         )
         readers = []
         listed = self._client.get("/services", filters={"label": [f"{STACK_LABEL}={self._stack}"]})
-        services = [
-            service for service in listed if service["Spec"]["Name"].removeprefix(f"{self._stack}_") in reported
-        ]
+        services = [service for service in listed if compose_service_name(service) in reported]
         prefixer = ComposeLogPrefixer(self._client, services)
         for service in services:
             readers.append(

@@ -9,9 +9,17 @@ from collections.abc import Iterable, Mapping
 
 from common import limits
 from common.compose.names import COMPOSE_MODE_LABEL, IMAGE_LABEL, STACK_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.service_names import SERVICE_KEY_LABEL
 from common.model.shared import EXTERNAL_LABEL, Mount
 
-_INTERNAL_LABELS = (COMPOSE_MODE_LABEL, EXTERNAL_LABEL, IMAGE_LABEL, STACK_LABEL, VOLUMES_RENEWED_LABEL)
+_INTERNAL_LABELS = (
+    COMPOSE_MODE_LABEL,
+    EXTERNAL_LABEL,
+    IMAGE_LABEL,
+    SERVICE_KEY_LABEL,
+    STACK_LABEL,
+    VOLUMES_RENEWED_LABEL,
+)
 
 
 def check_user_labels(labels: Mapping[str, str]) -> None:

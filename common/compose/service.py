@@ -20,6 +20,7 @@ from common.compose.ports import translate_ports
 from common.compose.resources import KEYS as RESOURCE_KEYS
 from common.compose.resources import translate_resources
 from common.compose.schedule import translate_schedule
+from common.compose.service_names import cluster_service_name, is_pre_start_job, service_key_labels
 from common.compose.unsupported import (
     IGNORED_KEYS,
     UNSUPPORTED_SERVICE_KEYS,
@@ -108,10 +109,11 @@ def translate_service_spec(name: str, service: Spec, names: StackContext) -> Spe
     extension = require_compose_map(service.get(EXTENSION_KEY), f"{where}.{EXTENSION_KEY}")
     schedule = translate_schedule(extension.get("schedule"), f"{where}.{EXTENSION_KEY}.schedule")
     spec: Spec = {
-        "Name": names.scoped_name(name),
+        "Name": cluster_service_name(names.stack, name),
         "Labels": {
             **as_labels(deploy.get("labels"), f"{where}.deploy.labels"),
             **names.labels,
+            **service_key_labels(names.stack, name),
             IMAGE_LABEL: as_str(service.get("image"), f"{where}.image"),
         },
         "TaskTemplate": {
@@ -155,6 +157,8 @@ def translate_service_spec(name: str, service: Spec, names: StackContext) -> Spe
                 spec["Canary"] = canary
     apply_rollout_defaults(spec)
     _enforce_single_writer(spec, service, names, where)
+    if is_pre_start_job(name):
+        _report_unshared_volumes(spec, names, where)
     if not service.get("image"):  # checked last: translate_collecting_errors cannot continue past a missing key
         raise ComposeError(where, "image is required", at=f"{where}.image")
     return spec
@@ -181,6 +185,15 @@ def _enforce_single_writer(spec: Spec, service: Spec, names: StackContext, where
             spec[field]["Order"] = "stop-first"
             note = f"{where}: using stop-first because two tasks cannot share the anonymous volume at {anonymous}"
             names.notes += [] if note in names.notes else [note]
+
+
+def _report_unshared_volumes(spec: Spec, names: StackContext, where: str) -> None:
+    for mount in spec["TaskTemplate"]["ContainerSpec"].get("Mounts", ()):
+        if mount["Type"] == "volume" and not mount.get("Source"):
+            names.notes.append(
+                f"{where}: the service does not see what its hook writes to the anonymous volume at {mount['Target']}: "
+                "give the volume a name to share it"
+            )
 
 
 def _conflicting_volume(spec: Spec, mounts: list[Spec]) -> str:

@@ -14,7 +14,7 @@ UNSUPPORTED_SERVICE_KEYS: Mapping[str, str] = {
     "cpu_percent": _WINDOWS,
     "credential_spec": _WINDOWS,
     "models": "run the model server as a service and pass its address in environment",
-    "pre_start": "run the command as a separate service and wait for it with depends_on and service_completed_successfully",
+    "pre_start": "only compose projects have these hooks, so deploy the file with `shoal up`",
     "provider": "the cluster runs only containers, so define a regular service instead",
     "storage_opt": "containers share the node's disk without per-container limits",
     "use_api_socket": "the API socket controls the whole cluster; bind-mount it under volumes if the service needs it",

@@ -10,10 +10,11 @@ from typing import Any
 from common.compose.dependency_graph import parse_depends_on
 from common.compose.errors import ComposeError
 from common.compose.keys import require_compose_map
-from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.names import COMPOSE_MODE_LABEL, EXTENSION_KEY
 from common.compose.values import as_bool, as_labels, as_str, as_str_list
 from common.composefile.load import MergedComposeFiles
 from common.composefile.merge import deduplicate_service_lists
+from common.notation.web import WEB_LABEL
 from common.text.suggest import did_you_mean
 
 Entry = dict[str, Any]
@@ -29,11 +30,6 @@ _LINK_DEPENDENCY = {"condition": "service_started", "restart": True}
 
 def apply_compose_mode(service: Entry, compose: MergedComposeFiles, where: str) -> Entry:
     """Return `service` as Docker Compose interprets it. Raises ComposeError."""
-    if "." in (name := where.partition(".")[2]):
-        raise ComposeError(
-            where,
-            f"service names cannot contain dots: rename it to {name.replace('.', '-')} and add the alias {name} under networks",
-        )
     mode = as_str(service.get("network_mode"), f"{where}.network_mode")
     if mode.startswith(("service:", "container:")):
         raise ComposeError(
@@ -103,12 +99,24 @@ def _dependencies_with_links(service: Entry, compose: MergedComposeFiles, where:
 
 
 def _deploy_with_restart_policy(service: Entry, where: str) -> Entry:
-    """Return `deploy` with an explicit restart policy. Docker Compose does not restart containers by default."""
+    """Return `deploy` with an explicit restart policy. Docker Compose does not restart containers by default.
+
+    A service with a route is the exception, because its site must come back after a crash or a reboot.
+    """
     deploy = with_compose_label(service, where)
     policy, restart = deploy.get("restart_policy"), service.get("restart")
     if isinstance(policy, dict):
         condition = _RESTART_CONDITIONS.get(as_str(policy.get("condition"), f"{where}.restart_policy.condition"))
         return {**deploy, "restart_policy": {**policy, "condition": condition}} if condition else deploy
     if policy is None and restart in (None, "", "no", False) and not str(deploy.get("mode")).endswith("-job"):
-        return {**deploy, "restart_policy": {"condition": "none"}}
+        comes_back = restart in (None, "") and _has_route(service, deploy, where)
+        return {**deploy, "restart_policy": {"condition": "any" if comes_back else "none"}}
     return deploy
+
+
+def _has_route(service: Entry, deploy: Entry, where: str) -> bool:
+    extension = service.get(EXTENSION_KEY)
+    if isinstance(extension, dict) and extension.get("web"):
+        return True
+    labels = {**as_labels(service.get("labels"), f"{where.removesuffix('.deploy')}.labels"), **deploy["labels"]}
+    return any(name == WEB_LABEL or name.lower().startswith("traefik.http.routers.") for name in labels)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from common.compose.names import COMPOSE_MODE_LABEL, EXPOSE_LABEL, STACK_LABEL
+from common.compose.service_names import compose_service_key
 from common.model import ServiceSpec, WebRoute
 from common.model.web import TLS_BOTH, TLS_HTTPS
 from common.notation.web import WEB_LABEL, normalize_hostname, parse_route_labels
@@ -147,7 +148,7 @@ def _localhost_route(spec: ServiceSpec) -> Iterator[WebRoute]:
         return
     ports = {port.target_port for port in endpoint.ports if (port.protocol, port.publish_mode) == ("tcp", "ingress")}
     if len(ports) == 1 and not ports & _NON_HTTP_PORTS:
-        name = spec.name.removeprefix(f"{stack}_")
+        name = compose_service_key(spec.name, spec.labels)
         prefix = ".".join(part.replace("_", "-").strip("-") for part in (name, stack))
         if host := normalize_hostname(f"{prefix}.localhost"):
             yield WebRoute(host=host, port=ports.pop())

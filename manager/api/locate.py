@@ -9,7 +9,7 @@ from aiohttp import web
 from common.api import http
 from common.auth import caller, grants
 from common.errors import InvalidArgument, NotFound
-from common.model import Node, Service, Task
+from common.model import Node, Service, Task, TaskState
 from common.net.tunnel_api import LOCATE_PATH, ContainerLocation, NodeLocation
 from manager.api.base import Endpoints
 from manager.context import Context
@@ -67,7 +67,11 @@ def container_id_of(task: Task) -> str:
 
 
 def resolve_task(view: StoreView, name: str) -> Task | None:
-    """Find a task by its ID, its name (with or without the ID suffix) or its container ID. Raises InvalidArgument."""
+    """Find a task by its ID, its name (with or without the ID suffix), or its container's name or ID. Raises InvalidArgument."""
+    return _find_by_task_name_or_id(view, name) or _find_by_container_name(view, name.removeprefix("/"))
+
+
+def _find_by_task_name_or_id(view: StoreView, name: str) -> Task | None:
     service, _, last = name.removeprefix("/").rpartition(".")
     exact = view.get(Task, last)
     if exact is not None and (not service or exact.name == f"{service}.{last}"):
@@ -80,6 +84,24 @@ def _find_by_slot(view: StoreView, name: str, slot: str) -> Task | None:
     services = [service for service in view.find(Service, "name", name) if service.spec.name == name]
     tasks = [task for service in services for task in view.find(Task, "slot", f"{service.id}.{slot}")]
     return max(filter(container_id_of, tasks), key=lambda task: (should_task_run(task), task.created_at), default=None)
+
+
+def _find_by_container_name(view: StoreView, name: str) -> Task | None:
+    """Return the running task, or else the latest one, that has this `container_name` or a Compose name such as `shop-db-1`."""
+    named = view.find(Service, "container_name", name)
+    tasks = [task for service in named for task in view.find(Task, "service", service.id)]
+    prefix, _, number = name.rpartition("-")
+    if not tasks and number.isdecimal():
+        numbered = view.find(Service, "container_name", f"{prefix}-*")
+        tasks = [task for service in numbered for task in view.find(Task, "slot", f"{service.id}.{number}")]
+
+    tasks = [task for task in tasks if container_id_of(task)]
+    running = [task for task in tasks if task.status.state in (TaskState.STARTING, TaskState.RUNNING)]
+    current = [task for task in running if should_task_run(task)]  # a lost node's task keeps its last state
+    if len({task.service_id for task in current}) > 1:
+        names = ", ".join(sorted(task.name.rpartition(".")[0] for task in current))
+        raise InvalidArgument(f"container name {name} is ambiguous: use one of {names}")
+    return max(current or running or tasks, key=lambda task: task.created_at, default=None)
 
 
 def _find_by_short_id(view: StoreView, prefix: str) -> Task | None:

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.compose.service_names import compose_service_key
 from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import Network, Node, Service, Task, TaskState
 from common.model.list_index import BY_NETWORK_ID, BY_TARGET, find_entries
@@ -147,9 +148,10 @@ def _is_started(task: Task) -> bool:
 
 def _compose_container_names(service: Service, slot: int) -> list[str]:
     """Return the Docker Compose container name under which the project's other containers resolve this task."""
-    labels, name = service.spec.labels, service.spec.name
-    stack = labels.get(STACK_LABEL, "")
-    return [f"{stack}-{name.removeprefix(f'{stack}_')}-{slot}"] if slot and COMPOSE_MODE_LABEL in labels else []
+    labels = service.spec.labels
+    if not slot or COMPOSE_MODE_LABEL not in labels:
+        return []
+    return [f"{labels.get(STACK_LABEL, '')}-{compose_service_key(service.spec.name, labels)}-{slot}"]
 
 
 def _vip(service: Service, network_id: str) -> str:

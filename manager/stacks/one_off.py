@@ -7,12 +7,12 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL, IMAGE_LABEL, STACK_LABEL
+from common.compose.service_names import MAX_SERVICE_NAME_LENGTH, SERVICE_KEY_LABEL, compose_service_key
 from common.model import ContainerSpec, EndpointSpec, ServiceSpec
 from common.model.service import NetworkAttachmentConfig, ReplicatedJob, ServiceMode, TaskRestartPolicy
 from common.model.shared import HealthConfig
 from common.one_off import ATTACHED, DETACHED, ONE_OFF_LABEL
 
-MAX_SERVICE_NAME_LENGTH = 63
 _INHERITED_LABELS = (STACK_LABEL, COMPOSE_MODE_LABEL, IMAGE_LABEL)  # the others may define routes
 
 
@@ -46,9 +46,11 @@ def derive_one_off_spec(spec: ServiceSpec, options: OneOffOptions) -> ServiceSpe
         for n in template.networks
     ]
     ports = spec.endpoint_spec.ports if spec.endpoint_spec else []
+    labels = {key: value for key, value in spec.labels.items() if key in _INHERITED_LABELS}
+    labels[SERVICE_KEY_LABEL] = compose_service_key(spec.name, spec.labels)
     return ServiceSpec(
         name=spec.name[: MAX_SERVICE_NAME_LENGTH - len(suffix)] + suffix,
-        labels={key: value for key, value in spec.labels.items() if key in _INHERITED_LABELS} | marker,
+        labels=labels | marker,
         task_template=replace(
             template, container_spec=container, networks=networks, restart_policy=TaskRestartPolicy(condition="none")
         ),

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from common.compose.attachments import host_or_none_network_mode
-from common.compose.names import StackContext
+from common.compose.service_names import cluster_service_name
 from common.errors import Conflict, InvalidArgument
 from common.model import Deployment, Service, Stack
 from common.one_off import ONE_OFF_LABEL
@@ -63,25 +63,23 @@ def restrict_to_selected_services(prepared: PreparedDeployment) -> PreparedDeplo
 
 def keep_inactive_services(view: StoreView, prepared: PreparedDeployment) -> PreparedDeployment:
     """Protect existing services from removal if they are still in the compose files but not in an active profile."""
-    names = StackContext(prepared.name, {})
-    inactive = {names.scoped_name(key) for key in prepared.deployment.inactive}
+    inactive = {cluster_service_name(prepared.name, key) for key in prepared.deployment.inactive}
     existing = {service.spec.name for service in view.find(Service, "stack", prepared.name)}
     return prepared._replace(spared={*prepared.spared, *(inactive & existing)})
 
 
 def merge_with_current_revision(view: StoreView, stack: Stack, partial: Deployment, vault: Vault) -> Deployment:
     """Merge a partial deployment with the rest of the current revision, to form the next revision."""
-    current, names = (
-        deployment_from_revision(stack, stack.current_revision, vault, partial.author),
-        StackContext(stack.spec.name, {}),
-    )
+    current = deployment_from_revision(stack, stack.current_revision, vault, partial.author)
     existing = {service.spec.name for service in view.find(Service, "stack", stack.spec.name)}
     services = current.project.get("services", {}).items()
     new, inactive = partial.project["services"], {*partial.inactive}
     others = {
         key: definition
         for key, definition in services
-        if key not in new and (partial.only or key in inactive) and names.scoped_name(key) in existing
+        if key not in new
+        and (partial.only or key in inactive)
+        and cluster_service_name(stack.spec.name, key) in existing
     }
     project = {"services": {**others, **new}}
     for section in _RESOURCE_SECTIONS:

@@ -10,6 +10,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
+from common.compose.service_names import cluster_service_name
 from common.errors import InvalidArgument
 from common.model import Deployment, Service, Stack
 from manager.stacks.revisions import find_stack
@@ -28,7 +29,7 @@ def find_foreign_services(view: StoreView, name: str, directory: str, own: Colle
     return {
         key: origin
         for key, origin in (stack.directories if stack else {}).items()
-        if origin != directory and key not in own and f"{name}_{key}" in existing
+        if origin != directory and key not in own and cluster_service_name(name, key) in existing
     }
 
 

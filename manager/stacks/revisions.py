@@ -7,9 +7,10 @@ from collections.abc import Iterable
 import msgspec
 from msgspec.structs import replace
 
+from common.compose.service_names import cluster_service_name
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.model import Deployment, PinnedImage, Revision, Service, Stack
-from common.model.stack import DEPLOYING, FAILED, MAX_REVISIONS, MAX_REVISIONS_SIZE
+from common.model.stack import DEPLOYING, FAILED, MAX_REVISIONS, MAX_REVISIONS_SIZE, SUCCEEDED, SUPERSEDED
 from manager.state.revision_contents import content_hmac, stack_content_seal_id
 from manager.state.revision_outcome import RevisionOutcome, record_outcome_before_replacement, with_outcome
 from manager.state.vault import Vault
@@ -45,7 +46,12 @@ def append_stack_revision(
         status=DEPLOYING,
         hostnames=sorted({*hostnames}),
     )
+    revision = replace(revision, build_inputs=_build_inputs(current, revision, deployment))
     if current.number and _without_metadata(current) == _without_metadata(revision):
+        if current.build_inputs != revision.build_inputs:  # other inputs produced the same images
+            stack = replace(
+                stack, revisions=[*stack.revisions[:-1], replace(current, build_inputs=revision.build_inputs)]
+            )
         return with_outcome(stack, RevisionOutcome(DEPLOYING)) if current.status == FAILED else stack
     stack = record_outcome_before_replacement(view, stack)
     new = {key: deployment.contents[path] for path, key in keys.items() if key not in stack.contents}
@@ -53,26 +59,53 @@ def append_stack_revision(
         **stack.contents,
         **{key: vault.seal(stack_content_seal_id(stack, key), data) for key, data in new.items()},
     }
-    return _trim_history(replace(stack, revisions=[*stack.revisions, revision][-MAX_REVISIONS:], contents=contents))
+    return _trim_history(replace(stack, revisions=[*stack.revisions, revision], contents=contents))
 
 
 def _trim_history(stack: Stack) -> Stack:
-    """Drop unreferenced contents, and drop the oldest revisions until the stack record fits its size limit."""
+    """Drop unreferenced contents, and drop the oldest revisions until the stack record fits its limits.
+
+    The last revision that succeeded is dropped last, so that no number of failed deploys prevents a rollback.
+    """
     while True:
         used = {key for revision in stack.revisions for key in revision.contents.values()}
         stack = replace(stack, contents={key: data for key, data in stack.contents.items() if key in used})
-        if len(stack.revisions) == 1 or len(msgspec.msgpack.encode(stack)) <= MAX_REVISIONS_SIZE:
+        fits = len(stack.revisions) <= MAX_REVISIONS and len(msgspec.msgpack.encode(stack)) <= MAX_REVISIONS_SIZE
+        if fits or len(stack.revisions) == 1:
             return stack
-        stack = replace(stack, revisions=stack.revisions[1:])
+        earlier = stack.revisions[:-1]
+        last_good = next((revision for revision in reversed(earlier) if revision.status == SUCCEEDED), None)
+        dropped = next((revision for revision in earlier if revision is not last_good), earlier[0])
+        stack = replace(stack, revisions=[revision for revision in stack.revisions if revision is not dropped])
+
+
+def default_rollback_revision(stack: Stack) -> int:
+    """Return the number of the newest earlier revision that differs from the current one and has not failed. Raises NotFound.
+
+    A revision that was replaced before it finished is chosen only if there is no other.
+    """
+    current = _without_metadata(stack.current_revision)
+    earlier = [revision for revision in reversed(stack.revisions[:-1]) if _without_metadata(revision) != current]
+    usable = [revision for revision in earlier if revision.status != FAILED]
+    if usable:
+        return min(usable, key=lambda revision: revision.status == SUPERSEDED).number
+
+    missing = "earlier revision"
+    if len(stack.revisions) > 1:
+        missing += " that succeeded and differs from the current one: choose one with --to"
+    raise _revision_not_found(stack, missing)
 
 
 def get_stack_revision(stack: Stack, number: int) -> Revision:
     match = next((revision for revision in stack.revisions if revision.number == number), None)
     if match is None:
-        retained = ", ".join(str(revision.number) for revision in stack.revisions)
-        label = f"revision {number}" if number else "earlier revision"
-        raise NotFound(f"stack {stack.spec.name} has no {label} (available revisions: {retained})", ("stack", stack.id))
+        raise _revision_not_found(stack, f"revision {number}" if number else "earlier revision")
     return match
+
+
+def _revision_not_found(stack: Stack, label: str) -> NotFound:
+    retained = ", ".join(str(revision.number) for revision in stack.revisions)
+    return NotFound(f"stack {stack.spec.name} has no {label} (available revisions: {retained})", ("stack", stack.id))
 
 
 def deployment_from_revision(stack: Stack, revision: Revision, vault: Vault, by: str) -> Deployment:
@@ -80,6 +113,7 @@ def deployment_from_revision(stack: Stack, revision: Revision, vault: Vault, by:
     return Deployment(
         project=revision.project,
         images=revision.images,
+        build_inputs=revision.build_inputs,
         contents=contents,
         author=by,
         keep_networks=True,
@@ -103,12 +137,29 @@ def _unseal_content(stack: Stack, key: str, vault: Vault) -> bytes:
 
 def untracked_services(view: StoreView, stack: Stack) -> set[str]:
     """Return the names of the stack's services that are not in its current revision, because another client created them."""
-    tracked = {f"{stack.spec.name}_{key}" for key in stack.current_revision.project.get("services", {})}
+    tracked = {cluster_service_name(stack.spec.name, key) for key in stack.current_revision.project.get("services", {})}
     return {service.spec.name for service in view.find(Service, "stack", stack.spec.name)} - tracked
 
 
 def _without_metadata(revision: Revision) -> Revision:
-    return Revision(number=0, project=revision.project, images=revision.images, contents=revision.contents)
+    digests = {name: PinnedImage(digest=image.digest) for name, image in revision.images.items()}
+    return Revision(number=0, project=revision.project, images=digests, contents=revision.contents)
+
+
+def _build_inputs(current: Revision, new: Revision, deployment: Deployment) -> dict[str, str]:
+    """Return the build inputs of the new revision. A service without any in the request keeps its own while its image is the same."""
+    kept = {
+        name: inputs
+        for name, inputs in current.build_inputs.items()
+        if _image_identity(current, name) == _image_identity(new, name)
+    }
+    merged = kept | deployment.build_inputs
+    return {name: merged[name] for name in new.project.get("services", {}) if merged.get(name)}
+
+
+def _image_identity(revision: Revision, service: str) -> tuple[object, str]:
+    name = revision.project.get("services", {}).get(service, {}).get("image")
+    return name, revision.images.get(service, PinnedImage()).digest
 
 
 def _pinned_image(current: Revision, deployment: Deployment, service: str) -> PinnedImage:

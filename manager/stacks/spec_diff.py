@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from common.compose import schedule
 from common.compose.extensions import SIMPLE_FIELDS
 from common.compose.names import COMPOSE_MODE_LABEL, IMAGE_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.service_names import SERVICE_KEY_LABEL
 from common.model import Network, ServiceSpec
 from common.model.base import Spec
 from common.notation import autoscale
@@ -68,7 +69,10 @@ _MAX_COMPOSE_NAME_DEPTH = max(len(name.split(".")) for name in _COMPOSE_NAMES)
 _HIDDEN_FIELDS = {
     "Confined",
     "Traefik",
-    *(f"deploy.labels.{label}" for label in (COMPOSE_MODE_LABEL, IMAGE_LABEL, VOLUMES_RENEWED_LABEL)),
+    *(
+        f"deploy.labels.{label}"
+        for label in (COMPOSE_MODE_LABEL, IMAGE_LABEL, SERVICE_KEY_LABEL, VOLUMES_RENEWED_LABEL)
+    ),
 }
 _IMPLICIT_DEFAULTS = {f"{_TASK_PREFIX}RestartPolicy.Condition": "any"}  # values of omitted fields
 _DURATION_FIELDS = ("Autoscale.DownAfter", "Schedule.StartDeadline", "Canary.Quiet")

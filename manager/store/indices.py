@@ -12,7 +12,9 @@ from typing import Any
 
 import msgspec
 
-from common.compose.names import STACK_LABEL
+from common.project_paths import stack_of_project_volume
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.compose.service_names import cluster_service_name, compose_service_key
 from common.model import (
     Config,
     Network,
@@ -25,6 +27,7 @@ from common.model import (
     Secret,
     Service,
     ServiceSpec,
+    SlotPin,
     Stack,
     Task,
     TaskSpec,
@@ -37,6 +40,7 @@ from common.web.service_routes import (
     explicit_web_routes,
     referenced_traefik_middlewares,
 )
+from manager.store.host_path_keys import host_path_keys, service_host_path_keys
 from manager.store.resource_keys import revision_resource_keys, spec_resource_keys, template_resource_keys
 
 KeyExtractor = Callable[[Any], Iterable[str]]
@@ -143,7 +147,7 @@ def task_phase_index_keys(task: Task) -> list[str]:
 def qualify_service_name(spec: ServiceSpec, name: str) -> str:
     """Return the full name of the service `name`, which is in the same stack as `spec`."""
     stack = spec.labels.get(STACK_LABEL)
-    return f"{stack}_{name}" if stack else name
+    return cluster_service_name(stack, name) if stack else name
 
 
 def scale_key(spec: ServiceSpec) -> str:
@@ -154,6 +158,17 @@ def scale_key(spec: ServiceSpec) -> str:
 def _dependency_keys(service: Service) -> Iterable[str]:
     spec = service.spec
     return [qualify_service_name(spec, dependency.service).lower() for dependency in spec.depends_on]
+
+
+def _container_name_keys(service: Service) -> Iterable[str]:
+    """Return the service's `container_name`, or else Docker Compose's name for its containers with "*" for the number."""
+    spec = service.spec
+    container = spec.task_template.container_spec
+    if container and container.container_name:
+        return (container.container_name,)
+    if COMPOSE_MODE_LABEL in spec.labels:
+        return (f"{spec.labels.get(STACK_LABEL, '')}-{compose_service_key(spec.name, spec.labels)}-*",)
+    return ()
 
 
 def networks_of_service(service: Service) -> Iterable[str]:
@@ -240,6 +255,9 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "role": _index_on("spec.role")(lambda node: (node.spec.role,)),
         "taken": _index_on("description.taken_ports")(lambda node: node.description.taken_ports),
         "volume": _index_on("description.volumes")(lambda node: node.description.volumes or ()),
+        "anonymous_volume": _index_on("description.anonymous_volumes")(
+            lambda node: dict.fromkeys(volume.service_name for volume in node.description.anonymous_volumes or ())
+        ),
         "volume_copy": _index_on("description.volume_copies")(lambda node: node.description.volume_copies or ()),
         "network": _index_on("attached_containers", "attachments")(
             lambda node: dict.fromkeys(entry.network_id for entry in (*node.attached_containers, *node.attachments))
@@ -254,8 +272,10 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "stack": _index_on("spec")(lambda service: _optional_key(service.spec.labels.get(STACK_LABEL, ""))),
         "pending_delete": _PENDING_DELETE_INDEX,
         "scale": _index_on("spec")(lambda service: (scale_key(service.spec),)),
+        "container_name": _index_on("spec")(_container_name_keys),
         "depends_on": _index_on("spec")(_dependency_keys),
         "volume": _index_on("spec")(_volume_keys),
+        "host_path": _index_on("spec")(service_host_path_keys),
         "web": _index_on("spec")(
             lambda service: dict.fromkeys(address.host_path for address in explicit_web_routes(service.spec))
         ),
@@ -272,10 +292,17 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
     },
     VolumePlacement: {
         "node": _index_on("primary", "replicas", "move_target", "states")(placement_node_ids),
+        "project": _index_on("spec.name")(lambda placement: _optional_key(stack_of_project_volume(placement.spec.name))),
         "lost": _index_on("losses")(lambda placement: ("true",) if placement.losses else ()),
         "short": _index_on("spec.copies", "replicas")(
             lambda placement: ("true",) if len(placement.replicas) < placement.spec.copies else ()
         ),
+    },
+    SlotPin: {
+        "service": _index_on("service_name")(lambda pin: _optional_key(pin.service_name)),
+        "stack": _index_on("stack")(lambda pin: _optional_key(pin.stack)),
+        "node": _index_on("node_id")(lambda pin: (pin.node_id,)),
+        "host_path": _index_on("host_paths")(lambda pin: host_path_keys(pin.host_paths)),
     },
     Stack: {"rollback": _index_on("revisions")(_revision_keys)},
     Secret: {"pending_delete": _PENDING_DELETE_INDEX},

@@ -15,9 +15,10 @@ from typing import Any, assert_never
 from msgspec import Struct
 from msgspec.structs import replace
 
+from common.specs.project_mounts import mounted_image
 from common.auth import caller
 from common.auth.caller import DEPLOY, Caller
-from common.compose.names import STACK_LABEL
+from common.compose.service_names import compose_service_key
 from common.errors import Forbidden, InvalidArgument
 from common.host.capabilities import DEFAULT_CAPABILITIES
 from common.model import (
@@ -113,7 +114,8 @@ def check_stack_prefix(view: StoreView, kind: type[Any], name: str) -> None:
 
 def confine_deploy_user_spec(view: StoreView, spec: ServiceSpec) -> ServiceSpec:
     """Mark a deploy user's spec as confined, and drop the service's default compose alias on networks that all stacks share."""
-    template, key = spec.task_template, spec.name.removeprefix(f"{spec.labels.get(STACK_LABEL, '')}_")
+    template = spec.task_template
+    key = compose_service_key(spec.name, spec.labels)
     shared = {network.id for network in view.all(Network) if is_shared_across_stacks(network)}
     networks = [
         replace(network, aliases=[alias for alias in network.aliases if alias != key])
@@ -272,8 +274,8 @@ class _ConfinementPolicy:
             yield "is not allowed to set a volume driver or driver options, which can expose host directories and devices"
         if mount.type == "volume" and mount.source:
             yield from self._name_violations("volume", mount.source)
-        if mount.type == "image":
-            yield from self._image_violations(mount.source)
+        if image := mounted_image(mount):
+            yield from self._image_violations(image)
         if mount.volume_options:
             with suppress(ValueError):  # invalid labels have no effect
                 yield from self.struct_violations(parse_placement_spec(mount.source, mount.volume_options.labels))

@@ -20,6 +20,16 @@ def container_name_annotation(spec: ContainerSpec) -> dict[str, str]:
     return {CONTAINER_NAME_ANNOTATION: spec.container_name} if spec.container_name else {}
 
 
+def find_stopped_name_holder(containers: ContainerManager, name: str) -> str:
+    """Return the ID of the stopped task container that has the custom name `name`, or "". Its successor may run on another node."""
+    try:
+        container = containers.get(name)
+    except (NotFound, InvalidArgument):
+        return ""
+    has_name = container.host_config.annotations.get(CONTAINER_NAME_ANNOTATION) == name
+    return container.id if has_name and not container.is_alive else ""
+
+
 def claim_container_name(containers: ContainerManager, container: Container) -> None:
     """Give the container its custom name, unless the name is taken by an unrelated container, such as another stack's."""
     name = container.host_config.annotations.get(CONTAINER_NAME_ANNOTATION, container.name)

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.errors import InvalidArgument
 from common.model import NodeDescription, Task
 
 if TYPE_CHECKING:
@@ -17,6 +20,9 @@ TEMPLATE_COST_LIMIT = 10_000_000  # for all of a task's templates; about 0.1 sec
 _LEGACY_ARGUMENT = re.compile(
     r"(\{\{-?\s*(?:index \.Service\.Labels|env|secret|config)\s+)(?:'([^'\"\\]*)'|([A-Za-z_][\w./-]*))(?=\s*(?:-\s*)?\}\})"
 )
+_ACTION = re.compile(r"\{\{(?!\{)(?:(?!\{\{|\}\}).)*\}\}", re.DOTALL)
+_SWARM_FIELD = re.compile(r"(?<![\w.)])\.(?:Service|Node|Task)\.")
+_BLOCK_OR_ASSIGNMENT = re.compile(r"\{\{-?\s*(?:(?:if|range|with)\b|\$\w+\s*:=)")
 
 
 class TaskTemplateContext:
@@ -45,15 +51,40 @@ class TaskTemplateContext:
         return TemplateRules({**GO_FUNCTIONS, "join": join, **self._functions}, TEMPLATE_COST_LIMIT, strict=True)
 
 
+class ComposeTemplateContext(TaskTemplateContext):
+    """Expands only Swarm's placeholders. Docker Compose has no templates, so other braces belong to the application."""
+
+    def expand(self, text: str) -> str:
+        actions = _ACTION.findall(text)
+        placeholders = [action for action in actions if _SWARM_FIELD.search(action)]
+        if not placeholders:
+            return text
+
+        # Blocks, variables and trim markers reach beyond their own braces, so they need the whole text.
+        if len(placeholders) == len(actions) or any(map(_BLOCK_OR_ASSIGNMENT.match, placeholders)):
+            with suppress(InvalidArgument):
+                return super().expand(text)
+        return _ACTION.sub(self._expand_placeholder, text)
+
+    def _expand_placeholder(self, action: re.Match[str]) -> str:
+        if _SWARM_FIELD.search(action[0]):
+            with suppress(InvalidArgument):  # an application's own field, such as {{.Task.Title}}
+                return super().expand(action[0])
+        return action[0]
+
+
 def build_template_context(
     task: Task, node: NodeDescription, functions: Mapping[str, Callable[[str], str]] | None = None
 ) -> TaskTemplateContext:
+    """Return the context for a task's settings or, with `functions`, for its secrets and configs that are declared as templates."""
     platform = {"Architecture": node.platform.architecture, "OS": node.platform.os}
     fields = {
         "Service": {"ID": task.service_id, "Name": service_name(task), "Labels": task.service_annotations or {}},
         "Node": {"ID": task.node_id, "Hostname": node.hostname, "Platform": platform},
         "Task": {"ID": task.id, "Name": task_name(task), "Slot": str(task.slot) if task.slot else task.node_id},
     }
+    if functions is None and COMPOSE_MODE_LABEL in (task.service_annotations or {}):
+        return ComposeTemplateContext(fields, {})
     return TaskTemplateContext(fields, functions or {})
 
 

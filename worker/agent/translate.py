@@ -33,6 +33,7 @@ from common.one_off import ATTACHED, ONE_OFF_LABEL
 from common.specs.devices import is_cdi_name, requested_gpu_count
 from common.specs.volume_labels import PLACEMENT_LABELS
 from worker.agent import hooks, naming
+from worker.agent.compose_project import compose_labels
 from worker.agent.templates import TaskTemplateContext, service_name, task_name
 from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL
 
@@ -58,7 +59,7 @@ def container_config(task: Task, context: TaskTemplateContext) -> ContainerConfi
         tty=spec.tty,
         open_stdin=spec.open_stdin,
         stdin_once=spec.open_stdin and spec.labels.get(ONE_OFF_LABEL) == ATTACHED,
-        labels={**spec.labels, **task_labels(task)},
+        labels={**compose_labels(task), **spec.labels, **task_labels(task)},
         healthcheck=spec.healthcheck,
         stop_signal=spec.stop_signal,
         stop_timeout=None if spec.stop_grace_period is None else -(-spec.stop_grace_period // SECOND),

@@ -124,18 +124,20 @@ def mount(source: str, target: str, kind: str = "", flags: int = 0, options: str
     _check_errno(result, target)
 
 
+def open_bind_mount(path: str, *, recursive: bool = False) -> int:
+    """Return a detached bind mount of `path` for `move_mount`."""
+    flags = _CLONE_TREE | os.O_CLOEXEC | (_AT_RECURSIVE if recursive else 0)
+    fd = _libc.syscall(ctypes.c_long(_OPEN_TREE), _AT_FDCWD, os.fsencode(path), ctypes.c_uint(flags))
+    return _check_errno(fd, path)
+
+
 def open_idmapped_mount(path: str, userns: int, *, recursive: bool = False) -> int:
     """Return a detached mount of `path` for `move_mount`, ID-mapped by the user namespace descriptor `userns`.
 
     The new mount is private. systemd makes all mounts shared, and unmounting a shared copy would also unmount the submounts of `path`.
     """
     recurse = _AT_RECURSIVE if recursive else 0
-    fd = _check_errno(
-        _libc.syscall(
-            ctypes.c_long(_OPEN_TREE), _AT_FDCWD, os.fsencode(path), ctypes.c_uint(_CLONE_TREE | os.O_CLOEXEC | recurse)
-        ),
-        path,
-    )
+    fd = open_bind_mount(path, recursive=recursive)
     attrs = _MountAttributes(_MOUNT_ATTR_IDMAP, 0, MS_PRIVATE, userns)
     try:
         _check_errno(

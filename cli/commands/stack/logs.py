@@ -20,6 +20,7 @@ from cli.show.logs import stream_logs
 from cli.stack.logs import ComposeLogPrefixer
 from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL
+from common.compose.service_names import cluster_service_name
 
 SEARCH_PATH = "/shoal/v1/cluster/logs"
 _SEARCH_UNSUPPORTED_STATUSES = (403, 404, 409)  # how managers of an earlier release respond
@@ -53,7 +54,7 @@ def print_removed_logs(
     """
     if not is_search(query):
         raise not_found
-    services = [*names, *(f"{stack}_{name}" for name in names if stack)]
+    services = [*names, *(cluster_service_name(stack, name) for name in names if stack)]
     prefixer = ComposeLogPrefixer(client, [], stack)
     search = {**query, "follow": False, "details": True, "stack": [*names] or [stack], "service": services}
     try:
@@ -91,6 +92,8 @@ def print_service_logs(
                 raise
             if query.get("grep"):
                 raise CliError(f"--grep requires newer managers: upgrade the cluster ({error.reason})") from None
+    if query.get("tail", "all") != "all":
+        query = {**query, "replaced": False}
     if match.stack:
         print_stream(stack_api_path(match.stack, "logs"), False)
     elif query.get("follow") and len(match.services) > 1:

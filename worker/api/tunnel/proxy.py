@@ -67,9 +67,19 @@ def _cache_entry(location: ContainerLocation, ttl: float) -> _CachedLocation:
 
 
 class RemoteContainerProxy:
-    """Forwards container and exec requests to other nodes. Install `middleware` in the Engine API."""
+    """Forwards container and exec requests to other nodes. Install `middleware` in the Engine API.
 
-    def __init__(self, query_manager: ManagerQuery, membership: NodeMembership, pool: NodeTunnelPool) -> None:
+    `find_stopped_name_holder` returns the ID of the stopped local task container that has a `container_name`, or "".
+    """
+
+    def __init__(
+        self,
+        query_manager: ManagerQuery,
+        membership: NodeMembership,
+        pool: NodeTunnelPool,
+        find_stopped_name_holder: Callable[[str], str] = lambda name: "",
+    ) -> None:
+        self._find_stopped_name_holder = find_stopped_name_holder
         self._query_manager = query_manager
         self._membership = membership
         self._pool = pool
@@ -80,6 +90,7 @@ class RemoteContainerProxy:
     @web.middleware
     async def middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         try:
+            await self._skip_replaced_container(request)
             return await handler(request)
         except NotFound as error:
             name = next((name for kind, name in error.objects if kind in ("container", "exec")), "")
@@ -108,6 +119,16 @@ class RemoteContainerProxy:
                 if caller.current_caller().role == VIEW:
                     return await self._inspect_redacted(request, location)
             return await self._forward(request, endpoint, location, f"{error.message}: {detail}")
+
+    async def _skip_replaced_container(self, request: web.Request) -> None:
+        """Raise NotFound if the request names a local container whose name has passed to a later task."""
+        name = request.match_info.get("id", "")
+        holder = self._find_stopped_name_holder(name) if name and "/containers/{id}" in route_name(request) else ""
+        if not holder:
+            return
+        response = await self._query_manager(f"{LOCATE_PATH}/{quote(name, safe='')}", None)
+        if response is not None and msgspec.convert(response, ContainerLocation).container_id != holder:
+            raise NotFound(f"No such container: {name}", ("container", name))
 
     async def _locate(self, name: str) -> ContainerLocation | None:
         cached = self._exec_locations.get(name) or self._last_inspected.pop(name, None)

@@ -17,11 +17,11 @@ from common import ids
 from common.errors import InvalidArgument, Unsupported
 from common.model.container import ContainerConfig, HostConfig
 from common.model.shared import Mount
+from common.specs.docker_socket import DOCKER_SOCKET_PATHS
 from worker.engine.container.record import MountPoint
 from worker.engine.spec.tmpfs import parse_tmpfs_options, tmpfs_mount_options
 from worker.volumes.base import ANONYMOUS_LABEL, check_volume_driver
 
-_DOCKER_SOCKET_PATHS = ("/var/run/docker.sock", "/run/docker.sock")
 _PROPAGATIONS = ("private", "rprivate", "shared", "rshared", "slave", "rslave")
 _CONSISTENCIES = ("", "default", "consistent", "cached", "delegated")
 # SELinux relabeling, and hints for other operating systems
@@ -212,7 +212,7 @@ def _invalid_mount_error(mount: Mount, reason: str) -> InvalidArgument:
 
 def missing_bind_source_message(source: str) -> str:
     message = f"bind source path does not exist: {source}"
-    if source not in _DOCKER_SOCKET_PATHS:
+    if source not in DOCKER_SOCKET_PATHS:
         return message
     return (
         f"{message}. Shoal listens on a different socket: use /run/shoal/shoal.sock as the mount source, or start "

@@ -178,9 +178,8 @@ def test_compose_variables_select_or_disable_env_files(tmp_path: Path) -> None:
         load_project(tmp_path, text, COMPOSE_DISABLE_ENV_FILE="x")
 
 
-def test_service_name_with_dot_is_rejected_with_alias_hint(tmp_path: Path) -> None:
-    with pytest.raises(InvalidArgument, match=r"^services.a.b: .* rename it to a-b and add the alias a.b"):
-        normalize_project(load_project(tmp_path, "services: {a.b: {image: x}}").compose)
+def test_service_name_may_contain_a_dot(tmp_path: Path) -> None:
+    assert [*normalize_project(load_project(tmp_path, "services: {a.b: {image: x}}").compose)["services"]] == ["a.b"]
 
 
 def test_ignore_orphans_limits_deployment_to_listed_services(tmp_path: Path) -> None:

@@ -3,11 +3,14 @@
 from datetime import UTC, datetime
 
 import pytest
+from msgspec.structs import replace
 
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.errors import InvalidArgument
-from common.model import Service, ServiceSpec, Task, TaskState, TaskStatus
+from common.model import ContainerSpec, Service, ServiceSpec, Task, TaskSpec, TaskState, TaskStatus
 from common.model.task import ContainerStatus
 from manager.api.locate import resolve_task
+from manager.state.scoped_view import StackScopedView
 from manager.store.base import PutObject
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
@@ -71,3 +74,30 @@ async def test_a_container_is_found_by_each_of_its_names() -> None:
             assert resolve_task_id(name) is None, name
         with pytest.raises(InvalidArgument, match=r"is ambiguous \(2 task containers match\)"):
             resolve_task_id(OLD[:12])
+
+
+def named_service(id: str, stack: str, container_name: str = "") -> PutObject:
+    template = TaskSpec(container_spec=ContainerSpec(container_name=container_name))
+    labels = {STACK_LABEL: stack, COMPOSE_MODE_LABEL: "true"}
+    return PutObject(Service(id=id, spec=ServiceSpec(name=id, labels=labels, task_template=template)))
+
+
+def running_task(id: str, service: str, slot: int = 1) -> PutObject:
+    created = task(id, service, slot, id)
+    return PutObject(replace(created, status=replace(created.status, state=TaskState.RUNNING)))
+
+
+async def test_compose_container_names_resolve_within_the_callers_stacks() -> None:
+    async with open_store(InMemoryConsensusLog()) as store:
+        services = [named_service("shop_db", "shop", "postgres"), named_service("shop_web", "shop")]
+        tasks = [PutObject(task(OLD, "shop_db", 1, OLD, live=False)), running_task(NEW, "shop_db")]
+        await store.commit([*services, *tasks, running_task("w1", "shop_web", 1), running_task("w2", "shop_web", 2)])
+        for name, id in {"postgres": NEW, "/postgres": NEW, "shop-web-2": "w2"}.items():
+            assert resolve_task(store.view(), name) == store.view().get(Task, id)
+            assert resolve_task(StackScopedView(store.view(), ["blog"]), name) is None
+        for name in ("shop-web-3", "shop-db-1", "shop-web", "post"):
+            assert resolve_task(store.view(), name) is None
+
+        await store.commit([named_service("blog_db", "blog", "postgres"), running_task("b1", "blog_db")])
+        with pytest.raises(InvalidArgument, match=r"postgres is ambiguous: use one of blog_db\.1, shop_db\.1"):
+            resolve_task(store.view(), "postgres")

@@ -1,0 +1,48 @@
+"""Gives the containers of a compose project what Docker Compose would: its labels, and the API at Docker's socket path.
+
+The node adds both when it creates a container. They are not part of the service's spec, so an upgrade replaces no task.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.compose.service_names import SERVICE_KEY_LABEL, compose_service_key
+from common.model import Task
+from common.model.container import HostConfig
+from common.one_off import ONE_OFF_LABEL
+from common.specs.docker_socket import is_docker_socket_mount
+from worker.agent.templates import service_name
+
+
+def compose_labels(task: Task) -> dict[str, str]:
+    """Return the labels by which scripts find a project's containers, or {} for a task of another kind of service.
+
+    `com.docker.compose.config-hash` must stay absent: `docker compose` treats containers with that label as its own, and would
+    replace or remove them.
+    """
+    labels = task.service_annotations or {}
+    if COMPOSE_MODE_LABEL not in labels:
+        return {}
+
+    key = compose_service_key(service_name(task), labels)
+    is_one_off = ONE_OFF_LABEL in labels
+    if is_one_off:
+        key = labels.get(SERVICE_KEY_LABEL, key)
+    return {
+        "com.docker.compose.project": labels.get(STACK_LABEL, ""),
+        SERVICE_KEY_LABEL: key,
+        "com.docker.compose.container-number": str(task.slot or 1),
+        "com.docker.compose.oneoff": str(is_one_off),
+    }
+
+
+def with_daemon_socket(config: HostConfig, task: Task, socket: Path) -> HostConfig:
+    """Mount this daemon's `socket` wherever a task of a compose project mounts Docker's."""
+    if COMPOSE_MODE_LABEL not in (task.service_annotations or {}) or not config.mounts:
+        return config
+    mounts = [replace(mount, source=str(socket)) if is_docker_socket_mount(mount) else mount for mount in config.mounts]
+    return replace(config, mounts=mounts)
