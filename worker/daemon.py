@@ -48,6 +48,7 @@ from worker.api import (
     logs,
     networks,
     port_forward,
+    project_files,
     registries,
     registry_admin,
     server,
@@ -68,6 +69,7 @@ from worker.api.diagnostics.runner import NodeDoctor
 from worker.api.events import relay_cluster_events
 from worker.api.metrics import MetricsEndpoint
 from worker.api.network_attachments import NetworkAttachmentClient
+from worker.api.projects.files import ProjectFileStore
 from worker.api.public_endpoints import UnauthenticatedEndpoints
 from worker.api.registry_managers import RetryingManagerClient
 from worker.api.tls import ApiTls
@@ -321,6 +323,9 @@ class WorkerDaemon:
         """Return the routes that only the local API serves, and that other nodes cannot reach through the tunnel."""
         manager, operations = self._manager, self._backups.backups
         router = BackupRouter(backups.LocalBackupExecutor(operations), operations.targets, manager, pool, self._node_id)
+        files = ProjectFileStore(
+            self._settings, self._images, self._distribution, self._volumes, manager, pool, self._node_id
+        )
         metrics = MetricsEndpoint(
             self._settings,
             self._runtime,
@@ -338,7 +343,7 @@ class WorkerDaemon:
             *metrics.routes(),
             *checkup.routes(self._networks, manager, self._checker),
             *listing.routes(manager, pool),
-            *git_project.routes(self._distribution, self._builder, self._images, manager, pool),
+            *git_project.routes(self._distribution, self._builder, self._images, manager, pool, files),
             *cluster.deploy_routes(
                 self._settings,
                 self._images,
@@ -354,6 +359,7 @@ class WorkerDaemon:
             *backups.backup_routes(router),
             *backup_targets.BackupTargetEndpoints(operations, manager, self._membership).routes(),
             *self._cluster_recovery_routes(),
+            *project_files.routes(files),
         ]
 
     def _cluster_recovery_routes(self) -> list[web.RouteDef]:
@@ -393,6 +399,7 @@ class WorkerDaemon:
             *diskusage.routes(self._images, self._volumes, containers, builder),
             *address.routes(settings, membership),
             *file_stamp.routes(),
+            *project_files.node_routes(self._volumes),
             *web_ca.routes(self._proxy),
             *networks.NetworkEndpoints(self._networks, containers, manager).routes(),
             *doctor.routes(self._networks, manager),

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 
 from cli.api.errors import CliError
 from cli.copy.pack import tar_member
-from cli.local_files import to_posix_path
 from common.errors import InvalidArgument
 from common.fs.dockerignore import IgnoreMatcher, decode_dockerignore, parse_dockerignore
+from common.fs.local_files import to_posix_path
 
 DOCKERIGNORE = ".dockerignore"
 TAR_END = bytes(2 * tarfile.BLOCKSIZE)  # tar end-of-archive marker

@@ -17,7 +17,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.response import DaemonResponse
 from cli.build.directory import BuildContextDirectory
-from cli.local_files import archive_permissions, open_scanned_file
+from common.fs.local_files import archive_permissions, open_scanned_file
 from common.protocol.context_transfer import (
     BUILD_PATH,
     encode_file_listing_entry,

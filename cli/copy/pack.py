@@ -6,19 +6,24 @@ import io
 import os
 import stat
 import tarfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from cli.api.errors import CliError
-from cli.local_files import archive_permissions, open_scanned_file
 from common.fs import sparse_files
+from common.fs.local_files import archive_permissions, open_scanned_file
 
 CHUNK_SIZE = 256 * 1024
 
 
 def pack_tar(source: str, name: str) -> Iterator[bytes]:
     """Yield the archive of a file or directory, renaming its root to `name`. An empty `name` copies only the contents."""
+    return pack_members(_walk(source, name or "."))
+
+
+def pack_members(members: Iterable[tuple[str, str]]) -> Iterator[bytes]:
+    """Yield the archive of the given (local path, name in the archive) pairs."""
     with tarfile.TarFile(fileobj=io.BytesIO(), mode="w") as archive:
-        for path, member_name in _walk(source, name or "."):
+        for path, member_name in members:
             try:
                 yield from tar_member(archive, path, member_name)
             except OSError as error:

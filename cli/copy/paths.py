@@ -11,7 +11,7 @@ import os
 from typing import NamedTuple
 
 from cli.api.errors import CliError
-from cli.local_files import to_posix_path
+from common.fs.local_files import to_posix_path
 
 
 class CopyPath(NamedTuple):

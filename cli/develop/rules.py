@@ -12,7 +12,6 @@ from cli.build.directory import DOCKERIGNORE, read_dockerignore
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import COMPOSE_FILE_NAMES, ComposeProject
 from cli.flags import grammar
-from cli.local_files import to_posix_path
 from cli.stack.build_config import ServiceImageBuild, plan_builds
 from common.compose.develop import REBUILD, SYNC_EXEC, DevelopWatchRule, parse_watch_rules
 from common.compose.errors import ComposeError
@@ -20,6 +19,7 @@ from common.compose.mount_syntax import expand_short_mount_syntax
 from common.compose.values import as_list, as_str
 from common.composefile.load import MergedComposeFiles
 from common.fs.dockerignore import IgnoreMatcher, parse_dockerignore
+from common.fs.local_files import to_posix_path
 
 # Editors' temporary files (the same set as Docker Compose), and the metadata directories of git and IDEs.
 _TEMPORARY_FILE_PATTERN = re.compile(r"4913|.*~|\.#.*|\..*\.sw[nopx]|.*___jb_(old|tmp)___|\.git|\.idea")

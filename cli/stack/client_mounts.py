@@ -1,16 +1,32 @@
-"""Warns about bind mounts of this machine's files if the daemon cannot see them. A deploy never copies such files."""
+"""Warns about project paths that a deploy leaves as bind mounts, although the user may expect more."""
 
 from __future__ import annotations
-
-import os
 
 from cli.compose.find import ComposeProject
 from cli.stack.node import DeployTargetNode
 from common.composefile.bind_mounts import project_bind_sources
+from common.composefile.project_paths import PATHS_KEY, find_project_paths
+from common.project_paths import display_path
 
 
-def find_client_mount_notes(node: DeployTargetNode, project: ComposeProject) -> list[str]:
-    """Return a warning for each path of the project that a selected service would mount from a node instead."""
+def find_bind_mount_notes(node: DeployTargetNode, project: ComposeProject) -> list[str]:
+    """Return the notes for a deploy that does not send the project's paths. Raises ComposeError."""
+    if not project.compose.compose_mode:
+        return _describe_invisible_paths(node, project)
+    if not project.compose.extension:
+        return []
+    notes = []
+    for path, settings in find_project_paths(project.compose).settings.items():
+        if options := sorted(settings.keys() - {"content"}):
+            notes.append(
+                f"ignoring {', '.join(options)} of {PATHS_KEY}.{display_path(path)}: the daemon sees this directory, so it is "
+                "a bind mount, not a volume"
+            )
+    return notes
+
+
+def _describe_invisible_paths(node: DeployTargetNode, project: ComposeProject) -> list[str]:
+    """Warn that `stack deploy`, as in Docker Swarm, mounts the nodes' paths instead of this machine's."""
     compose = project.compose
     sources = [
         (name, source)
@@ -19,15 +35,9 @@ def find_client_mount_notes(node: DeployTargetNode, project: ComposeProject) -> 
     ]
     if not sources or node.sees_project_files(compose):
         return []
-    return [_describe_mount(name, source, compose.resolve_path(source)) for name, source in sources]
-
-
-def _describe_mount(service: str, source: str, path: str) -> str:
-    if os.path.isfile(path):
-        advice = "Use `configs:` or `secrets:` to send the file"
-    else:
-        advice = "Use a named volume for data, and `configs:` or COPY in the image for files"
-    return (
-        f"WARNING: service {service} mounts {source}, but the daemon cannot see this machine's files. The task gets {path} "
-        f"on its node instead, which is empty or missing unless you copied it there. {advice}."
-    )
+    return [
+        f"WARNING: service {service} mounts {source}, but the daemon cannot see this machine's files. The task gets "
+        f"{compose.resolve_path(source)} on its node instead, which is empty or missing unless you copied it there. "
+        "Deploy with `shoal up` to send it."
+        for service, source in sources
+    ]

@@ -9,10 +9,12 @@ from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
-from common.composefile.bind_mounts import first_relative_bind_source
+from cli.api.urls import object_path
+from common.composefile.bind_mounts import first_relative_bind_source, project_bind_sources
 from common.composefile.load import MergedComposeFiles
 from common.composefile.normalize import LocalNode
 from common.fs.file_stamp import FILE_STAMP_PATH, read_file_stamp
+from common.projectfiles.deployed import DeployedPaths
 
 
 class DeployTargetNode:
@@ -21,6 +23,7 @@ class DeployTargetNode:
     def __init__(self, client: DaemonClient) -> None:
         self.client = client
         self._visible_paths: dict[str, bool] = {}
+        self._deployed_paths: dict[str, DeployedPaths] = {}
 
     @cached_property
     def _info(self) -> dict[str, Any]:
@@ -51,6 +54,28 @@ class DeployTargetNode:
         """Whether the node has neither created nor joined a cluster. Only then does its own cluster have no CA."""
         cluster = (self._info.get("Swarm") or {}).get("Cluster")
         return cluster is not None and not (cluster.get("TLSInfo") or {}).get("TrustRoot")
+
+    def deployed_paths(self, stack: str) -> DeployedPaths:
+        if stack not in self._deployed_paths:
+            self._deployed_paths[stack] = self._fetch_deployed_paths(stack)
+        return self._deployed_paths[stack]
+
+    def _fetch_deployed_paths(self, stack: str) -> DeployedPaths:
+        try:
+            return DeployedPaths.from_json(self.client.get("/shoal/v1/cluster" + object_path("stacks", stack, "paths")))
+        except ApiError as error:
+            if error.status != 404:
+                raise
+            return DeployedPaths(outdated_manager=self._info["Name"])
+
+    def receives_project_paths(self, stack: str, compose: MergedComposeFiles) -> bool:
+        """Return whether the project's paths are sent as files and volumes instead of being bind-mounted. Raises ComposeError.
+
+        A stack that has data in such volumes keeps them, even if it is deployed from a checkout on one of its nodes.
+        """
+        if not compose.compose_mode or not any(project_bind_sources(name, compose) for name in compose["services"]):
+            return False
+        return not self.sees_project_files(compose) or bool(self.deployed_paths(stack).volumes)
 
     def find_local_node(self, compose: MergedComposeFiles) -> LocalNode | None:
         """Return the node's ID and name if the project mounts relative paths and the node has them. Raises ComposeError."""

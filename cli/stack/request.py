@@ -6,6 +6,7 @@ import base64
 import getpass
 from _socket import gethostname
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 from cli.api.client import DaemonClient
@@ -16,9 +17,9 @@ from cli.compose.find import ComposeProject
 from cli.credentials import image_auth_headers, stack_auth_headers
 from cli.image_digest import resolve_image_digest
 from cli.stack.backup_notes import find_backup_notes
-from cli.stack.client_mounts import find_client_mount_notes
+from cli.stack.client_mounts import find_bind_mount_notes
 from cli.stack.node import DeployTargetNode
-from cli.stack.shared_images import find_image_building_services
+from cli.stack.shared_images import find_image_building_services, with_built_image_mounts
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL, Sections
 from common.composefile.contents import Contents, read_secrets_and_configs
@@ -46,7 +47,8 @@ def build_deployment(
 ) -> DeploymentBody:
     """Build the request body. `built` holds (image, digest) for the services whose images were built here. Raises CliError."""
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
-        local_node = node.find_local_node(project.compose)
+        sends_paths = node.receives_project_paths(project.name, project.compose)
+        local_node = None if sends_paths else node.find_local_node(project.compose)
         sections = normalize_project(project.compose, local_node)
         files = read_secrets_and_configs(project.compose, project.only)
     selected = project.only or sections["services"]
@@ -56,6 +58,7 @@ def build_deployment(
     built = {**built, **shared}
 
     def prepare_services(services: Mapping[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
+        services = with_built_image_mounts(project, services, built)
         return {
             name: _prepare_service(service, built.get(name) if name in selected else (service.get("image") or name, ""))
             for name, service in services.items()
@@ -130,6 +133,32 @@ def send_deployment(
 
     With `one_off`, the options of a one-off command, the selected service runs once as a temporary job instead.
     """
+    post = partial(_post_deployment, node, project, exit_code=exit_code, one_off=one_off)
+    with reporting_compose_errors(exit_code, project.compose):
+        sends_paths = node.receives_project_paths(project.name, project.compose)
+        notes = [] if sends_paths else find_bind_mount_notes(node, project)
+    if not sends_paths:
+        return _with_notes(post(body, dry_run=dry_run), notes)
+
+    from cli.stack.project_files import ProjectFileSender  # it imports the model, which most deploys do not need
+
+    files = ProjectFileSender(node, project, body["Project"])
+    body = {**body, "Project": files.project}
+    if files.has_uploads and not dry_run:
+        post(body, dry_run=True)  # an upload can take long, so report errors in the file first
+        files.upload()
+    return files.add_to_plan(post(body, dry_run=dry_run))
+
+
+def _post_deployment(
+    node: DeployTargetNode,
+    project: ComposeProject,
+    body: DeploymentBody,
+    *,
+    dry_run: bool,
+    exit_code: int,
+    one_off: Mapping[str, bool | str] | None,
+) -> DeploymentBody:
     body, headers = add_user_and_registry_auth(node, project.name, body)
     volumes = (body.get("Project") or {}).get("volumes") or {}
     notes = find_backup_notes(node, project.name, volumes) if one_off is None else []
@@ -148,7 +177,10 @@ def send_deployment(
             raise
         raise_compose_errors([_parse_compose_error(entry) for entry in errors], project.compose, exit_code)
         raise
-    notes = [*notes, *find_client_mount_notes(node, project)]
+    return _with_notes(plan, notes)
+
+
+def _with_notes(plan: DeploymentBody, notes: list[str]) -> DeploymentBody:
     return {**plan, "Notes": [*(plan.get("Notes") or ()), *notes]} if notes else plan
 
 

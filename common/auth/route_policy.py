@@ -197,6 +197,7 @@ DELETE /shoal/v1/cluster/stacks/{name}/follow                            manager
 POST   /shoal/v1/cluster/stacks/{name}/follow                            managers
 GET    /shoal/v1/cluster/stacks/{name}/logs          deploy view         managers
 GET    /shoal/v1/cluster/logs                        deploy view         managers
+GET    /shoal/v1/cluster/stacks/{name}/paths         deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/rollback      deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/run           deploy
 DELETE /shoal/v1/cluster/stacks/{name}/services      deploy              managers
@@ -224,6 +225,7 @@ POST   /shoal/v1/cluster/volumes/{name}/ack                              manager
 POST   /shoal/v1/cluster/volumes/{name}/choose                           managers
 POST   /shoal/v1/cluster/volumes/{name}/move                             managers
 POST   /shoal/v1/cluster/volumes/{name}/revert                           managers
+GET    /shoal/v1/cluster/status                      deploy view         managers
 GET    /shoal/v1/cluster/watch                       deploy view         managers
 
 GET    /shoal/v1/address
@@ -241,9 +243,12 @@ DELETE /shoal/v1/registry/manifests
 GET    /shoal/v1/registry/tags                              view
 GET    /shoal/v1/registry/usage                             view
 POST   /shoal/v1/repository
+POST   /shoal/v1/stacks/{name}/files                 deploy
+POST   /shoal/v1/stacks/{name}/files/check           deploy
 GET    /shoal/v1/usage                                                   tunnel
 POST   /shoal/v1/volumes/backup                                          tunnel
 POST   /shoal/v1/volumes/check                                           tunnel
+POST   /shoal/v1/volumes/check-files                                     tunnel
 POST   /shoal/v1/volumes/restore                                         tunnel
 POST   /shoal/v1/volumes/snapshots                                       tunnel
 GET    /shoal/v1/volumes/targets

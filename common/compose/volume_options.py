@@ -45,6 +45,20 @@ def translate_volume_options(entry: dict[str, Any], where: str) -> dict[str, str
     """Return the mount labels for the volume entry at path `where`. Raises ComposeError."""
     path = f"{where}.x-shoal"
     options = check_compose_keys(entry.get("x-shoal"), KEYS, path, VOLUME_KEYS)
+    labels = _placement_labels(options, path)
+    for other, reason in (("driver_opts", "the data is not stored on a node"), ("external", "set `name` instead")):
+        if labels and entry.get(other):
+            raise ComposeError(path, f"{', '.join(options)} cannot be combined with {other}: {reason}")
+    return {**labels, **_empty_policy_labels(options, labels, path)}
+
+
+def parse_volume_options(options: dict[str, Any], where: str) -> dict[str, str]:
+    """Return the mount labels for the options of a volume that a node stores. Raises ComposeError."""
+    labels = _placement_labels(options, where)
+    return {**labels, **_empty_policy_labels(options, labels, where)}
+
+
+def _placement_labels(options: dict[str, Any], path: str) -> dict[str, str]:
     labels: dict[str, str] = translate_keys_to_api_fields(options, _LABELS, path)
     for label, value in labels.items():
         try:
@@ -52,10 +66,7 @@ def translate_volume_options(entry: dict[str, Any], where: str) -> dict[str, str
         except ValueError as error:
             key = VOLUME_KEYS.current_name(label.removeprefix(LABEL_PREFIX))
             raise ComposeError(f"{path}.{key}", str(error).removeprefix(f"{LABEL_PREFIX}{key}: ")) from None
-    for other, reason in (("driver_opts", "the data is not stored on a node"), ("external", "set `name` instead")):
-        if labels and entry.get(other):
-            raise ComposeError(path, f"{', '.join(options)} cannot be combined with {other}: {reason}")
-    return {**labels, **_empty_policy_labels(options, labels, path)}
+    return labels
 
 
 def _empty_policy_labels(options: dict[str, Any], labels: dict[str, str], where: str) -> dict[str, str]:

@@ -55,10 +55,17 @@ def _host_directories(name: str, compose: MergedComposeFiles) -> Iterator[str]:
 def _relative_bind_options(name: str, compose: MergedComposeFiles) -> dict[str, str]:
     """Return the driver options of a volume that bind-mounts a relative directory, or {} for any other volume."""
     entry = compose["volumes"].get(name, {})
-    options = as_labels(entry.get("driver_opts"), f"volumes.{name}.driver_opts") if compose.compose_mode else {}
-    relative = options.get("device") and not options["device"].startswith(("/", ":"))
-    binds = "bind" in options.get("o", "").split(",") and entry.get("driver") in (None, "", "local")
-    return options if relative and binds else {}
+    device = bound_device(entry, f"volumes.{name}") if compose.compose_mode else ""
+    if not device or device.startswith(("/", ":")):
+        return {}
+    return as_labels(entry["driver_opts"], f"volumes.{name}.driver_opts")
+
+
+def bound_device(volume: Entry, where: str) -> str:
+    """Return the directory that a top-level volume bind-mounts, or "". Raises ComposeError."""
+    options = as_labels(volume.get("driver_opts"), f"{where}.driver_opts")
+    binds = "bind" in options.get("o", "").split(",") and volume.get("driver") in (None, "", "local")
+    return options.get("device", "") if binds else ""
 
 
 def _resolve_mount(value: Any, compose: MergedComposeFiles, where: str) -> Entry:

@@ -43,12 +43,23 @@ def find_ignored_keys(content: Mapping[str, Any]) -> Iterator[IgnoredKey]:
     for prefix, entries in outer.items():
         for key in filter(_resembles_extension_key, entries):
             if not _is_reused(entries[key], [entry.get(EXTENSION_KEY) for entry in objects.values()]):
-                yield IgnoredKey(f"{prefix}{key}", _placement_hint(EXTENSION_KEY))
+                yield from _explain_outer_key(f"{prefix}{key}", entries[key])
     mounted = {source for (section, _), entry in objects.items() if section == "services" for source in _sources(entry)}
     for (section, name), entry in objects.items():
         yield from _scan(entry, f"{section}.{name}", f"{section}.*")
         if section == "volumes" and entry.get(EXTENSION_KEY) and name not in mounted:
             yield IgnoredKey(f"volumes.{name}.{EXTENSION_KEY}", "no service mounts this volume")
+
+
+def _explain_outer_key(path: str, value: Any) -> Iterator[IgnoredKey]:
+    """Explain a key like x-shoal that is outside any service or volume. Only `paths` of the top-level one has an effect."""
+    if not isinstance(value, dict) or "paths" not in value:
+        yield IgnoredKey(path, _placement_hint(EXTENSION_KEY))
+    elif path != EXTENSION_KEY:
+        yield IgnoredKey(path, f"paths belongs under the top-level {EXTENSION_KEY}")
+    else:
+        for key in sorted(value.keys() - {"paths"}):
+            yield IgnoredKey(f"{path}.{key}", f"the top-level {EXTENSION_KEY} supports only paths")
 
 
 def _resembles_extension_key(key: str) -> bool:

@@ -14,11 +14,12 @@ from typing import Any, NamedTuple
 
 from common.compose.errors import MAX_ERRORS, ComposeError
 from common.compose.keys import check_compose_keys, require_compose_map
-from common.compose.names import SECTIONS
+from common.compose.names import EXTENSION_KEY, SECTIONS
 from common.compose.spelling import key_path_aliases, with_current_key_names
 from common.compose.unsupported import UNSUPPORTED_TOP_KEYS, reject_unsupported_keys
 from common.compose.values import as_str
 from common.composefile.budget import ComposeExpansionBudget
+from common.composefile.commands import find_ignored_shell_operator
 from common.composefile.document import YamlDocument, parse_yaml_documents
 from common.composefile.ignored_keys import IgnoredKey, find_ignored_keys
 from common.composefile.includes import IncludeResolver
@@ -59,8 +60,11 @@ class MergedComposeFiles:
         unset: Sequence[UnsetVariable] = (),
         ignored: Sequence[IgnoredKey] = (),
         budget: ComposeExpansionBudget | None = None,
+        extension: Mapping[str, Any] | None = None,
     ) -> None:
         self.sections = sections
+        self.declared_services = sections.get("services", {})  # including those that `with_services` leaves out
+        self.extension = extension or {}  # the top-level x-shoal
         self.directory = directory
         self.name = name
         self.env = env
@@ -71,8 +75,11 @@ class MergedComposeFiles:
         self._ignored = ignored
 
     def with_services(self, services: dict[str, dict[str, Any]]) -> MergedComposeFiles:
+        return self.with_sections(services=services)
+
+    def with_sections(self, **sections: dict[str, dict[str, Any]]) -> MergedComposeFiles:
         clone = copy(self)
-        clone.sections = {**self.sections, "services": services}
+        clone.sections = {**self.sections, **sections}
         return clone
 
     def format_error(self, error: ComposeError) -> str:
@@ -98,7 +105,19 @@ class MergedComposeFiles:
                 _format_error(self._files, ComposeError("", f"ignoring {path}: {reason}", at=path))
                 for path, reason in self._ignored
             ),
+            *(self._shell_syntax_warnings() if self.compose_mode else ()),
         ]
+
+    def _shell_syntax_warnings(self) -> Iterator[str]:
+        for name, service in self.sections["services"].items():
+            for key in ("command", "entrypoint"):
+                command = service.get(key)
+                if isinstance(command, str) and (operator := find_ignored_shell_operator(command)):
+                    text = (
+                        f"no shell runs this {key}, so everything from `{operator}` on is ignored, as in Docker "
+                        f"Compose: write it as `{key}: sh -c '...'`"
+                    )
+                    yield _format_error(self._files, ComposeError(f"services.{name}.{key}", text))
 
     def __getitem__(self, section: str) -> dict[str, dict[str, Any]]:
         return self.sections[section]
@@ -163,6 +182,7 @@ def load_compose(
         name = env["COMPOSE_PROJECT_NAME"] if compose_mode else as_str(merged.get("name"), "name")
         if compose_mode:
             sections["services"] = expand_pre_start_hooks(name, sections["services"])
+    extension = merged.get(EXTENSION_KEY)
     ignored = [*islice(find_ignored_keys(merged), MAX_ERRORS)]
     return MergedComposeFiles(
         sections,
@@ -174,6 +194,7 @@ def load_compose(
         unset=unset,
         ignored=ignored,
         budget=budget,
+        extension=extension if isinstance(extension, dict) else None,
     )
 
 

@@ -9,7 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from common.model.service import ContainerSpec, NetworkAttachmentConfig, Placement, PortConfig, ServiceSpec, TaskSpec
+from common.model.shared import Mount
 from common.one_off import ONE_OFF_LABEL
+from common.project_paths import PATH_KIND_LABEL, is_files_image
 
 CONTAINER_EXTENSIONS = (
     "domainname", "privileged", "devices", "security_opt", "shm_size", "ipc_mode", "pid_mode", "userns_mode", "uts_mode", "cgroupns_mode",
@@ -57,6 +59,7 @@ LOG_SEARCH = "log search"  # an older manager or node would drop the pattern, an
 IMAGE_COLLECTION = "image collection"  # an older manager would not record that a user pushed a collectible manifest
 # An older manager would start a prepared task next to its predecessor, and an older node would give it empty anonymous volumes.
 PREPARED_UPDATES = "prepared updates"
+PROJECT_PATHS = "project paths"  # an older node would not copy a project's files into its volumes
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -85,6 +88,7 @@ SUPPORTED_FEATURES = [
     ONE_OFF,
     LOG_SEARCH,
     IMAGE_COLLECTION,
+    PROJECT_PATHS,
     PREPARED_UPDATES,
 ]
 # assumed for older nodes that join without a feature list
@@ -104,8 +108,16 @@ def required_features(spec: TaskSpec, ports: Iterable[PortConfig] = ()) -> set[s
         features.add(HOST_IP)
     if any(mount.type == "image" for mount in container.mounts):
         features.add(IMAGE_MOUNT)
+    if any(map(_is_project_path, container.mounts)):
+        features.add(PROJECT_PATHS)
     if any(network.mac_address for network in spec.networks):
         features.add(MAC_ADDRESS)
     if ONE_OFF_LABEL in container.labels:
         features.add(ONE_OFF)
     return features
+
+
+def _is_project_path(mount: Mount) -> bool:
+    if mount.volume_options:
+        return PATH_KIND_LABEL in mount.volume_options.labels
+    return mount.type == "image" and is_files_image(mount.source)

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 
 from common.model.service import ServiceMode
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Mount
+from common.specs.project_mounts import is_unpinned_project_file
 from common.specs.volume_labels import SLOT_TEMPLATE
 
 
@@ -25,8 +26,15 @@ def is_shared_storage(mount: Mount) -> bool:
 
 
 def has_volume_affinity(mode: ServiceMode, mount: Mount) -> bool:
-    """Return whether tasks can be scheduled to the volume's node. Global services have separate data on every node."""
-    return is_placeable_volume(mount) and not (mode.global_ or mode.global_job)
+    """Return whether tasks can be scheduled to the volume's node. Global services have separate data on every node.
+
+    A project's config file gains affinity only when the application changes it, which the spec does not show.
+    """
+    return is_placeable_volume(mount) and not is_global(mode) and not is_unpinned_project_file(mount)
+
+
+def is_global(mode: ServiceMode) -> bool:
+    return mode.global_ is not None or mode.global_job is not None
 
 
 def single_writer_mounts(mode: ServiceMode, mounts: Iterable[Mount]) -> Iterator[Mount]:

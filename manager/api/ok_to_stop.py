@@ -21,12 +21,20 @@ from manager.scheduling.scheduler.filters import (
     is_schedulable,
     node_filters_for_task,
 )
+from manager.scheduling.scheduler.pins import find_node_affinity
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT
 from manager.state.disruption import find_unhealthy_sibling_task
 from manager.state.lookup import node_name, require_object, unique_node_name
 from manager.state.slots import is_job, runs_at_most_once, should_task_run
-from manager.state.volumes import describe_nodes, find_volume_placement, has_replica, is_node_ready, local_volume_names
+from manager.state.volumes import (
+    data_volume_names,
+    describe_nodes,
+    find_volume_placement,
+    has_replica,
+    is_node_ready,
+    pinned_volume_names,
+)
 from manager.store.base import StoreView
 from manager.store.indices import placement_node_ids
 
@@ -141,7 +149,12 @@ def _service_finding(view: StoreView, service: Service, task: Task, node: Node, 
         if not is_job(service)
         else f"job {name} is running on this node and would {'fail' if runs_at_most_once(service) else 'restart'}"
     )
-    if volumes := sorted(_single_copy_volumes(view, service, task, node)):
+    has_volumes = bool(pinned_volume_names(view, service, task, service.spec.task_template))
+    pin = find_node_affinity(view, service, task.slot, service.spec.task_template, follows_volumes=has_volumes).required
+    if pin and not is_job(service):
+        text += f", and would wait for it, because {pin.reason}"
+        hint = off_peak
+    elif volumes := sorted(_single_copy_volumes(view, service, task, node)):
         text += f", and its data exists only here: volume {', '.join(volumes)}"
         hint = f"{off_peak}, or run `shoal volume move {volumes[0]} NODE` first"
     elif is_job(service):
@@ -156,7 +169,7 @@ def _service_finding(view: StoreView, service: Service, task: Task, node: Node, 
 
 def _single_copy_volumes(view: StoreView, service: Service, task: Task, node: Node) -> set[str]:
     """Return the task's volumes that are not replicated and exist on no other node."""
-    names = local_volume_names(task, service.spec.task_template)
+    names = data_volume_names(view, task, service.spec.task_template)
     placements = {name: placement for name in names if (placement := find_volume_placement(view, name))}
     placed = {name for name, p in placements.items() if p.primary == node.id and not has_replica(view, p)}
     unplaced = {*names} - placements.keys()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
 
 from aiohttp import web
@@ -12,11 +13,14 @@ from msgspec.structs import replace
 from common.api import http
 from common.auth import caller
 from common.compose.names import check_stack_name
-from common.errors import InvalidArgument, NotFound
+from common.errors import InvalidArgument, NotFound, Unavailable
 from common.ids import random_object_id
-from common.model import Deployment, GitOpsSource, Revision, Service, ServiceSpec, Stack
+from common.model import Deployment, GitOpsSource, Node, Revision, Service, ServiceSpec, Stack
 from common.model.feature_gates import CONTAINER_EXTENSIONS
+from common.net.tunnel_api import NodeLocation
+from common.protocol.project_files_api import VOLUME_PRIMARY_PATH
 from manager.api.base import Endpoints
+from manager.api.locate import node_location_fields
 from manager.api.ports import local_port_owners
 from manager.dispatcher.liveness import current_heartbeat_timing
 from manager.stacks.capacity import add_capacity_errors_to_plan
@@ -32,6 +36,7 @@ from manager.stacks.project_directories import (
     describe_removed_foreign_services,
     find_foreign_services,
 )
+from manager.stacks.project_paths import check_project_volumes_kept, describe_deployed_paths
 from manager.stacks.revisions import (
     default_rollback_revision,
     deployment_from_revision,
@@ -43,6 +48,7 @@ from manager.stacks.revisions import (
 from manager.stacks.services import VolumeMismatch
 from manager.stacks.teardown import describe_kept_volumes, plan_stack_removal
 from manager.stacks.translate import prepare_deployment
+from manager.state.volumes import find_volume_placement
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation import confinement
 from manager.validation.references import check_image_restorable
@@ -58,6 +64,8 @@ class StacksApi(Endpoints):
             web.get(PATH, self.list),
             web.get(f"{PATH}/{{name}}", self.inspect),
             web.post(f"{PATH}/{{name}}", self.deploy),
+            web.get(f"{PATH}/{{name}}/paths", self.describe_paths),
+            web.get(VOLUME_PRIMARY_PATH, self.locate_volume_primary),
             web.post(f"{PATH}/{{name}}/rollback", self.roll_back),
             web.post(f"{PATH}/{{name}}/run", self.run_one_off),
             web.delete(f"{PATH}/{{name}}", self.remove),
@@ -97,12 +105,27 @@ class StacksApi(Endpoints):
             }
         )
 
+    async def describe_paths(self, request: web.Request) -> web.Response:
+        name = check_stack_name(request.match_info["name"])
+        confinement.check_stack_access(name, caller.current_caller())
+        with suppress(Unavailable):  # the deploy that follows reports a lost quorum
+            await self._context.store.barrier()
+        return http.json_response(describe_deployed_paths(self._context.store.view(), name).to_json())
+
+    async def locate_volume_primary(self, request: web.Request) -> web.Response:
+        """Tell the local daemon which node to compare a project's files on. The response is null if there is none."""
+        view = self._context.store.view()
+        placement = find_volume_placement(view, request.query.get("name", ""))
+        node = view.get(Node, placement.primary) if placement else None
+        return http.json_response(NodeLocation(**node_location_fields(self._context, node)) if node else None)
+
     async def deploy(self, request: web.Request) -> web.Response:
         name = check_stack_name(request.match_info["name"])
         confinement.check_stack_access(name, caller.current_caller())
         body = await http.read_json(request, Deployment)
         if not body.project.get("services"):
             raise InvalidArgument(f"stack {name} has no services: use DELETE to remove a stack")
+        check_project_volumes_kept(self._context.store.view(), name, body.project, body.only)
         prepared = await asyncio.to_thread(
             prepare_deployment, name, replace(body, author=_revision_author(body.author))
         )

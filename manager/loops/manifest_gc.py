@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from common.model import RegistryManifest, RegistryTag, Service, Stack, TaskSpec
 from common.model.image_collection import ImageRetentionPolicy
 from common.model.registry import repository_object_id
+from common.project_paths import is_files_repository
 from manager.loops.base import Requeue
 from manager.registry.garbage_collection import delete_manifest_and_blobs, has_needed_successor, is_manifest_needed
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
@@ -68,7 +69,8 @@ class ManifestGarbageCollector:
             return []
         is_tagged = bool(view.find(RegistryTag, "manifest", manifest.id))
         is_replaced = not is_tagged or has_needed_successor(view, manifest)
-        expiry = self._policy.expiry(state, is_replaced=is_replaced, is_latest_build=is_tagged)
+        is_latest_build = is_tagged and not is_files_repository(manifest.repository)
+        expiry = self._policy.expiry(state, is_replaced=is_replaced, is_latest_build=is_latest_build)
         if expiry is None:
             return []
         return [Requeue(key, expiry)] if view.now < expiry else [*delete_manifest_and_blobs(view, manifest)]

@@ -16,6 +16,7 @@ from common.model import EPOCH, Node, Service, SlotPin, Task, Version, Volume, V
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.model.list_index import find_entries
 from common.model.shared import Mount
+from common.project_paths import stack_of_project_volume
 from manager.loops import volume_moves
 from manager.loops.base import Requeue
 from manager.loops.reprovision import release_volume_if_node_lost
@@ -29,7 +30,7 @@ from manager.state.disruption import find_unhealthy_sibling_task
 from manager.state.lookup import node_name
 from manager.state.slots import should_task_run, shut_down_task
 from manager.state.specs import task_spec
-from manager.state.volume_lineage import describe_placement_conflict
+from manager.state.volume_lineage import changed_volume_names, describe_placement_conflict
 from manager.state.volume_losses import record_volume_loss
 from manager.state.volumes import (
     NO_ELIGIBLE_NODE,
@@ -55,7 +56,8 @@ REQUEUE_MARGIN = 0.05  # seconds added to a timeout, so that it has expired on r
 
 
 class VolumePlacementLoop:
-    """Keys are "home:<placement id>", "service:<id>", "node:<id>", and "volume:<name>" for a volume removal request.
+    """Keys are "home:<placement id>", "service:<id>", "node:<id>", "volume:<name>" for a volume removal request, and
+    "project:<name>" for a node's report about the volume of a project path.
 
     `heartbeat_age` returns a lower bound on the seconds since the leader last received a node's heartbeat. It must not use the wall
     clock, which can be changed.
@@ -79,7 +81,10 @@ class VolumePlacementLoop:
                 same = isinstance(before, Service) and isinstance(after, Service) and before.spec == after.spec
                 return () if same or after is None else (f"service:{id}",)
             case Node(id=id):
-                return () if _relevant_node_fields(before) == _relevant_node_fields(after) else (f"node:{id}",)
+                if _relevant_node_fields(before) == _relevant_node_fields(after):
+                    return ()
+                project_volumes = filter(stack_of_project_volume, changed_volume_names(before, after))
+                return (f"node:{id}", *(f"project:{name}" for name in project_volumes))
             case VolumePlacement(id=id):
                 return (
                     ()
@@ -115,6 +120,10 @@ class VolumePlacementLoop:
         """Yield the changes for a key, and add the IDs of the reconciled volumes to `done`."""
         if kind == "service":
             yield from _backfill_placements(view, id)
+        if kind == "project":  # the application may have changed a config file, which pins it from now on
+            for service, _ in services_pinned_to_volume(view, id):
+                yield from _backfill_placements(view, service.id)
+            return
         for placement in _placements_for_key(view, kind, id):
             if placement.id not in done and placement.id not in self._converged:
                 group = colocated_volumes(view, placement)

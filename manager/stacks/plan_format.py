@@ -7,6 +7,8 @@ from collections.abc import Iterable, Sequence
 from common.model import PortConfig, Service, ServiceSpec
 from common.model.service import ContainerSpec
 from common.model.shared import Mount
+from common.project_paths import CONTENT_NAME, display_path, is_files_image, path_of_volume, stack_of_project_volume
+from common.specs.project_mounts import mounted_image
 from common.specs.volume_labels import PLACEMENT_LABELS
 from common.web.service_routes import all_web_routes
 from manager.stacks.spec_diff import FieldChange
@@ -14,6 +16,7 @@ from manager.state import cluster_credentials
 from manager.store.base import StoreView
 
 _WEB_FIELD = "x-shoal.web"
+_SHORT_DIGEST_LENGTH = 8
 # The scalar fields shown for a new service. The rest can be read in the compose file.
 _NEW_SERVICE_FIELDS = ("image", "deploy.replicas", "deploy.update_config.canary", "deploy.update_config.then")
 
@@ -93,5 +96,18 @@ def _format_mounts(spec: ServiceSpec) -> dict[str, str]:
 
 
 def _format_mount(mount: Mount) -> str:
-    source = mount.type if mount.type == "tmpfs" else mount.source
-    return ":".join(filter(None, (source, mount.target, "ro" if mount.read_only else "")))
+    return ":".join(filter(None, (_format_source(mount), mount.target, "ro" if mount.read_only else "")))
+
+
+def _format_source(mount: Mount) -> str:
+    """Show a project path as the compose file has it, followed by the start of its files' digest."""
+    if mount.type == "tmpfs":
+        return mount.type
+    image = mounted_image(mount)
+    name, _, digest = image.rpartition(":")[2].rpartition("-")
+    version = f"@{digest[:_SHORT_DIGEST_LENGTH]}" if is_files_image(image) else ""
+    path = path_of_volume(stack_of_project_volume(mount.source), mount.source)
+    if path is not None and mount.volume_options:
+        inner = mount.volume_options.subpath.removeprefix(CONTENT_NAME)
+        return display_path(path) + inner + version
+    return name + version if version else mount.source

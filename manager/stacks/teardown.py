@@ -17,7 +17,8 @@ from common.compose.names import (
 from common.compose.service_names import cluster_service_name
 from common.errors import NotFound
 from common.ids import random_object_id
-from common.model import Service, SlotPin, Volume, VolumeSpec
+from common.model import Service, SlotPin, Volume, VolumePlacement, VolumeSpec
+from common.project_paths import display_path, path_of_volume
 from manager.loops.reaper import service_removal_changes
 from manager.stacks.plan import DeployPlanStep
 from manager.stacks.revisions import find_stack
@@ -69,7 +70,10 @@ def plan_stack_removal(
 
 
 def describe_kept_volumes(view: StoreView, name: str) -> Iterator[str]:
-    """Explain which of the stack's own volumes `down -v` keeps because something outside the stack needs them."""
+    """Explain which of the stack's own volumes `down -v` keeps, and why."""
+    for volume in sorted(placement.spec.name for placement in view.find(VolumePlacement, "project", name)):
+        path = display_path(path_of_volume(name, volume) or "")
+        yield f"keeping the data of {path}: to delete it, run `shoal volume rm --cluster {volume}`"
     for volume in sorted(_owned_volumes(view, name)):
         if references := _remaining_references(view, volume, name, ()):
             purpose = "" if references[0].is_active else f" for a {references[0].reason}"
@@ -96,7 +100,10 @@ def _request_volume_removal(view: StoreView, volume: str, stack: str, ids: Calla
 
 
 def _owned_volumes(view: StoreView, name: str) -> set[str]:
-    """Return the volumes that the current revision declares or that a mount labels with the stack's name, except external ones."""
+    """Return the volumes that the current revision declares or that a mount labels with the stack's name.
+
+    External volumes are excluded. So are those of project paths, because Docker Compose never deletes a bind mount's directory.
+    """
     stack, services = find_stack(view, name), view.find(Service, "stack", name)
     owned, external = stack_volume_names((s.spec for s in services if not s.pending_delete), name), set[str]()
     declared = stack.current_revision.project.get("volumes", {}) if stack else {}
@@ -105,7 +112,8 @@ def _owned_volumes(view: StoreView, name: str) -> set[str]:
         (external if is_external_resource(entry, "") else owned).update(
             volumes_for_mount_source(view, names.resolve_name("volumes", key, ""))
         )
-    return {volume for source in owned - {""} for volume in volumes_for_mount_source(view, source)} - external
+    volumes = {volume for source in owned - {""} for volume in volumes_for_mount_source(view, source)} - external
+    return {volume for volume in volumes if path_of_volume(name, volume) is None}
 
 
 def _stack_objects(view: StoreView, kind: type[Any], stack: str) -> list[Any]:

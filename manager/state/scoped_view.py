@@ -24,6 +24,7 @@ from common.model import (
     User,
     Volume,
 )
+from common.project_paths import files_repository, is_files_repository
 from manager.state.bootstrap import is_predefined_network
 from manager.store.base import CommitEvent, StoredObject, StoreView, T
 
@@ -78,9 +79,15 @@ class StackOwnership:
     def owner_of_repository(self, repository: str) -> str:
         """Return the owner of a repository named STACK, STACK/NAME, STACK_NAME or STACK-NAME, which `shoal up` uses for built images."""
         if repository not in self._repositories:
-            matches = (stack for stack in self.stacks if is_stack_repository(repository, stack))
-            self._repositories[repository] = max(matches, key=len, default="")
+            self._repositories[repository] = self._find_repository_owner(repository)
         return self._repositories[repository]
+
+    def _find_repository_owner(self, repository: str) -> str:
+        if is_files_repository(repository):  # private to its stack even after `shoal down`
+            matches = (stack for stack in self.stacks if files_repository(stack) == repository)
+            return min(matches, default=repository.partition("/")[0])
+        matches = (stack for stack in self.stacks if is_stack_repository(repository, stack))
+        return max(matches, key=len, default="")
 
 
 def is_shared_across_stacks(object: Network | Secret | Config) -> bool:

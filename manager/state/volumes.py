@@ -31,8 +31,9 @@ from common.model import (
 from common.model.list_index import find_entries
 from common.model.shared import Mount
 from common.model.volume_copy import VOLUME
+from common.specs.project_mounts import is_unpinned_project_file
 from common.specs.volume_labels import SLOT_TEMPLATE, parse_placement_spec, volume_placement_labels
-from common.specs.volume_placement import has_volume_affinity, is_placeable_volume, single_writer_mounts
+from common.specs.volume_placement import has_volume_affinity, is_global, is_placeable_volume, single_writer_mounts
 from manager.state.lookup import node_name
 from manager.state.slots import should_task_run
 from manager.state.specs import task_spec
@@ -41,6 +42,7 @@ from manager.state.volume_lineage import (
     describe_placement_conflict,
     find_candidate_copies,
     find_replica_states,
+    find_reported_copies,
     next_primary_epoch,
 )
 from manager.state.volume_losses import record_volume_loss
@@ -122,6 +124,8 @@ def has_per_slot_volumes(spec: TaskSpec) -> bool:
 
 def _is_pinned(view: StoreView, spec: ServiceSpec, mount: Mount) -> bool:
     """Return whether the mount pins tasks to a node. Plain Swarm services opt in through volume labels or the cluster setting."""
+    if is_unpinned_project_file(mount):
+        return not is_global(spec.mode) and _has_application_data(view, mount.source)
     if not has_volume_affinity(spec.mode, mount):
         return False
     labels = mount.volume_options and volume_placement_labels(mount.volume_options.labels)
@@ -130,6 +134,20 @@ def _is_pinned(view: StoreView, spec: ServiceSpec, mount: Mount) -> bool:
         or bool(labels)
         or any(cluster.places_all_volumes for cluster in view.all(Cluster))
     )
+
+
+def _has_application_data(view: StoreView, name: str) -> bool:
+    """Return whether the application has changed a config file's volume. Nodes report an unchanged one as empty."""
+    if find_volume_placement(view, name) is not None:
+        return True
+    return any(not reported.copy.empty for reported in find_reported_copies(view, name))
+
+
+def data_volume_names(view: StoreView, task: Task, spec: TaskSpec) -> list[str]:
+    """Return the `local_volume_names`, except for config files that any node can recreate."""
+    mounts = spec.container_spec.mounts if spec.container_spec else ()
+    files = {mount.source for mount in mounts if is_unpinned_project_file(mount)}
+    return [name for name in local_volume_names(task, spec) if name not in files or _has_application_data(view, name)]
 
 
 def services_pinned_to_volume(view: StoreView, name: str) -> Iterator[tuple[Service, Mount]]:
@@ -342,7 +360,8 @@ def find_stranded_volumes(view: StoreView, service: Service) -> Iterator[tuple[T
         if spec and task.slot and should_task_run(task) and task.status.state is TaskState.RUNNING:
             name, node_id = previous_volume_location(view, task, spec)
             node = view.get(Node, node_id) if node_id != task.node_id else None
-            if node is not None and name not in pinned_volume_names(view, service, task, spec):
+            has_data = node is not None and name in data_volume_names(view, task, spec)
+            if node is not None and has_data and name not in pinned_volume_names(view, service, task, spec):
                 yield task, name, node
 
 

@@ -12,7 +12,6 @@ from typing import Any
 
 import msgspec
 
-from common.project_paths import stack_of_project_volume
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.compose.service_names import cluster_service_name, compose_service_key
 from common.model import (
@@ -35,6 +34,7 @@ from common.model import (
     VolumePlacement,
 )
 from common.model.registry import repository_object_id
+from common.project_paths import stack_of_project_volume
 from common.web.service_routes import (
     defined_traefik_middlewares,
     explicit_web_routes,
@@ -292,7 +292,9 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
     },
     VolumePlacement: {
         "node": _index_on("primary", "replicas", "move_target", "states")(placement_node_ids),
-        "project": _index_on("spec.name")(lambda placement: _optional_key(stack_of_project_volume(placement.spec.name))),
+        "project": _index_on("spec.name")(
+            lambda placement: _optional_key(stack_of_project_volume(placement.spec.name))
+        ),
         "lost": _index_on("losses")(lambda placement: ("true",) if placement.losses else ()),
         "short": _index_on("spec.copies", "replicas")(
             lambda placement: ("true",) if len(placement.replicas) < placement.spec.copies else ()

@@ -14,6 +14,8 @@ from common.compose.errors import ComposeError
 from common.compose.names import StackContext, is_external_resource
 from common.errors import InvalidArgument
 from common.model import Revision, ServiceSpec, TaskSpec
+from common.project_paths import FILES_IMAGE_LABEL
+from common.specs.project_mounts import mounted_image
 from common.text.image_reference import parse_reference
 from common.web.service_routes import acme_hostnames, explicit_web_routes, route_secret_and_config_ids
 
@@ -67,9 +69,9 @@ def template_resource_keys(template: TaskSpec) -> Iterator[str]:
     yield from (resource_key("secret", secret.secret_id) for secret in container.secrets)
     yield from (resource_key("config", config.config_id) for config in container.configs)
     for mount in container.mounts:
-        if mount.type == "image":
-            yield from _image_keys(mount.source)
-        elif mount.type == "volume" and mount.source:
+        if image := mounted_image(mount):
+            yield from _image_keys(image)
+        if mount.type == "volume" and mount.source:
             yield _volume_key(mount.source)
 
 
@@ -88,8 +90,16 @@ def revision_image_keys(revision: Revision) -> Iterator[str]:
         is_pinned = name in revision.images and bool(revision.images[name].digest)
         yield from _image_keys(str(service.get("image") or ""), is_pinned)
         for volume in service.get("volumes") or ():
-            if isinstance(volume, dict) and volume.get("type") == "image":
-                yield from _image_keys(str(volume.get("source") or ""))
+            if isinstance(volume, dict) and (image := _declared_mount_image(volume)):
+                yield from _image_keys(image)
+
+
+def _declared_mount_image(mount: dict[str, Any]) -> str:
+    if mount.get("type") == "image":
+        return str(mount.get("source") or "")
+    options = mount.get("volume")
+    labels = options.get("labels") if isinstance(options, dict) else None
+    return str(labels.get(FILES_IMAGE_LABEL, "")) if isinstance(labels, dict) else ""
 
 
 def revision_volume_names(stack: str, revision: Revision) -> Iterator[str]:

@@ -15,7 +15,6 @@ from typing import Any, assert_never
 from msgspec import Struct
 from msgspec.structs import replace
 
-from common.specs.project_mounts import mounted_image
 from common.auth import caller
 from common.auth.caller import DEPLOY, Caller
 from common.compose.service_names import compose_service_key
@@ -38,6 +37,7 @@ from common.model.kinds import kind_noun
 from common.model.policy import DeclaredField, Rule, Setter, declared_fields
 from common.model.service import NetworkAttachmentConfig
 from common.model.shared import Driver, Mount
+from common.specs.project_mounts import mounted_image
 from common.specs.volume_labels import parse_placement_spec
 from common.text.image_reference import parse_reference
 from common.web.service_routes import explicit_web_routes

@@ -13,6 +13,7 @@ from common.errors import InvalidArgument
 from common.model import GitOpsSource
 from common.protocol.gitops_api import FetchGitProjectRequest, FetchGitProjectResponse
 from tests.harness.git_repository import GitRepository
+from worker.api.projects.compose_file import load_compose_file
 from worker.api.projects.repository import checkout_git_project
 
 COMPOSE_FILE = """
@@ -61,7 +62,9 @@ class HttpRepository(GitRepository):
             follow = GitOpsSource(url=str(server.make_url("/shop.git")), branch="main", path=path)
             work_dir = directory / f"work{len([*directory.iterdir()])}"
             work_dir.mkdir()
-            return await checkout_git_project(FetchGitProjectRequest(stack="shop", follow=follow, **options), work_dir)
+            return await checkout_git_project(
+                FetchGitProjectRequest(stack="shop", follow=follow, **options), work_dir, load_compose_file
+            )
 
 
 @pytest.fixture
@@ -118,7 +121,9 @@ async def test_ssh_key_authenticates_and_host_key_is_pinned(
     async def fetch_with_key(number: int, key: bytes, hosts: str = "") -> FetchGitProjectResponse:
         (tmp_path / str(number)).mkdir()
         return await checkout_git_project(
-            FetchGitProjectRequest(stack="shop", follow=follow, key=key, known_hosts=hosts), tmp_path / str(number)
+            FetchGitProjectRequest(stack="shop", follow=follow, key=key, known_hosts=hosts),
+            tmp_path / str(number),
+            load_compose_file,
         )
 
     response = await fetch_with_key(1, b"the key\n")

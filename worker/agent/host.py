@@ -15,6 +15,7 @@ from common.errors import Conflict, NotFound
 from common.model import PortConfig, Task
 from common.model.container import PortBinding
 from common.net.tcp_sockets import TcpSocket, process_net_dir, read_tcp_sockets
+from common.project_paths import CONFIG_FILE, PATH_KIND_LABEL
 from common.protocol.wire import Assignments, LogRequest
 from common.settings import DaemonSettings
 from worker.agent import translate
@@ -31,10 +32,12 @@ from worker.agent.images import ensure_task_images
 from worker.agent.manual_stop import ManualStopHandler, TaskDrainer
 from worker.agent.naming import claim_container_name
 from worker.agent.one_off import kill_if_abandoned, wait_for_claim
+from worker.agent.project_mounts import ProjectMountPreparer
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.templates import build_template_context, task_name
 from worker.agent.web_port import default_web_port
 from worker.engine.container.container import TASK_LABEL, Container
+from worker.engine.container.record import MountPoint
 from worker.engine.containers import ContainerManager
 from worker.host.events import EventBus
 from worker.images.distribution.distribution import RegistryOperations
@@ -72,6 +75,7 @@ class EngineTaskHost:
         self._manual_stops = ManualStopHandler(self.hooks)
         self._slot_volumes = SlotAnonymousVolumes(self.containers, self.volumes)
         self._files = TaskSecretConfigFiles(self.settings.state / "tasks")
+        self._project_mounts = ProjectMountPreparer(self.images, self.volumes)
         self._container_ids: dict[str, str] = {}
         self._observed_at_ns = 0
 
@@ -127,6 +131,7 @@ class EngineTaskHost:
         await wait_for_claim(container)
         await self.task_volumes.wait_for_predecessor(container)
         await self.lease.admit_task(container)
+        await self._project_mounts.prepare(container)
         claim_container_name(self.containers, container)
         if await self.containers.start(id):
             self.hooks.launch_post_start(container)
@@ -248,7 +253,7 @@ class EngineTaskHost:
             oom_killed=state.oom_killed,
             ports=self._host_ports(id),
             web_port=default_web_port(container.config.exposed_ports, container.labels),
-            stateless=not any(point.rw and point.type in ("volume", "bind") for point in container.record.mounts),
+            stateless=not any(map(_can_hold_data, container.record.mounts)),
             failure=self.hooks.get_failure(container),
             fencing_reason=self.lease.fencing_reason(container),
         )
@@ -268,6 +273,10 @@ class EngineTaskHost:
             for name, bindings in sandbox.ports.items()
             for address, number in dict.fromkeys(map(_listen_address, bindings or ()))
         )
+
+
+def _can_hold_data(point: MountPoint) -> bool:
+    return point.rw and point.type in ("volume", "bind") and point.labels.get(PATH_KIND_LABEL) != CONFIG_FILE
 
 
 def _listen_address(binding: PortBinding) -> tuple[str, int]:

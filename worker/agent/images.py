@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from common.errors import NotFound, ShoalError
 from common.model import Task
+from common.project_paths import is_files_image
 from common.protocol.wire import Assignments
+from common.specs.project_mounts import mounted_images
 from common.text.image_reference import ImageReference, parse_reference
 from worker.agent.translate import container_spec
-from worker.host.registry_errors import PullDenied
+from worker.host.registry_errors import PullDenied, explain_pull_error
 from worker.images.distribution.confined import confine_registry_requests
 from worker.images.distribution.credentials import (
     AUTH_HEADER,
@@ -28,12 +30,19 @@ async def ensure_task_images(
     Tasks of stack-scoped users resolve images by name only, because an ID could refer to another stack's image.
     """
     spec = container_spec(task)
-    for image in (spec.image, *(mount.source for mount in spec.mounts if mount.type == "image")):
+    for image in task_image_names(task):
         reference = parse_reference(image).with_default_tag()
         credentials = select_pull_credentials(task, assignments, reference)
         name = str(reference) if task.confined else image
+        policy = "missing" if is_files_image(image) else spec.pull_policy  # the tag of a project's files never moves
         with confine_registry_requests(confined=task.confined):
-            await _ensure_image(images, distribution, name, reference, spec.pull_policy, credentials)
+            await _ensure_image(images, distribution, name, reference, policy, credentials)
+
+
+def task_image_names(task: Task) -> list[str]:
+    """Return every image that the task reads."""
+    spec = container_spec(task)
+    return [spec.image, *mounted_images(spec.mounts)]
 
 
 async def _ensure_image(
@@ -51,14 +60,23 @@ async def _ensure_image(
         missing = f"failed to pull image {image} (pull policy is always)"
     except NotFound as error:
         missing = error.message
-        if policy == "never":
+        # What a deploy built or uploaded counts as local, although it reaches the other nodes through the cluster's registry.
+        if policy == "never" and not (reference.digest and distribution.is_cluster_registry(reference.domain)):
             raise NotFound(f"{missing}, and its pull policy is never", ("image", image)) from None
     try:
         await try_credentials(credentials, lambda auth: distribution.pull_quietly(reference, auth, collectible=True))
     except ShoalError as error:
-        login_hint = f"; run `shoal registry login {reference.domain}` to update the credentials for all nodes"
-        hint = login_hint if credentials and isinstance(error, PullDenied) else ""
-        raise NotFound(f"{missing}: {error.message}{hint}", ("image", image)) from None
+        reason = explain_task_pull_error(error, reference, credentials)
+        raise NotFound(f"{missing}: {reason}", ("image", image)) from None
+
+
+def explain_task_pull_error(
+    error: ShoalError, reference: ImageReference, credentials: list[RegistryCredentials]
+) -> str:
+    reason = explain_pull_error(error, reference)
+    if credentials and isinstance(error, PullDenied):
+        return f"{reason}; run `shoal registry login {reference.domain}` to update the credentials for all nodes"
+    return reason
 
 
 def select_pull_credentials(

@@ -6,6 +6,7 @@ from aiohttp import web
 
 from common.api import http
 from common.protocol.gitops_api import REPOSITORY_PATH, FetchGitProjectRequest
+from worker.api.projects.files import ProjectFileStore
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.builder.builder import LocalImageBuilder
 from worker.images.distribution.distribution import RegistryOperations
@@ -19,6 +20,7 @@ def routes(
     images: LocalImageStore,
     manager: LocalManagerClient,
     pool: NodeTunnelPool,
+    files: ProjectFileStore,
 ) -> list[web.RouteDef]:
     async def load_project(request: web.Request) -> web.Response:
         from worker.api.projects.cluster_images import ClusterImageLookup
@@ -27,6 +29,6 @@ def routes(
         body = await http.read_json(request, FetchGitProjectRequest)
         lookup = ClusterImageLookup(body.stack, images, manager, pool)
         async with http.interrupt_on_disconnect(request):
-            return http.json_response(await fetch_git_deployment(distribution, builder, body, lookup))
+            return http.json_response(await fetch_git_deployment(distribution, builder, body, lookup, files))
 
     return [web.post(REPOSITORY_PATH, load_project)]

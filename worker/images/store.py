@@ -188,13 +188,14 @@ class LocalImageStore:
         config: ContainerConfig | None = None,
         message: str = "",
         platform: tuple[str, str, str] | None = None,
+        collectible: bool = False,
     ) -> Image:
         with self.components.pins.pin_scope() as pins:
             stored = await creation.import_tar(
                 self.components, pins, body, config=config or ContainerConfig(), message=message, platform=platform
             )
             if reference:
-                self.tag(stored, reference)
+                self.tag(stored, reference, collectible=collectible)
         self.publish_event("import", stored.id, reference.familiar_reference if reference else stored.id)
         return self.components.catalog.to_image(stored)
 

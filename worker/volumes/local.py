@@ -26,6 +26,7 @@ import structlog
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.fs.durable import fsync_directory, write_file_atomically
 from common.ids import check_name, random_hex_id
+from common.project_paths import CONFIG_FILE, CONTENT_NAME, PATH_KIND_LABEL
 from common.settings import DaemonSettings
 from worker.host.events import EventBus
 from worker.host.locks import KeyedLocks
@@ -45,6 +46,7 @@ from worker.volumes.epoch_record import (
     read_epoch_record,
 )
 from worker.volumes.options import mount_volume, validate_volume_options
+from worker.volumes.project_record import has_application_data
 
 log = structlog.get_logger()
 
@@ -193,7 +195,12 @@ class LocalVolumeStore:
         return self._deleted_lineages
 
     def is_empty(self, name: str) -> bool:
-        """Return whether the volume has no files. Once it was seen to have some, it is not checked again."""
+        """Return whether the volume has no files. Once it was seen to have some, it is not checked again.
+
+        A project's config file counts only after the application has changed it.
+        """
+        if self._is_config_file(name):
+            return self._locks[name].locked() or not has_application_data(self._data_dir(name))  # locked for a delivery
         if name in self._populated or self.get(name).options:
             return False
         with suppress(OSError), os.scandir(self._data_dir(name)) as entries:
@@ -201,6 +208,10 @@ class LocalVolumeStore:
                 return True
         self._populated.add(name)
         return False
+
+    def _is_config_file(self, name: str) -> bool:
+        is_labeled = (self.get(name).labels or {}).get(PATH_KIND_LABEL) == CONFIG_FILE
+        return is_labeled and not (self._data_dir(name) / CONTENT_NAME).is_dir()
 
     def epoch_records(self) -> Mapping[str, VolumeEpochRecord]:
         return self._epoch_records
@@ -310,12 +321,16 @@ class LocalVolumeStore:
         An empty volume that never had an epoch is deleted instead. A global service creates one on every node.
         """
         is_placeholder = name not in self.epochs() and not self.get(name).options
-        if is_placeholder and not await asyncio.to_thread(os.listdir, self._data_dir(name)):
+        if is_placeholder and not await self._has_data(name):
             trash = self._directory / f".old-{random_hex_id()[:16]}"
             await self.move_out(name, trash)
             await remove_tree(trash)
         else:
             await self.rename_stale_volume(name, epoch)
+
+    async def _has_data(self, name: str) -> bool:
+        check = has_application_data if self._is_config_file(name) else os.listdir
+        return bool(await asyncio.to_thread(check, self._data_dir(name)))
 
     def _require_idle(self, name: str) -> None:
         if users := self._active_users.get(name):

@@ -22,9 +22,11 @@ from common.model import (
     VolumePlacement,
 )
 from common.model.registry import repository_object_id
+from common.model.shared import Mount
 from common.model.target import NODES_PREFIX
 from common.protocol.cluster_recovery import BackupInventory, InventoryVolume
 from common.specs.bind_mounts import writable_host_paths
+from common.specs.project_mounts import is_unpinned_project_file
 from common.specs.volume_placement import is_placeable_volume
 from common.text.image_reference import parse_reference
 from manager.registry.garbage_collection import reachable_manifest_ids
@@ -94,13 +96,17 @@ def list_backup_inventory(view: StoreView, vault: Vault) -> BackupInventory:
     )
 
 
+def _is_recreated(view: StoreView, mount: Mount) -> bool:
+    return is_unpinned_project_file(mount) and find_volume_placement(view, mount.source) is None
+
+
 def _list_volumes(view: StoreView, services: list[Service]) -> Iterator[InventoryVolume]:
     """Yield the volumes that existed on any node."""
     dependents = defaultdict[str, set[str]](set)
     for service in services:
         container = service.spec.task_template.container_spec
         for mount in container.mounts if container else ():
-            if mount.external or is_placeable_volume(mount):
+            if (mount.external or is_placeable_volume(mount)) and not _is_recreated(view, mount):
                 for name in volumes_for_mount_source(view, mount.source):
                     dependents[name].add(service.spec.name)
     names = {name for node in view.all(Node) for name in node.description.volumes or ()}

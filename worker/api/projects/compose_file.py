@@ -9,9 +9,13 @@ import sys
 from asyncio.subprocess import PIPE
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
+
+import msgspec
 
 from common.api.parse import convert_json_object
 from common.auth import caller
+from common.composefile.project_paths import ProjectPaths
 from common.errors import InvalidArgument, ShoalError
 from common.limits import MAX_COMPOSE_READER_MEMORY
 from common.model import Deployment
@@ -44,15 +48,24 @@ async def load_compose_file(directory: Path, path: str, stack: str, deployed: Se
     To limit memory use, each caller runs only one parser process at a time.
     """
     async with _caller_locks[caller.current_caller().name or stack]:
-        return await _load_in_child(directory, path, stack, deployed)
+        result = await _load_in_child(directory, path, stack, deployed, with_paths=False)
+    return convert_json_object(result, Deployment)
 
 
-async def _load_in_child(directory: Path, path: str, stack: str, deployed: Sequence[str]) -> Deployment:
+async def load_compose_file_with_paths(directory: Path, path: str, stack: str) -> tuple[Deployment, ProjectPaths]:
+    """Like `load_compose_file`, but let the services mount paths under `directory`. Their sources treat `directory` as "/"."""
+    async with _caller_locks[stack]:
+        deployment, paths = await _load_in_child(directory, path, stack, (), with_paths=True)
+    return convert_json_object(deployment, Deployment), msgspec.convert(paths, ProjectPaths)
+
+
+async def _load_in_child(directory: Path, path: str, stack: str, deployed: Sequence[str], *, with_paths: bool) -> Any:
     job = {
         "parent": os.getpid(),
         "folder": str(directory),
         "path": path,
         "stack": stack,
+        "with_paths": with_paths,
         "memory": MAX_COMPOSE_READER_MEMORY,
     }
     process = await asyncio.create_subprocess_exec(
@@ -74,4 +87,4 @@ async def _load_in_child(directory: Path, path: str, stack: str, deployed: Seque
         )
     if process.returncode:
         raise ShoalError(f"failed to read {path}: the parser process exited with an error; see the daemon log")
-    return convert_json_object(parse_job_result(output), Deployment)
+    return parse_job_result(output)

@@ -33,6 +33,7 @@ from common.composefile.contents import SECTIONS, read_secrets_and_configs
 from common.composefile.dotenv import read_dotenv
 from common.composefile.load import MergedComposeFiles, load_compose
 from common.composefile.normalize import apply_profiles, legacy_normalized_services, normalize_project
+from common.composefile.project_paths import ProjectPaths, find_project_paths
 from common.errors import InvalidArgument
 from common.fs import textfiles
 from common.model import Deployment
@@ -55,6 +56,14 @@ _PRELOADED_ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-
 
 def read_compose_project(path: str, stack: str, deployed: Collection[str] = ()) -> Deployment:
     """Return the deployment that `shoal up` would send, without image digests. Raises InvalidArgument with each error's location."""
+    deployment, _ = _read_project(path, stack, deployed, with_paths=False)
+    return deployment
+
+
+def _read_project(
+    path: str, stack: str, deployed: Collection[str], *, with_paths: bool
+) -> tuple[Deployment, ProjectPaths]:
+    """Return the deployment and the paths that it mounts, which are an error unless `with_paths` is set."""
     env_path = os.path.join(os.path.dirname(path), ".env")
     env = read_dotenv(env_path, {}) if os.path.isfile(env_path) else {}
     compose = load_compose([path], {**env, "COMPOSE_PROJECT_NAME": stack}, compose_mode=True)
@@ -65,7 +74,8 @@ def read_compose_project(path: str, stack: str, deployed: Collection[str] = ()) 
                 "services",
                 "no service is enabled: all services have profiles, and COMPOSE_PROFILES in the project's .env file selects none of them",
             )
-        _raise_errors([error for name in compose["services"] for error in _local_only_errors(name, compose)], compose)
+        _raise_errors([*_build_errors(compose), *([] if with_paths else _relative_path_errors(compose))], compose)
+        paths = find_project_paths(compose)
         kept = _find_kept_contents(compose, {*deployed})
         sections, files = normalize_project(compose), read_secrets_and_configs(compose, skip=kept)
     except ComposeError as error:
@@ -79,7 +89,7 @@ def read_compose_project(path: str, stack: str, deployed: Collection[str] = ()) 
     _raise_errors(translate_project(stack, project).errors, compose)
     contents = {f"{section}.{name}": data for section, group in files.items() for name, data in group.items()}
     notes = [f"{key} keeps its deployed content: to replace it, set `content` or use `shoal up`" for key in kept]
-    return Deployment(
+    deployment = Deployment(
         project=project,
         contents=contents,
         keep_contents=kept,
@@ -87,6 +97,7 @@ def read_compose_project(path: str, stack: str, deployed: Collection[str] = ()) 
         inactive=inactive,
         notes=[*compose.warnings, *notes],
     )
+    return deployment, paths
 
 
 def _find_kept_contents(compose: MergedComposeFiles, deployed: Collection[str]) -> list[str]:
@@ -104,18 +115,22 @@ def _raise_errors(errors: Sequence[ComposeError], compose: MergedComposeFiles) -
         raise InvalidArgument("\n".join(map(compose.format_error, errors)))
 
 
-def _local_only_errors(name: str, compose: MergedComposeFiles) -> Iterator[ComposeError]:
-    """Yield errors for settings that need the project's files on the node: builds and relative bind mounts."""
-    if compose["services"][name].get("build"):
-        yield ComposeError(
-            f"services.{name}.build",
-            "the cluster cannot build images: deploy with `shoal up`, or build and push the image and reference it with `image`",
-        )
-    if source := first_relative_bind_source(name, compose):
-        yield ComposeError(
-            f"services.{name}.volumes",
-            f"{source} is relative to the compose file and does not exist on the nodes: use a config or a volume",
-        )
+def _build_errors(compose: MergedComposeFiles) -> Iterator[ComposeError]:
+    for name, service in compose["services"].items():
+        if service.get("build"):
+            yield ComposeError(
+                f"services.{name}.build",
+                "the cluster cannot build images: deploy with `shoal up`, or build and push the image and reference it with `image`",
+            )
+
+
+def _relative_path_errors(compose: MergedComposeFiles) -> Iterator[ComposeError]:
+    for name in compose["services"]:
+        if source := first_relative_bind_source(name, compose):
+            yield ComposeError(
+                f"services.{name}.volumes",
+                f"{source} is relative to the compose file and does not exist on the nodes: use a config or a volume",
+            )
 
 
 def _without_key(service: dict[str, Any], key: str) -> dict[str, Any]:
@@ -142,6 +157,13 @@ def _encode_error(message: str) -> bytes:
     return msgspec.json.encode({"error": InvalidArgument.code, "message": message})
 
 
+def _run_job(job: dict[str, Any], deployed: Collection[str]) -> Deployment | tuple[Deployment, ProjectPaths]:
+    path = job["path"].lstrip("/")
+    if job.get("with_paths"):  # a daemon of the previous release, during an upgrade, does not set it
+        return _read_project(path, job["stack"], deployed, with_paths=True)
+    return read_compose_project(path, job["stack"], deployed)
+
+
 def main() -> int:
     job = json.loads(sys.argv[1])
     die_with_parent(signal.SIGKILL)
@@ -152,8 +174,7 @@ def main() -> int:
     die_with_parent(signal.SIGKILL)  # changing the user clears the death signal
     try:
         deployed = json.loads(sys.stdin.buffer.read() or b"[]")
-        deployment = read_compose_project(job["path"].lstrip("/"), job["stack"], deployed)
-        result = b'{"ok":' + msgspec.json.encode(deployment) + b"}"
+        result = msgspec.json.encode({"ok": _run_job(job, deployed)})
     except InvalidArgument as error:
         result = _encode_error(error.message)
     except MemoryError:

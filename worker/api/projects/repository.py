@@ -4,22 +4,28 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from common.errors import InvalidArgument
 from common.fs.gitsource import GitSource, isolated_git_environment, uses_ssh
+from common.model import Deployment
 from common.protocol.gitops_api import FetchGitProjectRequest, FetchGitProjectResponse
 from worker.api.projects.cluster_images import ClusterImageLookup
-from worker.api.projects.compose_file import load_compose_file
+from worker.api.projects.compose_file import load_compose_file_with_paths
+from worker.api.projects.files import ProjectFileStore
 from worker.api.projects.images import pin_deployment_images
+from worker.api.projects.repository_files import send_checkout_paths
 from worker.builder.builder import LocalImageBuilder
 from worker.builder.gitclone import fetch_git_repository, git_auth_token_env, resolve_remote_commit
 from worker.images.distribution.credentials import CONFIG_HEADER
 from worker.images.distribution.distribution import RegistryOperations
+
+ProjectLoader = Callable[[Path, str, str], Awaitable[Deployment]]  # takes the checkout, the compose file and the stack
 
 
 async def fetch_git_deployment(
@@ -27,10 +33,11 @@ async def fetch_git_deployment(
     builder: LocalImageBuilder,
     request: FetchGitProjectRequest,
     lookup: ClusterImageLookup,
+    files: ProjectFileStore,
 ) -> FetchGitProjectResponse:
-    """Fetch the project and pin its images. Raises InvalidArgument, Unsupported."""
+    """Fetch the project, send the paths that it mounts, and pin its images. Raises InvalidArgument, Unsupported."""
     async with builder.workspace() as directory:
-        response = await checkout_git_project(request, directory)
+        response = await checkout_git_project(request, directory, partial(_load_checkout, files))
     if response.deployment is None:
         return response
     return replace(
@@ -41,7 +48,14 @@ async def fetch_git_deployment(
     )
 
 
-async def checkout_git_project(request: FetchGitProjectRequest, directory: Path) -> FetchGitProjectResponse:
+async def _load_checkout(files: ProjectFileStore, checkout: Path, path: str, stack: str) -> Deployment:
+    deployment, paths = await load_compose_file_with_paths(checkout, path, stack)
+    return await send_checkout_paths(files, stack, checkout, deployment, paths)
+
+
+async def checkout_git_project(
+    request: FetchGitProjectRequest, directory: Path, load: ProjectLoader
+) -> FetchGitProjectResponse:
     """Fetch the project into the empty `directory`, without pinning images. The result has no deployment if the commit is unchanged."""
     follow = request.follow
     source = GitSource(follow.url, f"refs/heads/{follow.branch}" if follow.branch else "", submodules=False)
@@ -54,7 +68,7 @@ async def checkout_git_project(request: FetchGitProjectRequest, directory: Path)
     commit = (checkout / ".git" / "HEAD").read_text().strip()  # the branch may have advanced since the check
     return FetchGitProjectResponse(
         commit=commit,
-        deployment=await load_compose_file(checkout, follow.path, request.stack),
+        deployment=await load(checkout, follow.path, request.stack),
         known_hosts=hosts.read_text(),
     )
 

@@ -61,6 +61,11 @@ class ContainerRecord(msgspec.Struct, frozen=True, kw_only=True):
     mount_label: str = ""
 
     @property
+    def delivery_root(self) -> str:
+        """The ID of the root file system from which a project's files are copied into the container's volumes."""
+        return f"{self.id}.files"
+
+    @property
     def image_mounts(self) -> dict[str, MountPoint]:
         """Return the image mounts, keyed by the name of their root file system in the image store."""
         return {f"{self.id}.{number}": point for number, point in enumerate(self.mounts) if point.type == "image"}

@@ -15,6 +15,7 @@ from common import ids
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.model.container import ContainerConfig, HostConfig, NetworkingConfig
 from common.model.shared import EXTERNAL_LABEL, Mount
+from common.project_paths import DELIVERY_LABELS, PATH_KIND_LABEL
 from worker.engine.bundle.mount_plan import with_default_propagation
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.deps import ContainerDeps
@@ -149,7 +150,8 @@ async def _acquire_volumes(deps: ContainerDeps, container: Container) -> None:
         if point.type == "volume":
             await _ensure_volume(deps, point)
             directory = await deps.volumes.acquire(point.name, container.id)
-            if point.subpath and point.rw and TASK_LABEL in container.labels:
+            is_project_path = PATH_KIND_LABEL in point.labels  # may be a file, which arrives before the start
+            if point.subpath and point.rw and TASK_LABEL in container.labels and not is_project_path:
                 await _create_subpath(directory, point)
 
 
@@ -164,8 +166,9 @@ async def _create_subpath(directory: Path, point: MountPoint) -> None:
 
 async def _ensure_volume(deps: ContainerDeps, point: MountPoint) -> None:
     """Create the volume if it is missing. If the mount has driver options, they must match those of an existing volume."""
+    labels = {name: value for name, value in point.labels.items() if name not in DELIVERY_LABELS}
     if not point.anonymous and EXTERNAL_LABEL not in point.labels:
-        deps.volumes.label_restored_volume(point.name, point.labels)
+        deps.volumes.label_restored_volume(point.name, labels)
     if not point.anonymous and not point.driver_options:
         with suppress(NotFound):
             deps.volumes.get(point.name)
@@ -175,7 +178,8 @@ async def _ensure_volume(deps: ContainerDeps, point: MountPoint) -> None:
             f'external volume "{point.name}" not found on this node: create it, or constrain the service to a node that has it',
             ("volume", point.name),
         )
-    labels = {**point.labels, ANONYMOUS_LABEL: ""} if point.anonymous else point.labels
+    if point.anonymous:
+        labels[ANONYMOUS_LABEL] = ""
     await deps.volumes.create(point.name, options=point.driver_options, labels=labels)
 
 

@@ -112,7 +112,7 @@ async def release_run_resources(deps: ContainerDeps, id: str, record: ContainerR
 async def destroy_container(deps: ContainerDeps, record: ContainerRecord, *, volumes: bool) -> None:
     """Release all resources of a container. With `volumes`, also remove its anonymous volumes unless they are in use."""
     await release_run_resources(deps, record.id, record)
-    for root in (record.id, *record.image_mounts):
+    for root in (record.id, record.delivery_root, *record.image_mounts):
         await deps.images.remove_writable_layer(root)
     for point in record.mounts:
         if point.type == "volume":

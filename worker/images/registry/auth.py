@@ -23,6 +23,7 @@ from common.auth.caller import ADMIN, DEPLOY, VIEW, Caller
 from common.compose.names import is_stack_repository
 from common.errors import Unauthorized, Unavailable
 from common.fs.textfiles import non_comment_lines, read_text
+from common.project_paths import files_repository, is_files_repository
 from common.protocol.users_api import is_user_token
 from worker.images.registry.errors import RegistryError
 from worker.membership.authenticator import AuthenticatedUser, UserAuthenticator
@@ -148,6 +149,8 @@ def check_repository_access(caller: Caller, request: web.Request) -> None:
     If a repository's name matches two stacks, the managers determine its owner (manager/state/scoped_view.py).
     """
     repository = request.match_info.get("name", "")
+    if is_files_repository(repository) and not _can_read_project_files(caller, repository):
+        raise RegistryError("DENIED", f"only admins and the stack's deploy users have access to {repository}")
     if caller.role == ADMIN or (caller.role == VIEW and request.method in ("GET", "HEAD")):
         return
     if caller.role == DEPLOY and (
@@ -160,3 +163,9 @@ def check_repository_access(caller: Caller, request: web.Request) -> None:
     }
     allowed = permissions.get(caller.role, "does not allow registry access")
     raise RegistryError("DENIED", f"user {caller.name} has the role {caller.role}, which {allowed}")
+
+
+def _can_read_project_files(caller: Caller, repository: str) -> bool:
+    if caller.role == DEPLOY:
+        return repository in map(files_repository, caller.stacks)
+    return caller.role == ADMIN

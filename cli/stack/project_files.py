@@ -1,0 +1,97 @@
+"""Sends a project's paths to a daemon that cannot see them. common/projectfiles decides what is sent."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cli.api.errors import CliError
+from cli.api.urls import object_path
+from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
+from cli.compose.find import ComposeProject
+from cli.escape import escape_control_chars
+from cli.flags import grammar
+from cli.show.progress import with_progress_bar
+from cli.stack.node import DeployTargetNode
+from common.compose.names import Sections
+from common.composefile.project_paths import find_project_paths
+from common.project_paths import display_path
+from common.projectfiles.archive import archive_size, stream_archive
+from common.projectfiles.conflicts import check_no_conflicts, describe_kept_files
+from common.projectfiles.listing import DIRECTORY, encode_listing
+from common.projectfiles.mounts import FileDelivery, plan_project_paths
+from common.text.sizes import format_size
+
+
+class ProjectFileSender:
+    """Plans the paths of one deployment, and checks them against the stack's volumes. Raises CliError."""
+
+    def __init__(self, node: DeployTargetNode, project: ComposeProject, sections: Sections) -> None:
+        self._client = node.client
+        self._compose = project.compose
+        self._files_path = "/shoal/v1" + object_path("stacks", project.name, "files")
+        deployed = node.deployed_paths(project.name)
+        if deployed.outdated_manager:
+            raise CliError(
+                f"the project mounts its own files or directories, which manager {deployed.outdated_manager} cannot receive "
+                "because it runs an earlier release: run `shoal cluster upgrade` first"
+            )
+
+        with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
+            paths = find_project_paths(project.compose)
+            self._plan = plan_project_paths(project.name, sections, project.only, paths, deployed, node.registry)
+            for delivery in self._plan.deliveries:
+                self._check(delivery)
+
+    @property
+    def project(self) -> Sections:
+        """The project with volumes and images in place of its paths."""
+        return self._plan.project
+
+    @property
+    def has_uploads(self) -> bool:
+        return any(delivery.needs_upload for delivery in self._plan.deliveries)
+
+    def _check(self, delivery: FileDelivery) -> None:
+        if not delivery.checked_volume:
+            return
+        files = encode_listing(delivery.listing)
+        response = self._client.post(f"{self._files_path}/check", {"Volume": delivery.checked_volume, "Files": files})
+        check_no_conflicts(delivery, [*map(escape_control_chars, response.get("Conflicts", ()))])
+        self._plan.notes += describe_kept_files(delivery, response.get("Kept", ()))
+
+    def upload(self) -> None:
+        for delivery in self._plan.deliveries:
+            if delivery.needs_upload:
+                self._upload(delivery)
+
+    def _upload(self, delivery: FileDelivery) -> None:
+        shown = escape_control_chars(display_path(delivery.path))
+        grammar.echo(f"Sending {shown} ({_describe_files(delivery)})", err=True)
+        chunks = stream_archive(delivery.location, delivery.listing)
+        body = with_progress_bar(chunks, f"Sending {shown}", archive_size(delivery.listing))
+        query = {"tag": delivery.image.rpartition(":")[2]}
+        with reporting_compose_errors():
+            response = self._client.stream(
+                "POST", self._files_path, query=query, body=body, content_type="application/x-tar"
+            )
+        response.close()
+
+    def add_to_plan(self, plan: dict[str, Any]) -> dict[str, Any]:
+        """Add a step for each path whose files change, and the notes."""
+        steps = [_plan_step(delivery) for delivery in self._plan.deliveries if delivery.is_changed]
+        notes = [escape_control_chars(note) for note in self._plan.notes]
+        return {**plan, "Steps": [*steps, *plan["Steps"]], "Notes": [*(plan.get("Notes") or ()), *notes]}
+
+
+def _plan_step(delivery: FileDelivery) -> dict[str, Any]:
+    fields = [
+        {"Name": "send", "Old": "" if delivery.is_new else "the deployed files", "New": _describe_files(delivery)}
+    ]
+    action = "create" if delivery.is_new else "update"
+    return {"Kind": "files", "Name": display_path(delivery.path), "Action": action, "Fields": fields, "Shown": fields}
+
+
+def _describe_files(delivery: FileDelivery) -> str:
+    sizes = [entry.size for entry in delivery.listing.values() if entry.kind != DIRECTORY]
+    count = "1 file" if len(sizes) == 1 else f"{len(sizes):,} files"
+    return f"{count}, {format_size(sum(sizes), 3)}"

@@ -1,0 +1,199 @@
+"""Lists the files under a project path. A listing depends only on names, modes and content, so all checkouts agree on it."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import stat
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from common.fs.local_files import archive_permissions, open_scanned_file, to_posix_path
+from common.project_paths import CONTENT_NAME
+
+DIRECTORY = "directory"
+TEXT = "text"
+BINARY = "binary"
+SYMLINK = "symlink"
+CHUNK_SIZE = 1 << 18
+SKIPPED_DIRECTORIES = (".git", "__pycache__")
+_DIGEST_LENGTH = 32  # hexadecimal digits
+_PLACEHOLDER_NAMES = (".gitkeep", ".keep", ".gitignore", ".DS_Store")
+# A directory with one of these entries belongs to a database server.
+_DATABASE_MARKERS = frozenset(
+    {
+        *("PG_VERSION", "ibdata1", "aria_log_control", "mysql.ibd", "WiredTiger", "mastlog.ldf", "influxd.bolt"),
+        *("dump.rdb", "appendonlydir", "appendonly.aof", "node.lock", "chunks_head", ".minio.sys", "meta.properties"),
+        *(".erlang.cookie", "mnesia", "preprocessed_configs", "_dbs.couch", "data.ms", "raft_state.json"),
+    }
+)
+_SQLITE_HEADER = b"SQLite format 3\0"
+_SQLITE_JOURNAL_SUFFIXES = ("-wal", "-shm", "-journal")
+
+
+class FileEntry(NamedTuple):
+    """Describes one file. `content` is the digest of a regular file, or the target of a symlink."""
+
+    kind: str
+    mode: int
+    size: int = 0
+    content: str = ""
+
+
+# By name in the volume or image: CONTENT_NAME for the path itself, and CONTENT_NAME/… for everything in it.
+Listing = Mapping[str, FileEntry]
+EMPTY_DIRECTORY = FileEntry(DIRECTORY, 0o755)
+EMPTY_FILE = FileEntry(TEXT, 0o644, 0, hashlib.sha256().hexdigest()[:_DIGEST_LENGTH])
+
+
+class ScanLimits(NamedTuple):
+    files: int
+    size: int
+
+
+class LimitExceeded(Exception):
+    """The path has more files or bytes than the scan allows."""
+
+
+@dataclass
+class ScannedPath:
+    """Holds the result of a scan. `databases` names the databases and unreadable directories that are not in `listing`."""
+
+    listing: dict[str, FileEntry] = field(default_factory=dict)
+    databases: list[str] = field(default_factory=list)
+
+
+def scan_path(
+    source: str, *, excluded: Collection[str] = (), skip_databases: bool = False, limits: ScanLimits | None = None
+) -> ScannedPath:
+    """List the file or directory `source`, which may be a symlink. Blocking. Raises OSError and LimitExceeded.
+
+    `excluded` holds relative paths that other mounts cover. They are omitted, as are sockets, FIFOs and devices.
+    """
+    names = {f"{CONTENT_NAME}/{relative}" for relative in excluded}
+    scanner = _Scanner(names, skip_databases, limits)
+    return scanner.scan(os.path.realpath(source))
+
+
+class _Scanner:
+    def __init__(self, excluded: Collection[str], skip_databases: bool, limits: ScanLimits | None) -> None:
+        self._excluded = excluded
+        self._skip_databases = skip_databases
+        self._limits = limits
+        self._result = ScannedPath()
+        self._total_size = 0
+        self._pending_directories: list[tuple[str, str, os.stat_result]] = []
+
+    def scan(self, source: str) -> ScannedPath:
+        self._add(CONTENT_NAME, source, os.stat(source))
+        while self._pending_directories:
+            self._add_directory(*self._pending_directories.pop())
+
+        for database in self._result.databases:
+            for suffix in _SQLITE_JOURNAL_SUFFIXES:
+                self._result.listing.pop(database + suffix, None)
+        return self._result
+
+    def _add(self, name: str, path: str, status: os.stat_result) -> None:
+        if self._limits and len(self._result.listing) >= self._limits.files:
+            raise LimitExceeded
+        if stat.S_ISDIR(status.st_mode):
+            self._pending_directories.append((name, path, status))
+        elif stat.S_ISLNK(status.st_mode):
+            self._result.listing[name] = FileEntry(SYMLINK, 0o777, content=to_posix_path(os.readlink(path)))
+        elif stat.S_ISREG(status.st_mode):
+            self._add_file(name, path, status)
+
+    def _add_directory(self, name: str, path: str, status: os.stat_result) -> None:
+        try:
+            with os.scandir(path) as entries:
+                children = list(entries)
+        except PermissionError:
+            if not self._skip_databases:
+                raise
+            self._result.databases.append(name)  # database images make their directory private to their own user
+            return
+        if self._skip_databases and not _DATABASE_MARKERS.isdisjoint(child.name for child in children):
+            self._result.databases.append(name)
+            return
+
+        self._result.listing[name] = FileEntry(DIRECTORY, _permissions(status))
+        for child in children:
+            child_name = f"{name}/{child.name}"
+            if child_name not in self._excluded and child.name not in SKIPPED_DIRECTORIES:
+                self._add(child_name, child.path, child.stat(follow_symlinks=False))
+
+    def _add_file(self, name: str, path: str, status: os.stat_result) -> None:
+        with open(path, "rb", buffering=0, opener=open_scanned_file) as file:
+            head = file.read(CHUNK_SIZE)
+            if self._skip_databases and head.startswith(_SQLITE_HEADER):
+                self._result.databases.append(name)
+                return
+
+            self._total_size += status.st_size
+            if self._limits and self._total_size > self._limits.size:
+                raise LimitExceeded
+            digest = hashlib.sha256(head)
+            while status.st_size > len(head) and (chunk := file.read(CHUNK_SIZE)):
+                digest.update(chunk)
+        kind = BINARY if b"\0" in head else TEXT
+        self._result.listing[name] = FileEntry(kind, _permissions(status), status.st_size, format_digest(digest))
+
+
+def _permissions(status: os.stat_result) -> int:
+    return archive_permissions(status.st_mode) & 0o1777  # without setuid and setgid, because the owner changes
+
+
+def format_digest(digest: hashlib._Hash) -> str:
+    return digest.hexdigest()[:_DIGEST_LENGTH]
+
+
+def listing_digest(listing: Listing) -> str:
+    lines = (f"{name}\0{kind} {mode} {content}\0" for name, (kind, mode, _, content) in sorted(listing.items()))
+    return format_digest(hashlib.sha256("".join(lines).encode(errors="surrogateescape")))
+
+
+def has_files(listing: Listing) -> bool:
+    """Return whether the listing has more than directories and the placeholders that keep them in version control."""
+    return any(
+        entry.kind != DIRECTORY and name.rpartition("/")[2] not in _PLACEHOLDER_NAMES for name, entry in listing.items()
+    )
+
+
+def with_mount_points(listing: Listing, relative_paths: Iterable[str]) -> dict[str, FileEntry]:
+    """Add a directory for each path, with its parents. A runtime cannot create a mount point in a read-only mount."""
+    completed = dict(listing)
+    for relative in relative_paths:
+        name = CONTENT_NAME
+        for component in relative.split("/"):
+            name = f"{name}/{component}"
+            completed.setdefault(name, EMPTY_DIRECTORY)
+    return completed
+
+
+def relative_name(name: str) -> str:
+    """Return a listing's name relative to the project path, or "" for the path itself."""
+    return name.partition("/")[2]
+
+
+def encode_listing(listing: Listing) -> dict[str, FileEntry]:
+    """Make a listing safe for JSON. File names need not be valid UTF-8, so each byte becomes one character."""
+    return {_encode(name): entry._replace(content=_encode(entry.content)) for name, entry in listing.items()}
+
+
+def decode_listing(encoded: Listing) -> dict[str, FileEntry]:
+    """Reverse `encode_listing`. Raises ValueError."""
+    return {_decode(name): entry._replace(content=_decode(entry.content)) for name, entry in encoded.items()}
+
+
+def _encode(text: str) -> str:
+    return text.encode(errors="surrogateescape").decode("latin-1")
+
+
+def _decode(text: str) -> str:
+    return text.encode("latin-1").decode(errors="surrogateescape")
+
+
+def as_valid_unicode(name: str) -> str:
+    return name.encode(errors="surrogateescape").decode(errors="replace")

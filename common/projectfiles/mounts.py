@@ -1,0 +1,310 @@
+"""Rewrites a project's mounts of project paths as mounts of volumes and images."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import re
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from common.compose.errors import ComposeError
+from common.compose.keys import check_compose_keys
+from common.compose.names import EXTENSION_KEY, Sections
+from common.compose.values import as_bool, as_str
+from common.compose.volume_options import KEYS as VOLUME_OPTION_KEYS
+from common.compose.volume_options import parse_volume_options
+from common.composefile.bind_mounts import bound_device
+from common.composefile.project_paths import PATHS_KEY, ProjectPaths
+from common.project_paths import (
+    AUTOMATIC,
+    CONTENT_NAME,
+    CONTENT_POLICY_LABEL,
+    DATA,
+    DATA_PATH,
+    FILES,
+    FILES_IMAGE_LABEL,
+    PATH_KIND_LABEL,
+    SEED,
+    display_path,
+    files_repository,
+    path_below,
+    project_volume_name,
+    volume_key,
+)
+from common.projectfiles.contents import PathContent, PathSource, choose_read_only_content, choose_volume_content
+from common.projectfiles.deployed import PATH_KEY, DeployedContent, DeployedPaths, Mount, host_source, service_mounts
+from common.projectfiles.host_data import find_host_data
+from common.projectfiles.layout import VolumeLayout, nearest_ancestor
+from common.projectfiles.listing import Listing, listing_digest
+
+MAX_VOLUME_NAME_LENGTH = 200  # leaves room in a file name for the suffixes of replicas and set-aside copies
+_MAX_TAG_NAME_LENGTH = 60
+_SETTING_KEYS = ("content", *VOLUME_OPTION_KEYS)
+
+
+class FileDelivery(NamedTuple):
+    """Describes the files of one path that differ from the deployed ones, or are not in the registry.
+
+    `location` is the path on this machine, and `where` is its key in the compose file. `checked_volume` names the volume that must be
+    checked for conflicts first, if any.
+    """
+
+    path: str
+    location: str
+    where: str
+    listing: Listing
+    image: str
+    is_new: bool
+    is_changed: bool
+    needs_upload: bool
+    checked_volume: str
+
+
+@dataclass
+class ProjectPathPlan:
+    """Holds the rewritten project, the files to send, and notes for the user."""
+
+    project: dict[str, dict[str, dict[str, Any]]]
+    deliveries: list[FileDelivery] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+
+def plan_project_paths(
+    stack: str,
+    project: Sections,
+    selected: Collection[str],
+    paths: ProjectPaths,
+    deployed: DeployedPaths,
+    registry: str,
+    *,
+    root: str = "",
+) -> ProjectPathPlan:
+    """Plan the paths that the `selected` services mount, or those of all services if it is empty. Blocking. Raises ComposeError.
+
+    `root` is the directory that was the file system's root when the project was read, if that was not "/".
+    """
+    return _MountPlanner(stack, project, paths, deployed, registry, root).plan(selected or project["services"])
+
+
+class _MountPlanner:
+    def __init__(
+        self, stack: str, project: Sections, paths: ProjectPaths, deployed: DeployedPaths, registry: str, root: str
+    ) -> None:
+        self._stack = stack
+        self._project = project
+        self._paths = paths
+        self._deployed = deployed
+        self._registry = registry
+        self._deployed_contents = deployed.contents()
+        self._locations = {path: root + source for source, path in paths.by_source.items()}
+        self._host_data = find_host_data(project, paths, deployed)
+        writable = [path for path in paths.writable if not nearest_ancestor(path, self._host_data)]
+        self._layout = VolumeLayout(writable, deployed.volumes, paths.settings)
+        self._contents: dict[str, PathContent] = {}
+        self._plan = ProjectPathPlan({section: dict(entries) for section, entries in project.items()})
+
+    def plan(self, selected: Collection[str]) -> ProjectPathPlan:
+        for path in self._paths.settings:
+            self._check_settings(path)
+        for name in selected:
+            service = self._project["services"][name]
+            if service.get("volumes"):
+                mounts = self._rewrite_mounts(service["volumes"], f"services.{name}.volumes")
+                self._plan.project["services"][name] = {**service, "volumes": mounts}
+        self._drop_replaced_volumes()
+        return self._plan
+
+    def _check_settings(self, path: str) -> None:
+        where = f"{PATHS_KEY}.{display_path(path)}"
+        settings = check_compose_keys(self._paths.settings[path], _SETTING_KEYS, where)
+        policy = as_str(settings.get("content"), f"{where}.content")
+        if policy not in ("", DATA, SEED, FILES):
+            raise ComposeError(f"{where}.content", f"unknown value {policy!r}: use {DATA}, {SEED} or {FILES}")
+
+        has_volume_options = bool(parse_volume_options(self._volume_options(path), where))
+        root = self._layout.find_root(path)
+        if host_root := nearest_ancestor(path, self._host_data):
+            if has_volume_options:
+                raise ComposeError(where, f"these options need a volume, but {self._describe_host_data(host_root)}")
+        elif root and root != path:
+            raise ComposeError(
+                where, f"its data is in the volume of {display_path(root)}: set the options for that path"
+            )
+        elif not root and (has_volume_options or policy in (DATA, SEED)):
+            raise ComposeError(where, f"all mounts of it are read-only, so only `content: {FILES}` applies")
+
+    def _volume_options(self, path: str) -> dict[str, Any]:
+        return {key: value for key, value in self._paths.settings.get(path, {}).items() if key != "content"}
+
+    def _rewrite_mounts(self, mounts: list[Mount], where: str) -> list[Mount]:
+        rewritten = []
+        nested = []
+        for index, mount in enumerate(mounts):
+            path = self._paths.by_source.get(host_source(self._project, mount))
+            if path is None:
+                rewritten.append(mount)
+            elif host_root := nearest_ancestor(path, self._host_data):
+                rewritten.append(self._keep_host_mount(mount, path, host_root))
+            else:
+                self._check_bind_options(mount, path, f"{where}[{index}]")
+                rewritten.append(self._rewrite_mount(mount, path, f"{where}[{index}]"))
+                nested += self._nested_mounts(mount, path, f"{where}[{index}]")
+
+        targets = {posixpath.normpath(str(mount.get("target"))) for mount in rewritten}
+        by_target = {mount["target"]: mount for mount in nested if mount["target"] not in targets}
+        return [*rewritten, *by_target.values()]
+
+    def _check_bind_options(self, mount: Mount, path: str, where: str) -> None:
+        options = mount.get("bind") or {}
+        propagation = as_str(options.get("propagation"), where)
+        if propagation not in ("", "private", "rprivate"):
+            message = f"{display_path(path)} cannot have propagation {propagation}: mount an absolute path on the nodes"
+            raise ComposeError(where, message)
+        must_exist = not as_bool(options.get("create_host_path", True), where)
+        is_deployed = path in self._deployed_contents or path in self._deployed.volumes
+        if must_exist and not is_deployed and not os.path.exists(self._locations[path]):
+            raise ComposeError(where, f"{display_path(path)} does not exist: create it, or set bind.create_host_path")
+
+    def _keep_host_mount(self, mount: Mount, path: str, root: str) -> Mount:
+        source = posixpath.normpath(f"{self._host_data[root]}/{path_below(root, path)}")
+        note = self._describe_host_data(root)
+        if note not in self._plan.notes:
+            self._plan.notes.append(note)
+        if source == host_source(self._project, mount):
+            return mount
+        if mount["type"] == "bind":
+            return {**mount, "source": source}
+        self._keep_bound_device(mount["source"], source)
+        return mount
+
+    def _keep_bound_device(self, key: str, device: str) -> None:
+        volume = self._project["volumes"][key]
+        self._plan.project["volumes"][key] = {**volume, "driver_opts": {**volume["driver_opts"], "device": device}}
+
+    def _describe_host_data(self, path: str) -> str:
+        shown = display_path(path)
+        return (
+            f"{shown} stays in {self._host_data[path]} on its node, where an earlier deploy mounted it. To use a volume instead, "
+            f"copy it from there into the project, and add `x-shoal: {{paths: {{{shown}: {{content: {SEED}}}}}}}`"
+        )
+
+    def _rewrite_mount(self, mount: Mount, path: str, where: str) -> Mount:
+        root = self._layout.find_root(path)
+        if root and root != path and self._is_separate_file(path, root, where):
+            root = path if path in self._paths.writable else ""
+        if root:
+            return self._volume_mount(mount, root, path_below(root, path) or "", where)
+
+        content = self._choose_content(path, where, is_volume=False)
+        image_mount = {"type": "image", "source": content.image, "image": {"subpath": CONTENT_NAME}, PATH_KEY: path}
+        return {**image_mount, "target": mount.get("target"), "read_only": True}
+
+    def _is_separate_file(self, path: str, root: str, where: str) -> bool:
+        """Return whether `path` is a file that must be sent by itself, because nothing is sent for the directory that contains it."""
+        if path in self._deployed_contents:
+            return not self._choose_content(root, where, is_volume=True).image
+        has_volume = root in self._deployed.volumes and path in self._paths.writable
+        if has_volume or not os.path.isfile(self._locations[path]):
+            return False
+        return not self._choose_content(root, where, is_volume=True).image
+
+    def _nested_mounts(self, mount: Mount, path: str, where: str) -> list[Mount]:
+        mounts = []
+        for root, relative in self._layout.nested_roots(path).items():
+            target = posixpath.normpath(f"{mount.get('target')}/{relative}")
+            mounts.append(self._volume_mount({**mount, "target": target}, root, "", where))
+        return mounts
+
+    def _volume_mount(self, mount: Mount, root: str, relative: str, where: str) -> Mount:
+        content = self._choose_content(root, where, is_volume=True)
+        options = self._volume_options(root)
+        labels = {PATH_KIND_LABEL: DATA_PATH if options else content.kind}
+        if content.image:
+            labels[FILES_IMAGE_LABEL] = content.image
+            labels[CONTENT_POLICY_LABEL] = content.policy
+        self._declare_volume(root, options, where)
+        subpath = posixpath.normpath(f"{CONTENT_NAME}/{relative}")
+        return {
+            "type": "volume",
+            "source": volume_key(root),
+            "target": mount.get("target"),
+            "read_only": as_bool(mount.get("read_only"), where),
+            "volume": {"nocopy": True, "subpath": subpath, "labels": labels},
+            PATH_KEY: root,
+        }
+
+    def _declare_volume(self, root: str, options: dict[str, Any], where: str) -> None:
+        key = volume_key(root)
+        if key in self._project["volumes"]:
+            raise ComposeError(f"volumes.{key}", f"this name is reserved for {display_path(root)}: rename the volume")
+        if len(project_volume_name(self._stack, root)) > MAX_VOLUME_NAME_LENGTH:
+            raise ComposeError(where, f"{display_path(root)} is too long for the name of its volume: shorten the path")
+        self._plan.project["volumes"][key] = {EXTENSION_KEY: options} if options else {}
+
+    def _choose_content(self, path: str, where: str, *, is_volume: bool) -> PathContent:
+        """Decide on the path's content once, and record its delivery."""
+        if path in self._contents:
+            return self._contents[path]
+        source = PathSource(
+            path=path,
+            location=self._find_location(path),
+            where=where,
+            policy=self._paths.settings.get(path, {}).get("content") or AUTOMATIC,
+            nested=[*self._layout.nested_roots(path).values()],
+            deployed=self._deployed_contents.get(path, DeployedContent()),
+        )
+        content = choose_volume_content(source) if is_volume else choose_read_only_content(source)
+        if content.listing is not None:
+            content = content._replace(image=self._record_delivery(source, content.listing, content.policy))
+
+        has_volume = path in self._deployed.volumes
+        if content.reason and not has_volume:
+            self._plan.notes.append(f"{display_path(path)} {content.reason}")
+        if has_volume and source.policy == SEED and source.deployed.policy != SEED:
+            self._plan.notes.append(f"{display_path(path)} has a volume, so it is copied only if that volume is empty")
+        self._contents[path] = content
+        return content
+
+    def _find_location(self, path: str) -> str:
+        """Return where the path is on this machine. The root of an existing volume may be mounted only through paths inside it."""
+        if path in self._locations:
+            return self._locations[path]
+        inner = next(inner for inner in self._locations if path_below(path, inner))
+        steps_up = [os.pardir for _ in str(path_below(path, inner)).split("/")]
+        return os.path.normpath(os.path.join(self._locations[inner], *steps_up))
+
+    def _record_delivery(self, source: PathSource, listing: Listing, policy: str) -> str:
+        """Record the upload and the check that the files need, and return the name of their image."""
+        if not self._registry:
+            message = f"cannot send {display_path(source.path)}, because the registry is disabled on this node"
+            raise ComposeError(source.where, f"{message}: start the daemon with --registry localhost:5000")
+        name = re.sub(r"[^a-zA-Z0-9_.]+", "-", source.path)[-_MAX_TAG_NAME_LENGTH:].lstrip(".-") or "project"
+        tag = f"{name}-{listing_digest(listing)}"
+        image = f"{self._registry}/{files_repository(self._stack)}:{tag}"
+
+        is_changed = image != source.deployed.image
+        needs_upload = tag not in self._deployed.tags
+        needs_check = is_changed and policy == AUTOMATIC and source.path in self._deployed.volumes
+        if is_changed or needs_upload:
+            delivery = FileDelivery(
+                path=source.path,
+                location=source.location,
+                where=source.where,
+                listing=listing,
+                image=image,
+                is_new=not source.deployed.image,
+                is_changed=is_changed,
+                needs_upload=needs_upload,
+                checked_volume=project_volume_name(self._stack, source.path) if needs_check else "",
+            )
+            self._plan.deliveries.append(delivery)
+        return image
+
+    def _drop_replaced_volumes(self) -> None:
+        """Drop the volumes that bound a project path, so that the revision does not depend on the checkout's location."""
+        mounted = {mount.get("source") for _, mount in service_mounts(self._plan.project)}
+        for key, volume in self._project["volumes"].items():
+            if key not in mounted and bound_device(volume, f"volumes.{key}") in self._paths.by_source:
+                del self._plan.project["volumes"][key]

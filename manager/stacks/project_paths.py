@@ -1,0 +1,78 @@
+"""Reports how a stack's project paths are deployed (common/projectfiles), and protects their volumes from clients that ignore them."""
+
+from __future__ import annotations
+
+from common.compose.errors import ComposeError
+from common.compose.names import Sections
+from common.model import RegistryContent, RegistryManifest, RegistryTag, SlotPin, VolumePlacement
+from common.model.feature_gates import PROJECT_PATHS
+from common.model.registry import repository_object_id
+from common.project_paths import DATA_PATH, display_path, files_repository, path_of_volume
+from common.projectfiles.deployed import PATH_KEY, DeployedPaths, host_source, service_mounts
+from manager.stacks.plan import DeployRejected
+from manager.stacks.revisions import find_stack
+from manager.state.references import is_tag_needed
+from manager.store.base import StoreView
+from manager.store.resource_keys import UNPINNED_TAG_PREFIX
+from manager.validation.version_skew import find_outdated_manager
+
+
+def describe_deployed_paths(view: StoreView, name: str) -> DeployedPaths:
+    project = _mounts_and_volumes(_current_project(view, name))
+    declared = {path for path, content in DeployedPaths(project).contents().items() if content.kind == DATA_PATH}
+    tags = view.find(RegistryTag, "repository", files_repository(name))
+    return DeployedPaths(
+        project=project,
+        volumes=declared | _placed_paths(view, name),
+        tags=[tag.tag for tag in tags if _is_retained(view, tag)],
+        host_paths={path for pin in view.find(SlotPin, "stack", name) for path in pin.host_paths},
+        outdated_manager=find_outdated_manager(view, PROJECT_PATHS) or "",
+    )
+
+
+def check_project_volumes_kept(view: StoreView, name: str, project: Sections, selected: list[str]) -> None:
+    """Raise DeployRejected if a project path that has a volume would become an empty directory on a node.
+
+    Clients of earlier releases and `stack deploy` send such a path as an absolute one.
+    """
+    volumes = _placed_paths(view, name)
+    mounts = service_mounts(_current_project(view, name)) if volumes else ()
+    deployed = {(service, mount.get("target")): mount.get(PATH_KEY) for service, mount in mounts}
+    for service, mount in service_mounts(project) if deployed else ():
+        path = deployed.get((service, mount.get("target")))
+        is_selected = not selected or service in selected
+        if is_selected and path in volumes and f"/{path}/" in f"{host_source(project, mount)}/":
+            message = (
+                f"the data of {display_path(path)} is in a volume, but this deploy would mount {host_source(project, mount)} "
+                "on a node instead: deploy with `shoal up`, after upgrading the client. To use that directory on purpose, run "
+                "`shoal down` first"
+            )
+            raise DeployRejected([ComposeError(f"services.{service}.volumes", message)])
+
+
+def _current_project(view: StoreView, name: str) -> Sections:
+    stack = find_stack(view, name)
+    return stack.current_revision.project if stack else {}
+
+
+def _mounts_and_volumes(project: Sections) -> Sections:
+    services = project.get("services", {})
+    return {
+        "services": {name: {"volumes": service.get("volumes")} for name, service in services.items()},
+        "volumes": project.get("volumes", {}),
+    }
+
+
+def _placed_paths(view: StoreView, name: str) -> set[str]:
+    placements = view.find(VolumePlacement, "project", name)
+    paths = (path_of_volume(name, placement.spec.name) for placement in placements if not placement.pending_removal)
+    return {path for path in paths if path is not None}
+
+
+def _is_retained(view: StoreView, tag: RegistryTag) -> bool:
+    """Return whether the tag's image is complete, and cannot be collected before the client has deployed it."""
+    manifest = view.get(RegistryManifest, repository_object_id(tag.repository, tag.digest))
+    if manifest is None or not is_tag_needed(view, UNPINNED_TAG_PREFIX + tag.id):
+        return False
+    contents = (view.get(RegistryContent, digest) for digest in (manifest.content, *manifest.blobs))
+    return all(content is not None and content.holders for content in contents)

@@ -1,0 +1,53 @@
+"""Serves the endpoints that receive and check a project's files (common/protocol/project_files_api.py)."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from common.api import http
+from common.auth import caller
+from common.auth.caller import DEPLOY
+from common.compose.names import check_stack_name
+from common.errors import Forbidden
+from common.protocol.project_files_api import (
+    CHECK_FILES_PATH,
+    CHECK_LOCAL_FILES_PATH,
+    UPLOAD_FILES_PATH,
+    CheckFilesRequest,
+)
+from worker.api.projects.files import ProjectFileStore, check_local_volume
+from worker.api.uploads import stream_request_body
+from worker.volumes.local import LocalVolumeStore
+
+
+def routes(files: ProjectFileStore) -> list[web.RouteDef]:
+    async def upload(request: web.Request) -> web.Response:
+        reference = files.image_reference(_authorized_stack(request), request.query.get("tag", ""))
+        files.manager.require_local_manager()
+        await files.store(reference, stream_request_body(request))
+        return http.json_response({"Image": str(reference)}, 201)
+
+    async def check(request: web.Request) -> web.Response:
+        stack = _authorized_stack(request)
+        body = await http.read_json(request, CheckFilesRequest)
+        return http.json_response(await files.check(stack, body))
+
+    return [web.post(UPLOAD_FILES_PATH, upload), web.post(CHECK_FILES_PATH, check)]
+
+
+def node_routes(volumes: LocalVolumeStore) -> list[web.RouteDef]:
+    """Return the route that other nodes reach through the tunnel."""
+
+    async def check(request: web.Request) -> web.Response:
+        body = await http.read_json(request, CheckFilesRequest)
+        return http.json_response(await check_local_volume(volumes, body))
+
+    return [web.post(CHECK_LOCAL_FILES_PATH, check)]
+
+
+def _authorized_stack(request: web.Request) -> str:
+    stack = check_stack_name(request.match_info["name"])
+    user = caller.current_caller()
+    if user.role == DEPLOY and stack not in user.stacks:
+        raise Forbidden(f"access to stack {stack} is denied: it is not a stack of user {user.name}", ("stack", stack))
+    return stack

@@ -1,0 +1,97 @@
+"""Stores a project's files in the built-in registry, and compares them with the volumes that will receive them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import aclosing
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
+
+from common.errors import InvalidArgument, Unavailable
+from common.net.registry_address import local_registry_domain
+from common.net.tunnel_api import NodeLocation
+from common.project_paths import files_repository, path_of_volume
+from common.projectfiles.listing import as_valid_unicode, decode_listing
+from common.protocol.project_files_api import (
+    CHECK_LOCAL_FILES_PATH,
+    MAX_REPORTED_NAMES,
+    VOLUME_PRIMARY_PATH,
+    CheckFilesRequest,
+    CheckFilesResponse,
+)
+from common.settings import DaemonSettings
+from common.text.image_reference import ImageReference, parse_reference
+from worker.api.tunnel.pool import NodeTunnelPool
+from worker.api.tunnel.remote_post import post_to_node
+from worker.images.distribution.credentials import ANONYMOUS
+from worker.images.distribution.distribution import RegistryOperations
+from worker.images.store import LocalImageStore
+from worker.membership.manager_api import LocalManagerClient
+from worker.volumes.local import LocalVolumeStore
+from worker.volumes.project_content import check_delivery
+
+
+@dataclass(eq=False)
+class ProjectFileStore:
+    settings: DaemonSettings
+    images: LocalImageStore
+    distribution: RegistryOperations
+    volumes: LocalVolumeStore
+    manager: LocalManagerClient
+    pool: NodeTunnelPool
+    local_node_id: Callable[[], str]
+
+    @property
+    def registry(self) -> str:
+        return local_registry_domain(self.settings.registry)
+
+    def image_reference(self, stack: str, tag: str) -> ImageReference:
+        """Return the name of an image with the stack's files. Raises InvalidArgument."""
+        if not self.registry:
+            raise InvalidArgument("project files need the built-in registry: start the daemon with --registry")
+        reference = parse_reference(f"{self.registry}/{files_repository(stack)}:{tag}")
+        if reference.path != files_repository(stack) or reference.digest:
+            raise InvalidArgument(f"invalid tag {tag!r}")
+        return reference
+
+    async def store(self, reference: ImageReference, archive: AsyncIterator[bytes]) -> None:
+        """Create an image from a tar archive and push it. Both copies are collected when no revision needs them."""
+        await self.images.import_tar(archive, reference=reference, message="project files", collectible=True)
+        async with aclosing(self.distribution.push(reference, ANONYMOUS, collectible=True)) as messages:
+            async for _ in messages:
+                pass
+
+    async def check(self, stack: str, request: CheckFilesRequest) -> CheckFilesResponse:
+        """Compare the files with the volume on its primary. Raises InvalidArgument and Unavailable."""
+        if path_of_volume(stack, request.volume) is None:
+            raise InvalidArgument(f"volume {request.volume} does not hold a project path of stack {stack}")
+        answer = await self.manager.call("GET", VOLUME_PRIMARY_PATH, name=request.volume)
+        node: NodeLocation | None = msgspec.json.decode(answer, type=NodeLocation | None)
+        if node is None or node.node_id == self.local_node_id():
+            return await check_local_volume(self.volumes, request)
+
+        try:
+            async with aclosing(post_to_node(self.pool, node, CHECK_LOCAL_FILES_PATH, request)) as lines:
+                return msgspec.json.decode(b"".join([line async for line in lines]), type=CheckFilesResponse)
+        except Unavailable as error:
+            raise Unavailable(
+                f"cannot compare the project's files with the data in volume {request.volume}: {error.message}"
+            ) from None
+
+
+async def check_local_volume(volumes: LocalVolumeStore, request: CheckFilesRequest) -> CheckFilesResponse:
+    if request.volume not in volumes.names():
+        return CheckFilesResponse()
+    directory = Path(volumes.get(request.volume).mountpoint)
+    try:
+        plan = await asyncio.to_thread(lambda: check_delivery(directory, decode_listing(request.files)))
+    except ValueError as error:
+        raise InvalidArgument(f"invalid file name: {error}") from None
+    return CheckFilesResponse(conflicts=_first_names(plan.conflicts), kept=_first_names(plan.kept))
+
+
+def _first_names(names: list[str]) -> list[str]:
+    return [as_valid_unicode(name) for name in names[:MAX_REPORTED_NAMES]]

@@ -1,0 +1,81 @@
+"""Sends the paths that a project in a git checkout mounts, as `shoal up` does from a client (common/projectfiles)."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+from urllib.parse import quote
+
+import msgspec
+from msgspec.structs import replace
+
+from common.compose.names import Sections
+from common.composefile.project_paths import ProjectPaths
+from common.errors import InvalidArgument
+from common.model import Deployment
+from common.project_paths import display_path
+from common.projectfiles.archive import stream_archive
+from common.projectfiles.conflicts import check_no_conflicts, describe_kept_files
+from common.projectfiles.deployed import DeployedPaths
+from common.projectfiles.listing import CHUNK_SIZE, encode_listing
+from common.projectfiles.mounts import ProjectPathPlan, plan_project_paths
+from common.protocol.project_files_api import CheckFilesRequest
+from common.text.image_reference import parse_reference
+from worker.api.projects.files import ProjectFileStore
+
+
+async def send_checkout_paths(
+    files: ProjectFileStore, stack: str, checkout: Path, deployment: Deployment, paths: ProjectPaths
+) -> Deployment:
+    """Return the deployment with volumes and images in place of its paths, which are absolute within `checkout`.
+
+    Raises InvalidArgument and Unavailable.
+    """
+    if not paths.by_source:
+        return deployment
+    answer = await files.manager.call("GET", f"/shoal/v1/cluster/stacks/{quote(stack, safe='')}/paths")
+    deployed = DeployedPaths.from_json(msgspec.json.decode(answer))
+    if deployed.outdated_manager:
+        raise InvalidArgument(f"manager {deployed.outdated_manager} cannot receive the project's files: upgrade it")
+
+    plan = await asyncio.to_thread(_plan_paths, stack, checkout, deployment.project, paths, deployed, files.registry)
+    for delivery in plan.deliveries:
+        if delivery.checked_volume:
+            request = CheckFilesRequest(volume=delivery.checked_volume, files=encode_listing(delivery.listing))
+            response = await files.check(stack, request)
+            check_no_conflicts(delivery, response.conflicts)
+            plan.notes += describe_kept_files(delivery, response.kept)
+    for delivery in plan.deliveries:
+        if delivery.needs_upload:
+            archive = _read_in_thread(stream_archive(delivery.location, delivery.listing))
+            await files.store(parse_reference(delivery.image), archive)
+    return replace(deployment, project=plan.project, notes=[*deployment.notes, *plan.notes])
+
+
+def _plan_paths(
+    stack: str, checkout: Path, project: Sections, paths: ProjectPaths, deployed: DeployedPaths, registry: str
+) -> ProjectPathPlan:
+    root = os.path.realpath(checkout)
+    for source, path in paths.by_source.items():
+        location = Path(os.path.realpath(root + source))
+        if path.startswith("~") or not location.is_relative_to(root) or location.is_relative_to(f"{root}/.git"):
+            raise InvalidArgument(
+                f"{display_path(path)} is outside the repository: mount a path inside it, or a volume"
+            )
+    return plan_project_paths(stack, project, (), paths, deployed, registry, root=root)
+
+
+async def _read_in_thread(chunks: Iterator[bytes]) -> AsyncIterator[bytes]:
+    while batch := await asyncio.to_thread(_read_batch, chunks):
+        yield batch
+
+
+def _read_batch(chunks: Iterator[bytes]) -> bytes:
+    batch = bytearray()
+    for chunk in chunks:
+        batch += chunk
+        if len(batch) >= CHUNK_SIZE:
+            break
+    return bytes(batch)
