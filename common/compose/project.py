@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from itertools import islice
 from typing import Any, NamedTuple
 
 from common.compose import objects
+from common.compose.ciphertext import find_ciphertext
 from common.compose.errors import ComposeError, translate_collecting_errors
 from common.compose.names import SECTIONS, Sections, StackContext
 from common.compose.service import translate_service_spec
@@ -30,6 +32,9 @@ class TranslatedProject(NamedTuple):
 def translate_project(stack: str, project: Sections) -> TranslatedProject:
     project = with_current_key_names(project)
     names = StackContext(stack, {section: project.get(section, {}) for section in SECTIONS})
+    if encrypted := [*_ciphertext_errors(names)]:
+        return TranslatedProject({}, {}, {}, {}, [], encrypted)
+
     translator = _Translator(names)
     return TranslatedProject(
         translator.translate_section("services", lambda: names.compose["services"], translate_service_spec),
@@ -49,6 +54,13 @@ def translate_project(stack: str, project: Sections) -> TranslatedProject:
         names.notes,
         [*translator.errors.values()],
     )
+
+
+def _ciphertext_errors(names: StackContext) -> Iterator[ComposeError]:
+    """Yield the first encrypted value of each entry. The others usually come from the same file."""
+    for section, entries in names.compose.items():
+        for name, entry in entries.items():
+            yield from islice(find_ciphertext(entry, f"{section}.{name}"), 1)
 
 
 class _Translator:

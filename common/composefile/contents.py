@@ -6,6 +6,7 @@ import os
 from collections.abc import Collection
 from typing import Any
 
+from common.compose.ciphertext import has_ciphertext
 from common.compose.errors import ComposeError
 from common.compose.names import is_external_resource
 from common.compose.values import as_list, as_str
@@ -60,6 +61,18 @@ def _is_missing(entry: dict[str, Any], compose: MergedComposeFiles) -> bool:
 
 
 def read_secret_or_config(compose: MergedComposeFiles, section: str, name: str) -> bytes:
+    """Return the data of one entry. Raises ComposeError, also if it is encrypted with sops."""
+    data = _read_data(compose, section, name)
+    if has_ciphertext(data.decode("latin-1")):
+        raise ComposeError(
+            f"{section}.{name}",
+            "the content is encrypted with sops: decrypt it with `sops decrypt`; if the application decrypts it, "
+            f"create it with `shoal {section.removesuffix('s')} create` and mark it as external",
+        )
+    return data
+
+
+def _read_data(compose: MergedComposeFiles, section: str, name: str) -> bytes:
     entry, where = compose[section][name], f"{section}.{name}"
     if entry.get("content") is not None:
         return as_str(entry["content"], f"{where}.content").encode()

@@ -6,6 +6,7 @@ import re
 from collections import ChainMap
 from collections.abc import Mapping
 
+from common.compose.ciphertext import has_ciphertext
 from common.composefile.budget import ComposeExpansionBudget
 from common.composefile.interpolate import UnsetCallback, ignore_unset_variable, interpolate
 from common.errors import InvalidArgument
@@ -42,6 +43,8 @@ def read_dotenv(
     variables, line = {**(base or {})}, 1
     scope, budget = ChainMap({**env}, variables), budget or ComposeExpansionBudget()
     for token in _TOKEN.finditer(text):
+        if token["wrong"] and has_ciphertext(text):
+            raise InvalidArgument(f"{path} is encrypted with sops: decrypt it with `sops decrypt`")
         if token["wrong"]:
             raise InvalidArgument(f"{path}, line {line}: {_explain_error(text.splitlines()[line - 1])}")
         if (
