@@ -22,6 +22,8 @@ from manager.web_probe import PROBE_TIMEOUT, ProxyProber
 CHECK_TIMEOUT = 15.0  # seconds for all hostnames together
 MAX_CONCURRENT_CHECKS = 20
 RECHECK_INTERVAL = 5.0  # minimum seconds between rechecks, because the dashboard polls constantly
+MAX_RESULT_AGE = 60.0  # seconds for which `refresh` reuses a result that is not a definite failure
+REFRESH_TIMEOUT = PROBE_TIMEOUT + 1  # seconds; enough to notice a firewall that drops packets
 _NAME_NOT_FOUND_ERRORS = (socket.EAI_NONAME, socket.EAI_NODATA)
 _MAX_LISTED_NODES = 3  # node addresses listed in a message
 
@@ -47,6 +49,7 @@ class HostnameChecker:
         self._resolve = places
         self.problems: dict[str, HostnameProblem] = {}
         self._last_recheck_time = 0.0
+        self._refreshed_at: dict[str, float] = {}
 
     async def check_hosts(self, view: StoreView, hosts: Iterable[str]) -> None:
         timed_out = HostnameProblem("the DNS check timed out", "run `shoal doctor` again", UNKNOWN)
@@ -58,6 +61,19 @@ class HostnameChecker:
         if failed and time.monotonic() >= self._last_recheck_time + RECHECK_INTERVAL:
             self._last_recheck_time = time.monotonic()
             await self._check_with_timeout(view, failed, PROBE_TIMEOUT)
+
+    async def refresh(self, view: StoreView, hosts: Collection[str]) -> None:
+        """Check the hosts that have no recent result. Those that do not finish in time keep their previous one."""
+        now = time.monotonic()
+        self._refreshed_at = {host: at for host, at in self._refreshed_at.items() if now - at < self._max_age(host)}
+        due = [host for host in hosts if host not in self._refreshed_at]
+        if due:
+            await self._check_with_timeout(view, due, REFRESH_TIMEOUT)
+            self._refreshed_at |= dict.fromkeys(due, time.monotonic())
+
+    def _max_age(self, host: str) -> float:
+        problem = self.problems.get(host)
+        return RECHECK_INTERVAL if problem and problem.level != UNKNOWN else MAX_RESULT_AGE
 
     async def _check_with_timeout(self, view: StoreView, hosts: Iterable[str], timeout: float) -> Iterable[str]:
         """Check `hosts` concurrently, and return those still unchecked after `timeout` seconds."""

@@ -111,9 +111,7 @@ def connect_to_daemon(endpoint: Endpoint, timeout: float | None = None) -> Daemo
 
 def _describe_connect_error(endpoint: Endpoint, error: OSError) -> str:
     if endpoint.path and isinstance(error, PermissionError):
-        return (
-            f"permission denied while connecting to {endpoint.url}: run as root, or as a member of the socket's group"
-        )
+        return f"permission denied while connecting to {endpoint.url}: {_suggest_socket_access(endpoint.path)}"
     if isinstance(error, _socket.gaierror):
         hint = "Check the hostname"
     elif not endpoint.path:
@@ -126,9 +124,31 @@ def _describe_connect_error(endpoint: Endpoint, error: OSError) -> str:
             "The daemon runs on Linux: select a server, a Lima VM or WSL with -H ssh://USER@HOST or `shoal context use`"
         )
     else:
-        start = "systemctl start shoald" if os.path.isdir(_SYSTEMD_RUN_DIR) else "shoald"
-        hint = f"Is shoald running? Start it with `{start}`, or select another daemon with -H or SHOAL_HOST"
+        hint = (
+            f"Is shoald running? {_suggest_daemon_start()}. To use servers instead, set them up with "
+            "`shoal cluster create USER@HOST`, or select one with -H or `shoal context use`"
+        )
     return f"Cannot connect to the Shoal daemon at {endpoint.url}: {error.strerror or error}. {hint}"
+
+
+def _suggest_daemon_start() -> str:
+    if not os.path.isdir(_SYSTEMD_RUN_DIR):
+        return "This machine has no systemd, so start `shoald` as root"
+    return "Start it with `sudo systemctl start shoald`, after `sudo shoald setup --yes` if it is not installed yet"
+
+
+def _suggest_socket_access(path: str) -> str:
+    """Name the group that is allowed to use the socket. The daemon uses the group `shoal` if that exists when it starts."""
+    join = "run as root, or join the group {0} with `sudo usermod --append --groups {0} $USER` and log in again"
+    if sys.platform != "win32":
+        import grp
+
+        try:
+            if group_id := os.stat(path).st_gid:
+                return join.format(grp.getgrgid(group_id).gr_name)
+        except (OSError, KeyError):
+            pass  # the directory is not searchable, or the group has no name
+    return f"{join.format('shoal')}. If that group is missing, first run `sudo groupadd shoal` and restart shoald"
 
 
 def connect_unix_socket(path: str) -> plain_socket:

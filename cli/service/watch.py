@@ -1,4 +1,4 @@
-"""Waits for a service to converge and shows its progress, as Docker's client does."""
+"""Shows the progress of a converging service, as Docker's client does."""
 
 from __future__ import annotations
 
@@ -8,28 +8,23 @@ import time
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
-from cli.service.health import fetch_service_health, update_monitor_period
+from cli.service.convergence import Convergence
+from cli.service.health import Service, ServiceHealth, fetch_service_health
 from cli.service.progress import MAX_PROGRESS_BARS, current_tasks, format_task_progress_bars
 from cli.service.schedule import format_next_run
 from cli.show.status_area import TerminalStatusArea
-from common.text.update_failure import summarize_update_failure
 
 POLL_INTERVAL = 0.2  # seconds
-UPDATING_STATES = ("updating", "rollback_started")  # in these states, the update handles task failures
 
 
-class ConvergenceWatcher:
-    """Polls one service until it converges. If the service cannot converge, `run` raises CliError with the reason.
+class ServiceProgress:
+    """Shows one service's `Convergence` until it is decided. If the service fails, `run` raises CliError with the reason."""
 
-    `rollback` means that the user requested a rollback, so a completed rollback is not a failure.
-    """
-
-    def __init__(self, client: DaemonClient, service_id: str, *, quiet: bool = False, rollback: bool = False) -> None:
+    def __init__(self, client: DaemonClient, service_id: str, convergence: Convergence, *, quiet: bool = False) -> None:
         self._client = client
         self._id = service_id
+        self._convergence = convergence
         self._area = TerminalStatusArea(sys.stdout, quiet=quiet)
-        self._healthy_since = math.inf  # when all tasks became healthy
-        self._rollback = rollback
 
     def run(self) -> None:
         try:
@@ -44,41 +39,47 @@ class ConvergenceWatcher:
         results = fetch_service_health(self._client, id=[self._id])
         if not results:
             raise CliError(f"service {self._id} was removed")
-        service, health = results[0]
-        update = service.get("UpdateStatus") or {}
-        if health.failure_reason and update.get("State") not in UPDATING_STATES:
-            raise CliError(f"service {service['Spec']['Name']}: {health.failure_reason}")
-        if update.get("State") == "rollback_completed" and not self._rollback:
-            raise CliError(f"service {service['Spec']['Name']}: {summarize_update_failure(update['Message'])}")
+        service, reported = results[0]
+        health = self._convergence.assess(service, reported)
+        if health.failure_reason or health.dependency_failed:
+            raise CliError(f"service {service['Spec']['Name']}: {health.reason}")
         if health.awaits_approval:
             self._area.update([health.reason])
             return True
         if (next_run := format_next_run(service)) and not health.desired:
             self._area.update([f"next run: {next_run}"])
             return True
-        self._healthy_since = min(self._healthy_since, time.monotonic()) if health.is_healthy else math.inf
-        period = update_monitor_period(service, health)
-        # A finished update ends the wait even if the service is unhealthy. Otherwise the service must be healthy, even if `period` is 0.
-        is_update_finished = update.get("State") in ("completed", "rollback_completed")
-        remaining = 0 if is_update_finished else period - (time.monotonic() - self._healthy_since)
-        if remaining <= 0:
-            converged = health.is_healthy and update.get("State") != "paused"
-            note = f"verify: Service {self._id} converged" if converged else f"verify: {update['Message']}"
-        else:
-            note = (
-                f"verify: Waiting {math.ceil(remaining)} seconds to verify that tasks are stable..."
-                if health.is_healthy
-                else health.reason
-            )
+
         lines = [f"overall progress: {health.ready} out of {health.desired} tasks"]
         if self._area.live and health.desired <= MAX_PROGRESS_BARS:
             lines += format_task_progress_bars(current_tasks(self._client, self._id), health.desired)
-        self._area.update([*lines, note] if note else lines)
-        return remaining <= 0
+        if note := self._format_note(service, health):
+            lines.append(note)
+        self._area.update(lines)
+        return health.is_healthy or self._convergence.has_update_finished  # Docker's client ends with the update, too
+
+    def _format_note(self, service: Service, health: ServiceHealth) -> str:
+        update = service.get("UpdateStatus") or {}
+        if health.is_healthy and update.get("State") != "paused":
+            return f"verify: Service {self._id} converged"
+        if health.is_healthy or self._convergence.has_update_finished:
+            return f"verify: {update['Message']}"
+        remaining = self._convergence.stable_at - time.monotonic()
+        if math.isfinite(remaining):
+            return f"verify: Waiting {max(math.ceil(remaining), 1)} seconds to verify that tasks are stable..."
+        return health.reason
 
 
 def wait_for_service(
-    client: DaemonClient, service_id: str, *, detach: bool, quiet: bool = False, rollback: bool = False
+    client: DaemonClient,
+    service_id: str,
+    *,
+    detach: bool,
+    quiet: bool = False,
+    rollback: bool = False,
+    changed: bool = True,
 ) -> None:
+    """Wait for the service unless `detach`. `rollback` means that the user requested one. See `Convergence` for `changed`."""
     if not detach:
-        ConvergenceWatcher(client, service_id, quiet=quiet, rollback=rollback).run()
+        convergence = Convergence(changed=changed, rollback_requested=rollback)
+        ServiceProgress(client, service_id, convergence, quiet=quiet).run()

@@ -6,23 +6,56 @@ import math
 import time
 from collections.abc import Iterator
 from contextlib import closing
-from typing import Any
+from typing import Any, NamedTuple
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.escape import escape_control_chars
 from cli.flags.grammar import echo
-from cli.service.health import Service, ServiceHealth, fetch_service_health, update_monitor_period
+from cli.service.convergence import Convergence
+from cli.service.health import Service, ServiceHealth, fetch_service_health
 from cli.show.status_area import StatusLines
 from cli.show.units import humanize_duration
 from cli.stack.changes import StackWatch
 from common.compose.names import STACK_LABEL
-from common.text.update_failure import summarize_update_failure
 
 MIN_HEALTH_REFRESH_INTERVAL = 0.05  # seconds
 MAX_HEALTH_REFRESH_INTERVAL = 1.0  # seconds; health also changes as time passes, which the watch stream reports late
 SHORT_MONITOR_PERIOD = 0.5  # seconds to monitor new tasks before their logs are shown, to catch immediate failures
 STATUS_REPORT_INTERVAL = 10.0  # seconds between reports of how long a service has been pending
+BLOCKED_START_TIMEOUT = 30.0  # seconds for which `up -d` waits for a service that reports the same obstacle
+_REMOVED = ServiceHealth("failed", "removed during the deployment", desired=0, ready=0, completed=0)
+
+
+class ServiceFailure(NamedTuple):
+    """Describes a service that did not converge. `key` is its name in the compose file. `service` is None if it was removed."""
+
+    key: str
+    service: Service | None
+    health: ServiceHealth
+
+    @property
+    def reason(self) -> str:
+        return self.health.reason or self.health.summary
+
+    @property
+    def cause(self) -> str:
+        return f"service {self.key}: {self.reason}"
+
+
+class DeployFailed(CliError):
+    """Reports that a deployment did not converge. cli/stack/failure_report.py explains it in full.
+
+    `heading` is set if the client stopped waiting, and the deployment continues. `updated` lists the other services that it changed.
+    """
+
+    def __init__(self, stack: str, failures: list[ServiceFailure], updated: list[str], heading: str = "") -> None:
+        causes = [failure.cause for failure in failures]
+        super().__init__("\n".join([heading, *causes] if heading else causes))
+        self.stack = stack
+        self.failures = failures
+        self.updated = updated
+        self.heading = heading
 
 
 class DeploymentMonitor:
@@ -32,13 +65,7 @@ class DeploymentMonitor:
         steps = {step["Name"]: step for step in plan["Steps"] if step["Kind"] == "service"}
         self._client = client
         self._stack = plan["Name"]
-        self._planned_services = steps.keys()
-        self._changed_services = {name for name, step in steps.items() if step["Action"] != "keep"}
-        self._services_with_new_tasks = self._changed_services | {
-            name for name, step in steps.items() if step.get("Restarts")
-        }
-        self._max_monitor_period = max_monitor_period
-        self._stable_at: dict[str, float] = {}  # when each service's tasks will have been healthy for long enough
+        self._services: dict[str, Service] = {}  # from the last poll, by short name
         # each pending service's status, and when it was first seen
         self._last_status: dict[str, tuple[str, float]] = {}
         self._keys = {  # names in the compose file; the step of a removed service has none
@@ -46,27 +73,23 @@ class DeploymentMonitor:
             for name, step in steps.items()
         }
         self._expected_services = {self._keys[name] for name, step in steps.items() if step["Action"] != "remove"}
+        self._updated_services = [self._keys[name] for name, step in steps.items() if step["Action"] == "update"]
+        self._convergence = {self._keys[name]: _follow_step(step, max_monitor_period) for name, step in steps.items()}
+
+    @property
+    def service_names(self) -> list[str]:
+        """The full names of the plan's services."""
+        return [*self._keys]
 
     def poll_health(self) -> dict[str, ServiceHealth]:
-        """Return each service's health by short name. A rollback counts as a failure only if this deployment changed the service."""
+        """Return each service's health, as `Convergence` assesses it, by short name."""
         states = {}
+        self._services = {}
         for service, health in fetch_service_health(self._client, label=[f"{STACK_LABEL}={self._stack}"]):
-            name, update = service["Spec"]["Name"], service.get("UpdateStatus") or {}
-            if name in self._changed_services and update.get("State", "").startswith("rollback"):
-                health = health._replace(state="failed", reason=summarize_update_failure(update["Message"]))
-            if name in self._services_with_new_tasks and health.is_healthy and not self._is_stable(service, health):
-                health = health._replace(state="changing", reason="verifying that tasks are stable")
-            elif not health.is_healthy:
-                self._stable_at.pop(name, None)
-            if name in self._planned_services:
-                states[self._keys[name]] = health
+            if key := self._keys.get(service["Spec"]["Name"]):
+                self._services[key] = service
+                states[key] = self._convergence[key].assess(service, health)
         return dict(sorted(states.items()))
-
-    def _is_stable(self, service: Service, health: ServiceHealth) -> bool:
-        name, now = service["Spec"]["Name"], time.monotonic()
-        stable_at = now + min(update_monitor_period(service, health), self._max_monitor_period)
-        self._stable_at[name] = min(self._stable_at.get(name, math.inf), stable_at)
-        return now >= self._stable_at[name]
 
     def watch_health(self) -> Iterator[dict[str, ServiceHealth]]:
         """Yield the result of `poll_health`, first immediately and then whenever it may have changed."""
@@ -76,69 +99,79 @@ class DeploymentMonitor:
                 yield self.poll_health()
                 # A burst of changes must not keep the manager busy with these requests.
                 time.sleep(max(MIN_HEALTH_REFRESH_INTERVAL, time.monotonic() - polled_at))
-                deadlines = (polled_at + MAX_HEALTH_REFRESH_INTERVAL, *self._stable_at.values())
+                deadlines = (
+                    polled_at + MAX_HEALTH_REFRESH_INTERVAL,
+                    *(each.stable_at for each in self._convergence.values()),
+                )
                 watch.wait_for_change(min(at for at in deadlines if at > polled_at) - time.monotonic())
 
     def wait_until_converged(self, lines: StatusLines, *, timeout: float = 0, strict: bool = False) -> bool:
         """Wait until all services converge, one fails, or `timeout` seconds pass. Return whether they converged.
 
-        A service that waits for a user's approval counts as converged.
-        With `strict`, raise CliError instead of returning False.
+        A service that waits for a user's approval counts as converged. Automatic rollbacks are awaited, so that the failure
+        describes the final state. With `strict`, or if an update has failed, raise DeployFailed instead of returning False.
         """
         started_at = time.monotonic()
         for states in self.watch_health():
-            failures = {name: health.failure_reason for name, health in states.items() if health.failure_reason}
-            failures = failures or {name: health.reason for name, health in states.items() if health.dependency_failed}
-            failures |= dict.fromkeys(sorted(self._expected_services - states.keys()), "removed during the deployment")
             for name, health in states.items():
-                lines.set_status(name, *self._status_line(name, health, strict=strict))
-            converged = not failures and all(health.is_healthy or health.awaits_approval for health in states.values())
-            if converged or failures or (timeout and time.monotonic() - started_at > timeout):
-                lines.finish()
+                is_raised = strict or self._convergence[name].has_update_failed
+                lines.set_status(name, *self._status_line(name, health, strict=is_raised))
+            failed = [name for name, health in states.items() if health.failure_reason]
+            failed = failed or [name for name, health in states.items() if health.dependency_failed]
+            failed += sorted(self._expected_services - states.keys())
+            pending = [name for name, health in states.items() if not (health.is_healthy or health.awaits_approval)]
+            is_decided = (failed or not pending) and not self._is_rolling_back(states)
+            if is_decided or (timeout and time.monotonic() - started_at > timeout):
                 break
-        if strict and not converged:
-            pending = [
-                f"service {name}: {health.reason or health.summary}"
-                for name, health in states.items()
-                if not health.is_healthy
-            ]
-            errors = [f"service {name}: {failure}" for name, failure in failures.items()]
-            raise CliError(
-                "\n".join(errors or [f"timed out after {timeout:g}s waiting for services to converge:", *pending])
-            )
-        return converged
+        lines.finish()
+
+        if failed and (strict or any(self._convergence[name].has_update_failed for name in failed)):
+            raise self._failure(failed, states)
+        if pending and strict:
+            raise self._failure(pending, states, f"timed out after {timeout:g}s waiting for services to converge:")
+        return not failed and not pending
 
     def wait_until_started(self, lines: StatusLines) -> None:
-        """Wait until all containers have started, like `docker compose up -d`. Raises CliError if a container cannot start.
+        """Wait until all containers have started, like `docker compose up -d`.
 
-        That includes a container whose dependency has failed. If a service has a persistent problem, such as a missing node,
-        report the problem and stop waiting for that service.
+        Raises DeployFailed if an update fails, if a container cannot start, or if it stays blocked, for example by a missing node.
         """
         for states in self.watch_health():
-            pending = {name: health for name, health in states.items() if not health.started}
+            pending = {
+                name: health
+                for name, health in states.items()
+                if not health.started or self._convergence[name].has_update_failed
+            }
             for name, health in pending.items():
                 text, color = self._status_line(name, health, strict=True)
                 transient = self._status_age(name) < STATUS_REPORT_INTERVAL and not health.awaits_approval
                 lines.set_status(name, text, color, transient=transient)
-            failures = [
-                f"service {name}: {health.reason}"
-                for name, health in pending.items()
-                if health.failure_reason or health.dependency_failed
-            ]
-            stuck = [
+            failed = [name for name, health in pending.items() if health.failure_reason or health.dependency_failed]
+            awaited = [name for name, health in pending.items() if not health.awaits_approval]
+            blocked = [
                 name
-                for name, health in pending.items()
-                if health.awaits_approval
-                or (health.state == "troubled" and self._status_age(name) >= STATUS_REPORT_INTERVAL)
+                for name in awaited
+                if pending[name].state == "troubled" and self._status_age(name) >= BLOCKED_START_TIMEOUT
             ]
-            if failures or len(stuck) == len(pending):
+            if (failed or blocked == awaited) and not self._is_rolling_back(states):
                 break
         lines.finish()
-        if failures:
-            raise CliError("\n".join(failures))
+
+        if failed:
+            raise self._failure(failed, states)
+        if blocked:
+            raise self._failure(blocked, states, f"services could not start for {BLOCKED_START_TIMEOUT:g}s:")
         for name, health in states.items():
             if health.failure_reason:  # for example, an optional dependency
                 echo(f"WARNING: service {name} has failed: {escape_control_chars(health.failure_reason)}", err=True)
+
+    def _is_rolling_back(self, states: dict[str, ServiceHealth]) -> bool:
+        return any(self._convergence[name].is_rolling_back for name in states)
+
+    def _failure(self, names: list[str], states: dict[str, ServiceHealth], heading: str = "") -> DeployFailed:
+        failures = [ServiceFailure(name, self._services.get(name), states.get(name, _REMOVED)) for name in names]
+        updated = [name for name in self._updated_services if name not in names]
+        return DeployFailed(self._stack, failures, updated, heading)
 
     def _status_age(self, name: str) -> float:
         """Return the seconds since the service's status last changed."""
@@ -158,3 +191,10 @@ class DeploymentMonitor:
             if elapsed >= STATUS_REPORT_INTERVAL
             else ""
         ), "yellow"
+
+
+def _follow_step(step: dict[str, Any], max_monitor_period: float) -> Convergence:
+    """Return the decision for a plan's service. Tasks that the deployment leaves alone need not prove that they are stable."""
+    changed = step["Action"] != "keep"
+    has_new_tasks = changed or step.get("Restarts")
+    return Convergence(changed=changed, max_monitor_period=max_monitor_period if has_new_tasks else 0)

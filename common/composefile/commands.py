@@ -18,6 +18,17 @@ _TOKENS = {
 _ESCAPE = re.compile(r"\\(.)", re.DOTALL)
 
 
+def find_ignored_shell_operator(command: str) -> str:
+    """Return the shell operator at which `docker compose` drops the rest of the command, or ""."""
+    position = 0
+    while token := _TOKENS[True].match(command, position):
+        if token.lastgroup == "end":
+            operator = re.match(r"\d*[;&|<>]+", token["end"])
+            return operator[0] if operator and token["end"].rstrip() != ";" else ""
+        position = token.end()
+    return ""
+
+
 def split_command(command: str, where: str, *, compose_mode: bool) -> list[str]:
     """Split a command. Raises ComposeError.
 

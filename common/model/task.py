@@ -53,6 +53,17 @@ class PortStatus(Spec, frozen=True, kw_only=True):
     ports: list[PortConfig] = []
 
 
+class ClosedPorts(Spec, frozen=True, kw_only=True):
+    """Lists the published and routed TCP `ports` on which a running task accepts no connections. Long lists are truncated.
+
+    `loopback` holds those of them that are open on localhost only, and `listening` the ports that do accept connections.
+    """
+
+    ports: list[int] = []
+    loopback: list[int] = []
+    listening: list[int] = []
+
+
 UNKNOWN_EXIT_CODE = 255  # for an exit that was not observed, as after a reboot
 UNHEALTHY_ERROR = "unhealthy container"  # in `err` of an unhealthy task, whether it was stopped or keeps running
 PORT_WAIT_MESSAGE = "waiting for port"  # start of `message` while a route's port does not accept connections yet
@@ -68,6 +79,7 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     port_status: PortStatus | None = None
     healthy: bool = True  # extension: False until the health check passes, and while it fails
     up_since: datetime | None = None  # extension: when the task became RUNNING
+    closed_ports: ClosedPorts | None = None  # extension: see worker/agent/port_watch.py
     web_port: int = 0  # extension: the image's only exposed TCP port, or 0 if it has none or several
     stateless: bool = False  # extension: the container has no writable mount; reported only for tasks with a route
 
@@ -94,6 +106,7 @@ class Task(Object, frozen=True, kw_only=True):
     - `service_annotations`: the service's labels, for use in templates.
     - `has_credentials`: the assignments include registry credentials for the image.
     - `confined`: a user with the deploy role configured the service.
+    - `foreign_images`: a confined task's images that are named after another stack, which may have built them on the node.
     - `fresh`: the container inherits nothing from its predecessor, as in scheduled runs.
     - `route_ports`: the ports on which the proxy sends it requests. 0 stands for the image's only exposed port.
 
@@ -118,6 +131,7 @@ class Task(Object, frozen=True, kw_only=True):
     service_annotations: dict[str, str] | None = None
     has_credentials: bool = msgspec.field(name="HasAccount", default=False)
     confined: bool = False
+    foreign_images: tuple[str, ...] = ()
     fresh: bool = False
     route_ports: tuple[int, ...] = ()
     job_iteration: Version | None = None

@@ -72,6 +72,8 @@ export function serviceHealth(service: Service, tasks: readonly Task[]): Service
   if (service.next && state === "well") return status(reason ? "warn" : "good", rest.running ? "running" : "scheduled");
   if (!desired) return status("off", service.wanted === 0 ? "scaled to 0" : "no eligible node");
   if (service.trial?.asked) return status("warn", "awaiting approval");
+  if (state === "well" && service.port_problem)
+    return { ...status("warn", "port closed"), reason: service.port_problem };
   if (state === "well") return status("good", completed === desired ? "complete" : "running");
   if (state === "changing") {
     if (update === "rollback_started") return status("busy", "rolling back");

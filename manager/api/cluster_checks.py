@@ -10,22 +10,22 @@ from common.model import Cluster, ClusterCredentials, Node, Receiver, RegistryCo
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding, certificate_expiry_findings
 from common.web.service_routes import explicit_web_routes, is_private_hostname
 from manager.api import volume_checks
+from manager.api.verdict import ServiceAssessor
 from manager.api.web_details import PORT_CONFLICT_HINT
 from manager.dispatcher.proxy_config import services_with_routes
 from manager.recovery.backup.schedule import describe_cluster_backup_problem
 from manager.registry.replication import is_fully_replicated
 from manager.scheduling.allocator.nodes import ingress_exhaustion_warnings, subnet_overlap_warnings
-from manager.state.canary import awaits_approval
-from manager.state.health import CONVERGING, HEALTHY, assess_health
 from manager.state.lookup import node_name, summarize_names, unique_node_name
 from manager.state.node_data import primary_volumes
 from manager.state.port_conflicts import describe_port_conflict
-from manager.state.runs import last_run_error
+from manager.state.problems import CERTIFICATE, PROXY, UPDATE
 from manager.state.volumes import has_replica
 from manager.state.web_certificates import is_overdue, names_in_use
 from manager.store.base import StoreView
 from manager.store.raft.node import NO_LEADER_MESSAGE
 from manager.validation.version_skew import describe_unreadable_objects
+from manager.web_dns import HostnameChecker
 
 _HAPROXY_WITH_STREAM_RESETS = (3, 0)  # 2.6 ends an aborted HTTP/2 stream normally, and no setting changes that
 
@@ -158,19 +158,15 @@ def check_services(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
         yield from service_findings(state.view, service)
 
 
-def service_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:
-    health, name = assess_health(view, service), service.spec.name
-    if health.state not in (HEALTHY, CONVERGING):
-        text = f"service {name} has {health.running} of {health.desired} tasks running: {health.reason}"
-        yield DoctorFinding(level=WARNING, topic="services", text=text, next=f"`shoal service ps {name}`")
-    elif awaits_approval(service):
-        text = f"an update of service {name} is awaiting approval"
-        hint = f"run `shoal service approve {name}` or `shoal service rollback {name}`"
-        yield DoctorFinding(level=WARNING, topic="updates", text=text, next=hint)
-    elif service.spec.schedule and (error := last_run_error(service)):
-        yield DoctorFinding(
-            level=WARNING, topic="services", text=f"job {name}: {error}", next=f"`shoal service history {name}`"
-        )
+def service_findings(
+    view: StoreView, service: Service, hostnames: HostnameChecker | None = None
+) -> Iterator[DoctorFinding]:
+    """Yield the problems of the service's verdict, except for those that `check_web` reports once for all services."""
+    for problem in ServiceAssessor(view, hostnames).assess(service).problems:
+        if problem.check == CERTIFICATE or (problem.check == PROXY and problem.level != ERROR):
+            continue
+        topic = "updates" if problem.check == UPDATE else "services"
+        yield DoctorFinding(level=problem.level, topic=topic, text=problem.text, next=problem.remedy)
 
 
 def check_messages(known: ClusterCheckInput) -> Iterator[DoctorFinding]:
@@ -261,6 +257,7 @@ def check_data(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     yield from volume_checks.check_replicas(state.view)
     yield from volume_checks.check_sole_manager(state.view)
     yield from volume_checks.check_stranded_volumes(state.view)
+    yield from volume_checks.check_data_locations(state.view)
 
 
 def _format_node_names(members: Iterable[Node]) -> str:

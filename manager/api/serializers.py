@@ -14,7 +14,7 @@ from common.notation.rollouts import ROLLOUT_DEFAULTS
 from manager.api.task_messages import task_status_message
 from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.state.specs import with_spec_and_networks
-from manager.state.update_order import update_order
+from manager.state.update_order import default_failure_action, update_order
 from manager.store.base import StoreView
 
 Json = dict[str, Any]
@@ -55,7 +55,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "unblocked_generation",
         "dependency_generations",
     ),
-    *("credentials", "previous_credentials", "pending_delete", "updated_by"),
+    *("credentials", "previous_credentials", "pending_delete", "updated_by", "fallback"),
 )
 
 
@@ -66,7 +66,8 @@ def service_spec_json(spec: ServiceSpec, *, defaults: bool = False) -> Json:
     raw.setdefault("Mode", {"Replicated": {"Replicas": 1}})
     if defaults:
         update = {**ROLLOUT_DEFAULTS, "MaxFailureRatio": 0}
-        raw.setdefault("UpdateConfig", update | {"Order": update_order(spec)})
+        action = default_failure_action(spec)
+        raw.setdefault("UpdateConfig", update | {"Order": update_order(spec), "FailureAction": action})
         raw.setdefault("RollbackConfig", update | {"Order": update_order(spec, rollback=True)})
         raw.setdefault("EndpointSpec", {}).setdefault("Mode", "vip")
     elif "EndpointSpec" in raw:
@@ -155,6 +156,7 @@ def _description_json(raw: Json) -> Json:
     raw.setdefault("Platform", {})
     raw.setdefault("Resources", {})
     raw.setdefault("Engine", {})
+    raw.pop("AnonymousVolumes", None)
     for name in ("KnownKeys", "Volumes", "VolumeStacks", "VolumeMarks", "VolumeCopies", "Room", "FromBackup"):
         raw.pop(name, None)
     return raw
@@ -164,6 +166,7 @@ def _task_status_json(view: StoreView, task: Task) -> Json:
     raw = to_json(
         replace(task.status, err=task_status_message(view, task), healthy=True, up_since=None, stateless=False)
     )
+    raw.pop("ClosedPorts", None)
     raw.setdefault("State", task.status.state.value)
     raw.setdefault("Timestamp", msgspec.to_builtins(task.created_at))
     ports = raw.setdefault("PortStatus", {})

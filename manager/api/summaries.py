@@ -16,6 +16,7 @@ from manager.api.web import service_urls
 from manager.state.canary import awaits_approval
 from manager.state.health import ServiceHealth, assess_health
 from manager.state.lookup import node_name
+from manager.state.problems import find_port_problem
 from manager.state.slots import desired_replicas, service_mode_name
 from manager.store.base import StoreView
 
@@ -55,7 +56,8 @@ class CanarySummary(ObjectSummary, frozen=True, gc=False):
 class ServiceSummary(ObjectSummary, frozen=True, gc=False):
     """A service summary.
     `desired` is the number of concurrent tasks, or None in global modes. `autoscaling` is "" if disabled. `version` is the spec
-    version that all tasks should have. `next_run` is 0 unless a job run is scheduled.
+    version that all tasks should have. `next_run` is 0 unless a job run is scheduled. `port_problem` describes the
+    published or routed ports on which the tasks do not listen.
     """
 
     id: str
@@ -75,6 +77,7 @@ class ServiceSummary(ObjectSummary, frozen=True, gc=False):
     version: int
     canary: CanarySummary | None = msgspec.field(name="trial")
     next_run: int = msgspec.field(name="next")
+    port_problem: str = ""
 
 
 class TaskSummary(ObjectSummary, frozen=True, gc=False):
@@ -127,6 +130,7 @@ def summarize_node(node: Node, error: str = "") -> NodeSummary:
 def summarize_service(view: StoreView, service: Service) -> ServiceSummary:
     spec, update = service.spec, service.update_status
     container = spec.task_template.container_spec
+    port_problem = find_port_problem(view, service)
     return ServiceSummary(
         id=service.id,
         name=spec.name,
@@ -149,6 +153,7 @@ def summarize_service(view: StoreView, service: Service) -> ServiceSummary:
         next_run=_unix_seconds(service.job_status.next_run)
         if service.job_status and service.job_status.next_run
         else 0,
+        port_problem=f"{port_problem.text}: {port_problem.remedy}" if port_problem else "",
     )
 
 

@@ -14,7 +14,8 @@ from common.net import tls_trust
 from common.net.error_messages import describe_request_error
 from common.net.outbound import outbound_request
 from common.protocol.checkup import WARNING, DoctorFinding, clock_skew_findings
-from common.web.service_routes import acme_hostnames, explicit_web_routes, is_private_hostname
+from common.web.service_routes import acme_hostnames, explicit_web_routes
+from manager.api.verdict import public_hostnames
 from manager.api.web_details import inspect_custom_certificate
 from manager.dispatcher.proxy_config import services_with_routes
 from manager.state.lookup import node_name, summarize_names
@@ -29,7 +30,7 @@ CA_REQUEST_TIMEOUT = 10.0  # seconds
 async def check_web_routes(view: StoreView, nodes: Sequence[Node], checker: HostnameChecker) -> list[DoctorFinding]:
     """Check DNS, proxy ports and the CA. Skip the checks if all hostnames are local-only."""
     routes = [route for service in services_with_routes(view) for route in explicit_web_routes(service.spec)]
-    hosts = {host for route in routes for host in (route.host, *route.redirect_from) if not is_private_hostname(host)}
+    hosts = public_hostnames(services_with_routes(view))
     if not hosts:
         return []
     prober = ProxyProber.from_view(view)

@@ -1,4 +1,4 @@
-"""Computes a service's health. The API, the metrics, the doctor and all clients report this one result."""
+"""Computes the health of a service's tasks. The API, the metrics and the verdict (manager/api/verdict.py) use this one result."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from datetime import timedelta
 import msgspec
 from msgspec.structs import replace
 
-from common.model import EPOCH, Service, Task, TaskState
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.model import EPOCH, Node, Service, Task, TaskState
 from common.model.service import Dependency
 from common.model.task import PORT_WAIT_MESSAGE, RESTARTING_MESSAGE, UNHEALTHY_ERROR
 from common.text.update_failure import summarize_update_failure
@@ -79,9 +80,15 @@ class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
     awaits_approval: bool = msgspec.field(name="unapproved", default=False)
     dependency_failed: bool = False
 
+    @property
+    def serving(self) -> int:
+        """The number of healthy tasks, of any version."""
+        return self.ready - self.done + self.outdated
+
 
 def assess_health(view: StoreView, service: Service) -> ServiceHealth:
     counts, update = count_service_tasks(view, service), service.update_status
+    is_unreachable = False  # no node could bind a published port
     if service.stopped:
         stopping = not all(is_task_stopped(view, task) for task in view.find(Task, "service", service.id))
         state, reason = (CONVERGING, "stopping") if stopping else (HEALTHY, "")
@@ -96,9 +103,12 @@ def assess_health(view: StoreView, service: Service) -> ServiceHealth:
             or _assess_task_errors(view, service)
             or _assess_progress(view, service, counts)
         )
-        if state == HEALTHY and service.endpoint.ports:
-            unreachable, nowhere = check_port_reachability(view, service)
-            reason, state = unreachable or reason, FAILING if nowhere else state
+        if state in (HEALTHY, CONVERGING) and service.endpoint.ports:
+            conflict, is_unreachable = check_port_reachability(view, service)
+            if is_unreachable or state == HEALTHY:
+                reason = conflict or reason
+            if is_unreachable:
+                state = FAILING
     health = ServiceHealth(
         state,
         reason,
@@ -106,7 +116,7 @@ def assess_health(view: StoreView, service: Service) -> ServiceHealth:
         counts.running,
         counts.ready,
         counts.done,
-        has_service_started(view, service),
+        has_service_started(view, service) and not is_unreachable,
         counts.outdated,
     )
     if state == _DEPENDENCY_FAILED:
@@ -237,8 +247,24 @@ def _assess_task_errors(view: StoreView, service: Service) -> Assessment | None:
             return FAILED, reason  # it will not be restarted
         if keeps_failing(service, task):
             return FAILING, f"its tasks keep failing: {reason or UNKNOWN_REASON}"
+        if not task.node_id and _reserves_more_than_any_node(view, service):
+            # As in Swarm, the services of Docker's clients keep waiting for a larger node.
+            state = FAILING if COMPOSE_MODE_LABEL in service.spec.labels else DEGRADED
+            return state, f"{reason}: no node is that large, so lower the reservation or add a larger node"
         return (DEGRADED, reason) if reason else (CONVERGING, "last task exited, starting a replacement")
     return None
+
+
+def _reserves_more_than_any_node(view: StoreView, service: Service) -> bool:
+    """Return whether a task would not even fit on an empty node, so that waiting for other tasks to stop cannot help."""
+    resources = service.spec.task_template.resources
+    needed = resources.reservations if resources else None
+    if needed is None:
+        return False
+    capacities = (node.description.resources for node in view.all(Node))
+    return not any(
+        each.nano_cpus >= needed.nano_cpus and each.memory_bytes >= needed.memory_bytes for each in capacities
+    )
 
 
 def _assess_progress(view: StoreView, service: Service, counts: TaskCounts) -> Assessment:

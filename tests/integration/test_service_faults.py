@@ -99,7 +99,9 @@ def test_task_over_memory_limit_reports_out_of_memory(services: Services) -> Non
         lambda: next((t for t in services.tasks("fat") if t["Status"]["State"] == "failed"), None),
         "the task has failed",
     )
-    assert task["Status"]["Err"] == "task: non-zero exit (137): out of memory"
+    assert task["Status"]["Err"] == (
+        "task: non-zero exit (137): out of memory (the limit is 16MiB: raise the service's memory limit)"
+    )
 
 
 def test_forced_update_replaces_every_task(services: Services) -> None:

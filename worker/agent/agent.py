@@ -8,14 +8,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import UTC, datetime
+from functools import partial
 
 from common.model import TaskStatus
+from common.model.task import ClosedPorts
 from common.protocol.wire import Assignments
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ObservedContainer, TaskContainerHost
 from worker.agent.executor import TaskActionExecutor
 from worker.agent.metrics import SessionMetrics
 from worker.agent.outbox import TaskStatusOutbox
+from worker.agent.port_watch import PortWatcher, published_target_ports
 from worker.agent.reconciler import TaskReconciler
 
 
@@ -44,6 +47,9 @@ class TaskAgent:
         self._executor = TaskActionExecutor(
             host, group, lambda: self._assignments, self._on_action_done, wait_drained, metrics
         )
+        self._port_watcher = PortWatcher(
+            self._expected_ports, partial(host.list_tcp_sockets, listening=True), self._report_closed_ports
+        )
         self._state_changed = asyncio.Event()
         self._wait_drained = wait_drained
 
@@ -63,6 +69,21 @@ class TaskAgent:
     async def watch_containers(self) -> None:
         async for task_id, observed in self._host.watch():
             self._dispatch(self._reconciler.on_container_change(task_id, observed, datetime.now(UTC)))
+
+    async def watch_ports(self) -> None:
+        await self._port_watcher.run()
+
+    def _expected_ports(self) -> dict[str, set[int]]:
+        endpoints = self._assignments.endpoints
+        return {
+            task.id: published_target_ports(task, endpoints).union(self._reconciler.route_ports(task.id))
+            for task in self._assignments.tasks.values()
+            if self._reconciler.has_visible_sockets(task.id)
+        }
+
+    def _report_closed_ports(self, task_id: str, closed: ClosedPorts | None) -> None:
+        self._reconciler.record_closed_ports(task_id, closed)
+        self._outbox.put(self._reconciler.take_status_changes())
 
     async def report_and_drain(self, task_id: str, observed: ObservedContainer) -> None:
         """Report the container's state, and wait until load balancing reflects it."""
@@ -93,5 +114,6 @@ class TaskAgent:
         changes: dict[str, TaskStatus] = self._reconciler.take_status_changes()
         self._outbox.put(changes)
         self._state_changed.set()
+        self._port_watcher.wake()
         for action in actions:
             self._executor.submit(action)

@@ -1,4 +1,4 @@
-"""Extracts a one-line message for a failed task's error from its health check output or the end of its log."""
+"""Extracts a one-line message for a failed task's error from its health check output or the end of its log, and explains OOM kills."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import asyncio
 import re
 
 from common.errors import ShoalError
+from common.model import Task
+from common.text.sizes import format_binary_size
 from worker.engine.container.record import ContainerState
 from worker.engine.lifecycle.commands import summarize_output
 from worker.runtime.base import LogReader
@@ -14,7 +16,22 @@ LOG_TAIL_LINES = 100  # enough to see past a usage message
 _USAGE_START = re.compile(r"\s*usage\b", re.IGNORECASE)
 _BUSYBOX_BANNER = re.compile(r"BusyBox v")
 _USAGE_LAST_LINE = re.compile(r"\s|-|usage\b", re.IGNORECASE)  # start of the last line of a usage message
+_EXEC_FAILED = re.compile(  # as crun and runc report it
+    r"exec container process \(missing dynamic library\?\) `([^`]{1,200})`|^exec (\S{1,200}): no such file or directory$"
+)
+_INTERPRETER_WITH_CR = re.compile(
+    r"env: .{0,40}\w(\r|\\r)\W{1,3} No such file or directory"
+)  # from `#!/usr/bin/env sh`
+_CRLF_REMEDY = "convert it to LF, for example with `dos2unix`"
 LOG_READ_TIMEOUT = 1.0  # seconds; the task's exit is reported regardless
+
+
+def describe_oom_kill(task: Task | None) -> str:
+    resources = task.spec.resources if task and task.spec else None
+    limit = resources.limits.memory_bytes if resources and resources.limits else 0
+    if not limit:
+        return "out of memory (the node ran out: add memory, or set reservations)"
+    return f"out of memory (the limit is {format_binary_size(limit)}: raise the service's memory limit)"
 
 
 async def read_exit_message(state: ContainerState, log: LogReader) -> str:
@@ -29,11 +46,22 @@ async def read_exit_message(state: ContainerState, log: LogReader) -> str:
         return ""
     try:
         async with asyncio.timeout(LOG_READ_TIMEOUT):
-            return summarize_output(
-                _strip_usage([line.data.decode(errors="replace") async for line in log.read(tail=LOG_TAIL_LINES)])
-            )
+            lines = [line.data.decode(errors="replace") async for line in log.read(tail=LOG_TAIL_LINES)]
     except (ShoalError, OSError, TimeoutError):
         return ""
+    return _explain_missing_interpreter(lines) or summarize_output(_strip_usage(lines))
+
+
+def _explain_missing_interpreter(lines: list[str]) -> str:
+    """Explain why an existing file could not be executed, or return "". The kernel reports only "No such file or directory"."""
+    if any(_INTERPRETER_WITH_CR.search(line) for line in lines[-2:]):
+        return f"the script has Windows (CRLF) line endings: {_CRLF_REMEDY}"
+    if lines and (match := _EXEC_FAILED.search(lines[-1])):
+        return (
+            f"cannot execute {match[1] or match[2]}: its interpreter was not found. If it is a script with Windows (CRLF) line "
+            f"endings, {_CRLF_REMEDY}; otherwise add its #! interpreter or its dynamic loader to the image"
+        )
+    return ""
 
 
 def _strip_usage(lines: list[str]) -> list[str]:

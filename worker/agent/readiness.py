@@ -6,12 +6,13 @@ ready, its ports are not checked again unless the container restarts.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 from common.model.task import PORT_WAIT_MESSAGE
 from common.net.tcp_sockets import TcpSocket
+from common.text.listening_ports import format_ports
 
 PORT_TIMEOUT = timedelta(minutes=5)
 OTHER_PORTS_TIMEOUT = timedelta(
@@ -26,14 +27,16 @@ class PortReadiness:
 
     open_ports: frozenset[int] = frozenset()
     loopback_ports: frozenset[int] = frozenset()  # the proxy cannot connect to these
+    other_ports: frozenset[int] = frozenset()  # open, but not awaited
     first_check_at: datetime | None = None
     first_open_at: datetime | None = None
     last_check_at: datetime | None = None
 
-    def record_check(self, ports: Collection[int], listeners: Iterable[TcpSocket], now: datetime) -> None:
+    def record_check(self, ports: Collection[int], listeners: Sequence[TcpSocket], now: datetime) -> None:
         relevant = [listener for listener in listeners if listener.local_port in ports]
         self.open_ports = frozenset(s.local_port for s in relevant if not s.local_address.is_loopback)
         self.loopback_ports = frozenset(s.local_port for s in relevant) - self.open_ports
+        self.other_ports = frozenset(s.local_port for s in listeners if not s.local_address.is_loopback) - set(ports)
         self.first_check_at, self.last_check_at = self.first_check_at or now, now
         self.first_open_at = (self.first_open_at or now) if self.open_ports else None
 
@@ -46,8 +49,12 @@ class PortReadiness:
 
     def describe_wait(self, ports: Collection[int]) -> str:
         port = min(set(ports) - self.open_ports)
-        hint = ": it is open only on localhost, so listen on 0.0.0.0" if port in self.loopback_ports else ""
-        return f"{PORT_WAIT_MESSAGE} {port} to accept connections{hint}"
+        message = f"{PORT_WAIT_MESSAGE} {port} to accept connections"
+        if port in self.loopback_ports:
+            return f"{message}: it is open only on localhost, so listen on 0.0.0.0"
+        if self.other_ports:
+            return f"{message}: the application listens on {format_ports(self.other_ports)}, so the route may need that port"
+        return message
 
     def describe_timeout(self, ports: Collection[int]) -> str:
         return (

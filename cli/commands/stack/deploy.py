@@ -20,6 +20,7 @@ from cli.stack.node import DeployTargetNode
 from cli.stack.plan import Plan, print_plan_notes
 from cli.stack.request import encode_deployment
 from cli.stack.request import send_deployment as deploy_stack
+from cli.stack.status import warn_about_unreachable_services
 from common.compose.images import LOCAL_PULL_POLICIES
 from common.compose.names import IMAGE_LABEL, STACK_LABEL, check_stack_name
 from common.compose.service_names import cluster_service_name
@@ -97,12 +98,16 @@ def deploy(
     )
     plan = deploy_stack(DeployTargetNode(client), ComposeProject(name, compose), body, exit_code=1)
     print_plan_notes(plan)
-    for service in _report_steps(plan, _stack_services(client, name)):
+    changed = {step["Name"] for step in plan["Steps"] if step["Kind"] == "service" and step["Action"] != "keep"}
+    services = _report_steps(plan, _stack_services(client, name))
+    for service in services:
         container = service["Spec"]["TaskTemplate"]["ContainerSpec"]
         expects_digest = resolve_image != "never" and container.get("PullPolicy") not in LOCAL_PULL_POLICIES
         if expects_digest and "@" not in container["Image"]:
             warn_unpinned_image(container["Image"])
-        wait_for_service(client, service["ID"], detach=detach, quiet=quiet)
+        wait_for_service(client, service["ID"], detach=detach, quiet=quiet, changed=service["Spec"]["Name"] in changed)
+    if not detach:
+        warn_about_unreachable_services(client, name, [service["Spec"]["Name"] for service in services])
 
 
 def _apply_profiles(compose: MergedComposeFiles) -> MergedComposeFiles:

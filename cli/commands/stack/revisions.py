@@ -18,8 +18,11 @@ from cli.show.status_area import StatusLines
 from cli.show.style import colorize, should_use_color
 from cli.show.units import format_timestamp_age
 from cli.stack.current import require_current_project
+from cli.stack.options import project_options
 from cli.stack.plan import format_deploy_plan
+from cli.stack.plan_masking import mask_plan_values, show_values_option
 from cli.stack.request import deploying_user, stack_api_path
+from cli.stack.selection import select_stack
 from common.compose.spelling import with_current_key_names
 
 Revision = dict[str, Any]
@@ -59,17 +62,31 @@ def history(session: CliSession, form: str, name: str | None) -> None:
         grammar.echo(escape_controls_keep_newlines(f"Deployment failed and will be retried: {error}"), err=True)
 
 
-@command(usage="STACK", examples=["shoal stack rollback shop", "shoal stack rollback --to 4 --dry-run shop"])
-@grammar.option("--to", type=int, metavar="REVISION", help="Revision to roll back to (default: the previous one)")
+@command(
+    usage="[STACK]", examples=["shoal rollback", "shoal rollback shop", "shoal stack rollback --to 4 --dry-run shop"]
+)
+@project_options
+@grammar.option(
+    "--to", type=int, metavar="REVISION", help="Revision to roll back to (default: the last one that succeeded)"
+)
 @grammar.option("--dry-run", is_flag=True, help="Only show what would change")
+@show_values_option
 @grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the services to converge")
-@name_argument("STACK")
+@name_argument("STACK", required=False, default=None)
 @grammar.pass_session
-def rollback(session: CliSession, to: int | None, dry_run: bool, detach: bool, name: str) -> None:
-    """Also restores the revision's images, secrets and configs. The rollback is recorded as a new revision."""
+def rollback(
+    session: CliSession, to: int | None, dry_run: bool, show_values: bool, detach: bool, name: str | None, **given: Any
+) -> None:
+    """Without STACK, rolls back the project in the current directory.
+
+    Also restores the revision's images, secrets and configs, but never the data in volumes. The rollback is recorded as a new revision.
+    """
+    name = select_stack(session, name, given)
+    if not name:
+        raise grammar.UsageError("Missing argument 'STACK', and there is no compose file in this directory")
     query = {"to": to, "by": deploying_user(), "dry-run": dry_run or None}
     plan = session.client.post(with_query(stack_api_path(name, "rollback"), query))
-    print(*format_deploy_plan(plan), sep="\n")
+    print(*format_deploy_plan(plan if show_values else mask_plan_values(plan)), sep="\n")
     if not dry_run and not detach:
         steps = [step for step in plan["Steps"] if step["Kind"] == "service" and step["Action"] != "remove"]
         wait_for_stack(session.client, plan, StatusLines(step["Key"].partition(".")[2] for step in steps))

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import json
+import math
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from cli.api.client import DaemonClient
@@ -14,8 +17,9 @@ from cli.flags.grammar import command
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.stack.addresses import print_service_addresses
+from cli.stack.build_flags import BuildFlags
 from cli.stack.logs import StackLogs
-from cli.stack.monitor import SHORT_MONITOR_PERIOD, DeploymentMonitor
+from cli.stack.monitor import SHORT_MONITOR_PERIOD, DeployFailed, DeploymentMonitor
 from cli.stack.node import DeployTargetNode
 from cli.stack.options import (
     origin_yes_option,
@@ -25,7 +29,9 @@ from cli.stack.options import (
     service_options,
 )
 from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
+from cli.stack.plan_masking import mask_plan_values, show_values_option
 from cli.stack.request import build_deployment, send_deployment
+from cli.stack.status import warn_about_unreachable_services, warn_once_started
 from cli.stack.target import confirm_project_origin, load_and_announce_project
 from cli.stack.up_flags import (
     PULL_POLICIES,
@@ -54,8 +60,8 @@ EXIT_CHANGES_PENDING = 2  # returned by `shoal plan` if anything would change
 )
 @project_options
 @service_options
-@grammar.option("--build", is_flag=True, help="Accepted for compatibility: images are built by default")
-@grammar.option("--no-build", is_flag=True, help="Do not build; use the most recently built images")
+@grammar.option("--build", is_flag=True, help="Build images even if a published one exists")
+@grammar.option("--no-build", is_flag=True, help="Do not build; use published or previously built images")
 @grammar.option("--no-deps", is_flag=True, help="Do not deploy the dependencies of the named services")
 @grammar.option("--pull", type=grammar.ChoiceType(PULL_POLICIES), help="Override the pull_policy of the services")
 @grammar.option(
@@ -85,6 +91,7 @@ EXIT_CHANGES_PENDING = 2  # returned by `shoal plan` if anything would change
 @grammar.option("--rm", is_flag=True, help="Remove the stack on Ctrl-C")
 @grammar.option("--dry-run", is_flag=True, help="Only show what would change")
 @grammar.option("--json", "as_json", is_flag=True, help="Print the plan as JSON instead of showing progress")
+@show_values_option
 @grammar.option(
     "-w", "--watch", "develop", is_flag=True, help="Watch files and apply the develop.watch rules when they change"
 )
@@ -107,6 +114,7 @@ def up(
     rm: bool,
     dry_run: bool,
     as_json: bool,
+    show_values: bool,
     develop: bool,
     yes: bool,
     **given: Any,
@@ -130,6 +138,8 @@ def up(
     project, client = load_and_announce_project(session, project_options_from(session, given)), session.client
     if abort:
         grammar.warn_ignored({"--wait-timeout": wait_timeout}, "while waiting for a service to exit")
+    if not (dry_run or as_json):
+        grammar.warn_ignored({"--show-values": show_values}, "unless you also pass --dry-run or --json")
     if dry_run:
         grammar.warn_ignored({"--force-recreate": force_recreate}, "with --dry-run")
     if detach and not wait:
@@ -146,22 +156,28 @@ def up(
         raise CliError(f"--exit-code-from: no such service: {exit_code_from} (available: {', '.join(changed)})")
     confirm_project_origin(client, project, prompt=not (yes or dry_run))
     node = DeployTargetNode(client)
+    build_flags = BuildFlags(build=build or (develop and not no_build), no_build=no_build, pull=pull)
     if dry_run:
-        _print_plan(_compute_plan(node, project, no_build=no_build), as_json=as_json)
+        _print_plan(_compute_plan(node, project, build_flags), as_json=as_json, show_values=show_values)
         return
     watcher = _create_watch_session(client, project, builds=not no_build) if develop else None
     lines, started_at = StatusLines(project.only or project.compose["services"], quiet=as_json), time.time()
-    built = _prepare_images(node, project, lines, no_build=no_build)
-    plan = send_deployment(node, project, {**build_deployment(node, project, built), "RenewVolumes": renew})
+    built, build_inputs = _prepare_images(node, project, lines, build_flags)
+    plan = send_deployment(
+        node, project, {**build_deployment(node, project, built), "BuildInputs": build_inputs, "RenewVolumes": renew}
+    )
     if force_recreate:
         recreate_unchanged_tasks(client, plan, given["names"] or changed)
     print_plan_notes(plan)
     if as_json:
-        _print_plan(plan, as_json=True)
+        _print_plan(plan, as_json=True, show_values=show_values)
     if detach and not wait:
-        DeploymentMonitor(client, plan).wait_until_started(lines)
+        monitor = DeploymentMonitor(client, plan)
+        with _explaining_failure(client):
+            monitor.wait_until_started(lines)
         if not as_json:
             print_service_addresses(node, project.name, changed, include_empty=True)
+        warn_about_unreachable_services(client, project.name, monitor.service_names)
         return
     try:
         if watcher:
@@ -176,7 +192,10 @@ def up(
         monitor = wait_for_stack(client, plan, lines, timeout=wait_timeout, strict=wait_only)
         if not as_json:
             print_service_addresses(node, project.name, changed)
-        if not wait_only:
+        if wait_only:
+            warn_about_unreachable_services(client, project.name, monitor.service_names)
+        else:
+            warn_once_started(client, project.name, monitor.service_names)
             StackLogs(client, project.name, started_at).follow(monitor)
     except KeyboardInterrupt:
         lines.finish()
@@ -192,14 +211,14 @@ def up(
 
 
 def _prepare_images(
-    node: DeployTargetNode, project: ComposeProject, lines: StatusLines, *, no_build: bool
-) -> dict[str, tuple[str, str]]:
-    """Return (image, digest) for each service with `build`."""
+    node: DeployTargetNode, project: ComposeProject, lines: StatusLines, flags: BuildFlags
+) -> tuple[dict[str, tuple[str, str]], dict[str, str]]:
+    """Return the built (image, digest) and the digest of the build inputs, each by service."""
     if not any(service.get("build") for service in project.compose["services"].values()):
-        return {}  # importing the build client would add a tenth to the time of a deploy that changes nothing
-    from cli.stack.images import build_project_images, find_built_images
+        return {}, {}  # importing the build client would add a tenth to the time of a deploy that changes nothing
+    from cli.stack.image_sources import prepare_project_images
 
-    return find_built_images(node, project) if no_build else build_project_images(node, project, lines)
+    return prepare_project_images(node, project, lines, flags)
 
 
 def _removal_scope(project: ComposeProject) -> dict[str, str]:
@@ -219,16 +238,23 @@ def wait_for_stack(
 ) -> DeploymentMonitor:
     """Wait for a deployment's services to converge.
 
-    With `strict`, raise CliError if a service fails. Without `strict`, monitor new tasks only briefly, because their logs are shown
-    next.
+    Raises CliError if an update fails or, with `strict`, if any service does. Without `strict`, new tasks are monitored only
+    briefly, because their logs are shown next.
     """
-    monitor = (
-        DeploymentMonitor(client, plan)
-        if strict
-        else DeploymentMonitor(client, plan, max_monitor_period=SHORT_MONITOR_PERIOD)
-    )
-    monitor.wait_until_converged(lines, timeout=timeout, strict=strict)
+    monitor = DeploymentMonitor(client, plan, max_monitor_period=math.inf if strict else SHORT_MONITOR_PERIOD)
+    with _explaining_failure(client):
+        monitor.wait_until_converged(lines, timeout=timeout, strict=strict)
     return monitor
+
+
+@contextmanager
+def _explaining_failure(client: DaemonClient) -> Iterator[None]:
+    try:
+        yield
+    except DeployFailed as failed:
+        from cli.stack.failure_report import format_failure_report
+
+        raise CliError(format_failure_report(client, failed)) from None
 
 
 @command(
@@ -238,32 +264,27 @@ def wait_for_stack(
 @project_options
 @service_options
 @grammar.option("--json", "as_json", is_flag=True, help="Print the plan as JSON")
+@show_values_option
 @grammar.pass_session
-def plan(session: CliSession, as_json: bool, **given: Any) -> None:
+def plan(session: CliSession, as_json: bool, show_values: bool, **given: Any) -> None:
     """Does not build or change anything. Exits with 2 if there are pending changes."""
     project = load_and_announce_project(session, project_options_from(session, given))
     confirm_project_origin(session.client, project, prompt=False)
-    result = _compute_plan(DeployTargetNode(session.client), project)
-    _print_plan(result, as_json=as_json)
+    result = _compute_plan(DeployTargetNode(session.client), project, BuildFlags())
+    _print_plan(result, as_json=as_json, show_values=show_values)
     if result["Changed"]:
         raise SilentExit(EXIT_CHANGES_PENDING)
 
 
-def _compute_plan(node: DeployTargetNode, project: ComposeProject, *, no_build: bool = False) -> Plan:
-    """Return a dry-run plan. With `no_build`, it uses the most recently built images. Otherwise it assumes that images are unchanged."""
-    from cli.stack.images import deployed_images, find_built_images
+def _compute_plan(node: DeployTargetNode, project: ComposeProject, flags: BuildFlags) -> Plan:
+    from cli.stack.image_sources import plan_without_building
 
-    built = find_built_images(node, project) if no_build else deployed_images(node, project)
-    result = send_deployment(node, project, build_deployment(node, project, built), dry_run=True)
-    if built and not no_build:
-        result["Notes"] = [
-            *(result.get("Notes") or []),
-            f"Images were not built, so this plan does not include image changes for: {', '.join(built)}",
-        ]
-    return result
+    return plan_without_building(node, project, flags)
 
 
-def _print_plan(plan: Plan, *, as_json: bool) -> None:
+def _print_plan(plan: Plan, *, as_json: bool, show_values: bool) -> None:
+    if not show_values:
+        plan = mask_plan_values(plan)
     if as_json:
         print(json.dumps(plan, indent=2, ensure_ascii=False))
         return

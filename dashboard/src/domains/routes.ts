@@ -21,6 +21,7 @@ export interface Route {
   Steps?: Record<string, string>; // suggested fixes for some of the errors
   Settings?: Record<string, SettingValue>;
   Certificate?: { Issuer: string; Since: string; Until: string; Renewal: string | null } | null;
+  Down?: boolean; // one of the errors makes requests fail
   Pending?: boolean; // the first certificate has not been issued yet
 }
 
@@ -32,7 +33,8 @@ export const routeErrors = ({ Troubles, Nodes = {} }: Route): string[] =>
 export function routeHealth(route: Route, running: number): Health {
   const reason = routeErrors(route).join("; ");
   if (!reason) return { tone: "good", label: "healthy", reason };
-  if (!running && !route.Settings?.["Redirect"]) return { tone: "bad", label: "down", reason };
+  const isDown = route.Down ?? (!running && !route.Settings?.["Redirect"]);
+  if (isDown) return { tone: "bad", label: "down", reason };
   if (route.Pending) return { tone: "busy", label: "starting", reason };
   return needsCertificate(route) && !route.Until
     ? { tone: "bad", label: "down", reason }

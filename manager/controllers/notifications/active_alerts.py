@@ -13,12 +13,12 @@ from itertools import islice
 from common.model import Alert, Node, Service, Task
 from common.protocol import wire
 from manager.api.doctor import request_node_report
+from manager.api.verdict import public_hostnames
 from manager.context import Context
 from manager.controllers.notifications.alert_rules import cluster_alerts, node_alerts, service_alerts
-from manager.state.canary import awaits_approval
+from manager.dispatcher.proxy_config import services_with_routes
 from manager.state.health import HEALTHY, assess_health
 from manager.state.lookup import node_name
-from manager.state.runs import last_run_error
 from manager.store.base import ObjectChange, StoreView
 
 MAX_CONCURRENT_NODES = 4
@@ -53,8 +53,11 @@ class AlertTracker:
             del self._dirty_service_ids[id]
             self._service_alerts.pop(id, None)
             service = view.get(Service, id)
-            if service is not None and _needs_attention(view, service):
-                self._service_alerts[id] = [*service_alerts(view, service)]
+            if service is None:
+                continue
+            alerts = [*service_alerts(view, service, self._context.hostname_checker)]
+            if alerts or assess_health(view, service).state != HEALTHY:
+                self._service_alerts[id] = alerts
         self._dirty_service_ids |= dict.fromkeys(self._service_alerts)
 
     def observe(self, change: ObjectChange) -> None:
@@ -63,17 +66,21 @@ class AlertTracker:
     async def poll_nodes(self) -> None:
         nodes, semaphore = [*self._context.store.view().all(Node)], asyncio.Semaphore(MAX_CONCURRENT_NODES)
         self._node_alerts = {node.id: self._node_alerts[node.id] for node in nodes if node.id in self._node_alerts}
-        await asyncio.gather(*(self._poll_node(node, semaphore) for node in nodes if node.status.state != "down"))
+        polls = (self._poll_node(node, semaphore) for node in nodes if node.status.state != "down")
+        await asyncio.gather(self._poll_routes(), *polls)
+
+    async def _poll_routes(self) -> None:
+        """Reevaluate the routed services, because DNS records and proxies can fail without a change to the service."""
+        view = self._context.store.view()
+        services = [*services_with_routes(view)]
+        await self._context.hostname_checker.refresh(view, public_hostnames(services))
+        self._dirty_service_ids |= dict.fromkeys(service.id for service in services)
 
     async def _poll_node(self, node: Node, semaphore: asyncio.Semaphore) -> None:
         async with semaphore:
             report = await request_node_report(self._context, node, wire.NetworkRequest(id="", all_checks=True))
         if isinstance(report, wire.NetworkReport) and report.finished_at:
             self._node_alerts[node.id] = node_alerts(node, report.findings)
-
-
-def _needs_attention(view: StoreView, service: Service) -> bool:
-    return assess_health(view, service).state != HEALTHY or awaits_approval(service) or bool(last_run_error(service))
 
 
 def _affected_service_ids(view: StoreView, change: ObjectChange) -> Iterator[str]:

@@ -27,6 +27,7 @@ from manager.state.lookup import node_name
 from manager.state.runs import last_run_error
 from manager.state.volumes import find_volume_placement, services_pinned_to_volume
 from manager.store.base import StoreView
+from manager.web_dns import HostnameChecker
 
 SERVICES, NODES, QUORUM, CERTIFICATES, DISK, WEB, BACKUPS, UPDATES, ACCOUNTS, LOSSES, REPLICATION = TOPICS = (
     "services",
@@ -83,8 +84,8 @@ def _volume_alerts(view: StoreView, placement: VolumePlacement) -> Iterator[Aler
             yield _alert_from_finding(replace(finding, topic=topic), name, stack)
 
 
-def service_alerts(view: StoreView, service: Service) -> Iterator[Alert]:
-    for finding in service_findings(view, service):
+def service_alerts(view: StoreView, service: Service, hostnames: HostnameChecker | None = None) -> Iterator[Alert]:
+    for finding in service_findings(view, service, hostnames):
         yield _alert_from_finding(finding, service.spec.name, stack_name_of(service))
 
 

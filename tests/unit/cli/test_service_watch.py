@@ -10,7 +10,7 @@ from cli.commands.service.ls import format_replicas
 from cli.service import watch
 from cli.service.health import ServiceHealth, fetch_service_health
 from cli.service.progress import current_tasks, format_task_progress_bars
-from cli.service.watch import ConvergenceWatcher
+from cli.service.watch import wait_for_service
 
 ONE_REPLICA = {"Replicated": {"Replicas": 1}}
 PollResult = tuple[str, dict[str, Any]]
@@ -49,7 +49,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def run_watcher(*results: PollResult, **options: Any) -> None:
-    ConvergenceWatcher(ScriptedClient(*results), "svc", **options).run()  # type: ignore[arg-type]
+    wait_for_service(ScriptedClient(*results), "svc", detach=False, **options)  # type: ignore[arg-type]
 
 
 def test_stability_countdown_restarts_if_service_becomes_unhealthy(capsys: pytest.CaptureFixture[str]) -> None:
@@ -101,7 +101,7 @@ def test_update_awaiting_approval_is_reported(capsys: pytest.CaptureFixture[str]
 def test_scheduled_job_prints_next_run_without_waiting(capsys: pytest.CaptureFixture[str]) -> None:
     health = {"State": "well", "Why": "", "Wanted": 0, "Ready": 0, "Done": 0, "Running": 0}
     job = {"Spec": {"Name": "save"}, "JobStatus": {"NextRun": "2999-01-01T03:00:00Z"}, "Health": health}
-    ConvergenceWatcher(SimpleNamespace(get=lambda path, **_: [job]), "svc").run()  # type: ignore[arg-type]
+    wait_for_service(SimpleNamespace(get=lambda path, **_: [job]), "svc", detach=False)  # type: ignore[arg-type]
     assert capsys.readouterr().out.startswith("next run: in ")
 
 
@@ -123,6 +123,11 @@ def test_paused_failing_or_rolled_back_update_raises() -> None:
     with pytest.raises(CliError, match="service web: why"):
         run_watcher(("changing", {"State": "updating"}), *rollback_results)
     run_watcher(*rollback_results, rollback=True)
+
+
+def test_earlier_rollback_does_not_fail_a_command_that_changed_nothing(capsys: pytest.CaptureFixture[str]) -> None:
+    run_watcher(("well", {"State": "rollback_completed", "Message": "why"}), changed=False)
+    assert capsys.readouterr().out.splitlines()[-1] == "verify: Service svc converged"
 
 
 def test_a_completed_update_ends_the_wait(capsys: pytest.CaptureFixture[str]) -> None:

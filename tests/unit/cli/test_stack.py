@@ -196,13 +196,13 @@ def test_wait_requires_new_tasks_to_stay_up(
     [
         ("changing", "pulling image", 20, ""),
         ("failing", "exec: not found", 0, "service web: exec: not found"),
-        ("troubled", "no suitable node", 10, ""),
+        ("troubled", "no suitable node", 30, "could not start for 30s:\nservice web: no suitable node"),
     ],
 )
 def test_detached_up_returns_once_containers_have_started(
     monkeypatch: pytest.MonkeyPatch, state: str, reason: str, seconds: int, error: str
 ) -> None:
-    """The command waits for a slow image pull, but only briefly for an unschedulable task."""
+    """The command waits for a slow image pull, and fails if a task stays unschedulable."""
     now = [0.0]
     monkeypatch.setattr(monitor.time, "monotonic", lambda: now[0])
     monkeypatch.setattr(monitor.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
@@ -216,7 +216,7 @@ def test_detached_up_returns_once_containers_have_started(
             "Ready": 0,
             "Done": 0,
             "Running": 0,
-            "Started": now[0] >= 20,
+            "Started": state == "changing" and now[0] >= 20,
         }
         return [{"Spec": {"Name": "shop_web"}, "Health": health}]
 

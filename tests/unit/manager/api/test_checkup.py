@@ -131,7 +131,7 @@ async def test_missing_leader_is_an_error() -> None:
         (
             checks.check_services,
             Service(id="s", spec=ServiceSpec(name="web"), update_status=UpdateStatus(state="paused", message="exit 1")),
-            WARNING,
+            ERROR,
             "service web has 0 of 1 tasks running: exit 1",
         ),
         (

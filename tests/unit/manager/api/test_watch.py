@@ -82,6 +82,7 @@ async def test_first_line_is_a_full_snapshot(manager: Api) -> None:
         "version": 1,
         "trial": None,
         "next": 0,
+        "port_problem": "",
         "created": 0,
         "updated": 0,
     }

@@ -41,6 +41,21 @@ async def test_exit_message_quotes_the_relevant_log_lines(code: int, lines: list
     assert await read_exit_message(ContainerState(status="exited", exit_code=code), fake_log(*lines)) == message
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        '{"msg":"exec container process (missing dynamic library?) `/run.sh`: No such file or directory"}\n',
+        "exec /run.sh: no such file or directory\n",
+        "env: can't execute 'sh\r': No such file or directory\n",
+        "/usr/bin/env: 'bash\\r': No such file or directory\n",
+    ],
+)
+async def test_script_with_crlf_line_endings_is_explained(line: str) -> None:
+    message = await read_exit_message(ContainerState(status="exited", exit_code=1), fake_log(line))
+    assert "(CRLF) line endings" in message
+    assert "dos2unix" in message
+
+
 async def test_long_exit_message_keeps_only_its_tail() -> None:
     message = await read_exit_message(ContainerState(status="exited", exit_code=1), fake_log("x" * 10_000 + "end\n"))
     assert len(message) == MAX_SUMMARY_LENGTH

@@ -61,7 +61,8 @@ def test_task_is_starting_until_its_port_accepts_connections() -> None:
     started = StartedTask(0)
     started.check(tcp_socket(9000))
     assert (started.status.state, started.status.healthy) == (TaskState.STARTING, False)
-    assert started.status.message == "waiting for port 80 to accept connections"
+    assert started.status.message.startswith("waiting for port 80 to accept connections: ")
+    assert "the application listens on port 9000" in started.status.message
     started.check(tcp_socket(80, "127.0.0.1"))
     assert "only on localhost" in started.status.message
     started.check(tcp_socket(80))

@@ -101,7 +101,12 @@ def test_desired_ready_prepares_the_container_without_starting_it() -> None:
     [
         (0, False, S.COMPLETE, ""),
         (1, False, S.FAILED, "task: non-zero exit (1)"),
-        (137, True, S.FAILED, "task: non-zero exit (137): out of memory"),
+        (
+            137,
+            True,
+            S.FAILED,
+            "task: non-zero exit (137): out of memory (the node ran out: add memory, or set reservations)",
+        ),
     ],
 )
 def test_the_exit_code_decides_how_a_task_ends(code: int, oom: bool, state: TaskState, error: str) -> None:

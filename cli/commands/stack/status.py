@@ -1,0 +1,60 @@
+"""Implements `shoal status`."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from cli.api.errors import ApiError, SilentExit, StackNotDeployed
+from cli.flags import grammar
+from cli.flags.grammar import command
+from cli.flags.shared import name_argument
+from cli.session import CliSession
+from cli.show.status_report import StatusReport
+from cli.show.style import should_use_color
+from cli.stack.addresses import service_addresses
+from cli.stack.node import DeployTargetNode
+from cli.stack.options import project_options
+from cli.stack.selection import select_stack
+from cli.stack.status import STATUS_PATH
+
+_EXIT_CODES = {"error": 1, "warning": 2}
+
+
+@command(usage="[STACK]", examples=["shoal status", "shoal status --all", "shoal status --json shop | jq .Problems"])
+@project_options
+@grammar.option("-a", "--all", "whole_cluster", is_flag=True, help="Show the whole cluster, even inside a project")
+@grammar.option("--no-trunc", is_flag=True, help="Show everything, even if it does not fit one screen")
+@grammar.option("--json", "as_json", is_flag=True, help="Print the status as JSON")
+@name_argument("STACK", required=False, default=None)
+@grammar.pass_session
+def status(
+    session: CliSession, whole_cluster: bool, no_trunc: bool, as_json: bool, name: str | None, **given: Any
+) -> None:
+    """Shows the services and their addresses, the last deploy, replication lag, backups, and problems with their remedies.
+
+    Without STACK, shows the project in the current directory, or else the whole cluster. Exits with 0 if everything works, 1 if
+    something does not, and 2 if there are only warnings or a service is still starting.
+    """
+    if whole_cluster and (name or given["project"]):
+        raise grammar.UsageError("--all cannot be combined with a stack name")
+    stack = "" if whole_cluster else select_stack(session, name, given)
+    try:
+        report = session.client.get(STATUS_PATH, stack=stack)
+    except ApiError as error:
+        if error.reason.startswith("nothing found in stack"):
+            raise StackNotDeployed(stack) from None
+        raise
+
+    if as_json:
+        print(json.dumps(report, indent=2, ensure_ascii=False))
+    else:
+        node = DeployTargetNode(session.client)
+        addresses = {service["Name"]: _addresses(node, service) for service in report["Services"]}
+        print(*StatusReport(report, addresses, trunc=not no_trunc, color=should_use_color()).lines(), sep="\n")
+    if exit_code := _EXIT_CODES.get(report["Level"]):
+        raise SilentExit(exit_code)
+
+
+def _addresses(node: DeployTargetNode, service: dict[str, Any]) -> list[str]:
+    return [*service_addresses(node, {"URLs": service["URLs"], "Endpoint": {"Ports": service["Ports"]}})]

@@ -1,0 +1,170 @@
+"""Renders the report of `shoal status` so that it fits one screen."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from cli.escape import escape_control_chars
+from cli.show.status_area import truncate_to_width
+from cli.show.style import colorize
+from cli.show.units import ellipsize, format_timestamp_age, humanize_duration
+
+Json = dict[str, Any]
+WIDTH = 80
+HEIGHT = 23  # lines; one more is left for the prompt
+_MAX_NAME_WIDTH = 24
+_MAX_PROBLEM_LINES = 9
+_MAX_TEXT_LINES = 3  # for one problem, without its remedy
+_MAX_VOLUME_ROWS = 4
+_MAX_CROWDED_ROW_LINES = 2  # for one service, if not all addresses fit
+_UNLIMITED = 1 << 30
+_LEVELS = ("error", "warning", "ok")  # most severe first
+_LEVEL_COLORS = {"error": "red", "warning": "yellow", "ok": "green"}
+_LEVEL_SUMMARIES = {"error": "not working", "warning": "needs attention", "ok": "working"}
+_PROBLEM_INDENT = " " * len("warning  ")
+
+
+class StatusReport:
+    """Formats a response of the status endpoint. `addresses` holds the URLs and ports by service name.
+
+    With `trunc`, the least important rows are omitted if the report would be higher than the screen.
+    """
+
+    def __init__(
+        self, status: Json, addresses: Mapping[str, Sequence[str]], *, trunc: bool = True, color: bool = False
+    ) -> None:
+        self._status = status
+        self._addresses = addresses
+        self._trunc = trunc
+        self._color = color
+
+    def lines(self) -> list[str]:
+        heading = self._heading()
+        details = [*self._volume_section(), *self._problem_section()]
+        services = self._service_section(self._limit(HEIGHT - len(heading) - len(details)))
+        lines = [*heading, *services, *details]
+        return [truncate_to_width(line, WIDTH) for line in lines] if self._trunc else lines
+
+    def _limit(self, lines: int) -> int:
+        return lines if self._trunc else _UNLIMITED
+
+    def _paint(self, text: str, level: str) -> str:
+        return colorize(text, _LEVEL_COLORS[level]) if self._color else text
+
+    def _short_name(self, name: str) -> str:
+        stack = self._status["Stack"]
+        name = escape_control_chars(name.removeprefix(f"{stack}_") if stack else name)
+        return ellipsize(name, self._limit(_MAX_NAME_WIDTH))
+
+    def _heading(self) -> list[str]:
+        status = self._status
+        subject = f"Stack {status['Stack']}" if status["Stack"] else "Cluster"
+        title = f"{subject}: {self._paint(_LEVEL_SUMMARIES[status['Level']], status['Level'])}"
+        if cluster := status["Cluster"]:
+            backup = _format_optional_age(cluster["LastBackupAt"])
+            title += f" ({cluster['ReadyNodes']}/{cluster['Nodes']} nodes ready, last cluster backup: {backup})"
+        if not status["Deploys"]:
+            return [title]
+
+        deploy = max(status["Deploys"], key=lambda deploy: str(deploy["At"]))
+        stack = "" if status["Stack"] else f"{deploy['Stack']} "
+        author = f" by {deploy['By']}" if deploy["By"] else ""
+        outcome = f", {deploy['Status']}" if deploy["Status"] else ""
+        age = format_timestamp_age(deploy["At"]).lower()
+        return [
+            title,
+            escape_control_chars(f"Last deploy: {stack}revision {deploy['Revision']}{outcome}, {age}{author}"),
+        ]
+
+    def _service_section(self, height: int) -> list[str]:
+        services = sorted(self._status["Services"], key=lambda service: _LEVELS.index(service["Level"]))
+        if not services:
+            return ["", "No services are deployed. Run `shoal up` in a directory with a compose file."]
+
+        name_width = max(len("SERVICE"), *(len(self._short_name(service["Name"])) for service in services))
+        count_width = max(len("TASKS"), *(len(_format_task_count(service)) for service in services))
+        header = f"{'SERVICE':<{name_width}}  {'TASKS':<{count_width}}  {'STATE':<9}  ADDRESS"
+        indent = " " * header.index("ADDRESS")
+
+        rows = []
+        for service in services:
+            state = self._paint(f"{service['State']:<9}", service["Level"])
+            start = f"{self._short_name(service['Name']):<{name_width}}  {_format_task_count(service):<{count_width}}  {state}  "
+            rows.append(self._address_lines(start, indent, self._addresses.get(service["Name"], ())))
+        if sum(map(len, rows)) > height - 2:
+            rows = [row[:_MAX_CROWDED_ROW_LINES] for row in rows]
+        return ["", header, *_fit_rows(rows, height - 2, "services")]
+
+    def _address_lines(self, start: str, indent: str, addresses: Sequence[str]) -> list[str]:
+        """Return one line per address. An address that is too long for its column gets a whole line, so that it stays usable."""
+        lines = [start.rstrip()]
+        for number, address in enumerate(map(escape_control_chars, addresses)):
+            if len(indent) + len(address) > self._limit(WIDTH):
+                lines.append(f"  {address}")
+            elif number:
+                lines.append(indent + address)
+            else:
+                lines[0] = start + address
+        return lines
+
+    def _volume_section(self) -> list[str]:
+        volumes = self._status["Volumes"]
+        if not volumes:
+            return []
+        cells = [("VOLUME", "NODE", "COPIES", "LAG", "LAST BACKUP"), *map(self._volume_cells, volumes)]
+        widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+        header, *rows = ("  ".join(map(str.ljust, row, widths)).rstrip() for row in cells)
+        return ["", header, *_fit_rows([[row] for row in rows], self._limit(_MAX_VOLUME_ROWS), "volumes")]
+
+    def _volume_cells(self, volume: Json) -> tuple[str, str, str, str, str]:
+        node = ellipsize(escape_control_chars(volume["Node"]), self._limit(14))
+        copies = f"{volume['Replicas']}/{volume['DesiredReplicas']}" if volume["DesiredReplicas"] else "none"
+        has_backups = volume["LastBackupAt"] or volume["BackupTarget"]
+        backup = _format_optional_age(volume["LastBackupAt"]) if has_backups else "not scheduled"
+        return self._short_name(volume["Name"]), node, copies, _format_lag(volume["LagSeconds"]), backup
+
+    def _problem_section(self) -> list[str]:
+        rows = [self._problem_lines(problem) for problem in self._status["Problems"]]
+        return ["", *_fit_rows(rows, self._limit(_MAX_PROBLEM_LINES), "problems")] if rows else []
+
+    def _problem_lines(self, problem: Json) -> list[str]:
+        first, *rest = self._wrap(problem["Text"])
+        if problem["Remedy"]:
+            rest += self._wrap(f"→ {problem['Remedy']}")
+        level = self._paint(problem["Level"].ljust(len(_PROBLEM_INDENT)), problem["Level"])
+        return [level + first, *(_PROBLEM_INDENT + line for line in rest)]
+
+    def _wrap(self, text: str) -> list[str]:
+        width = WIDTH - len(_PROBLEM_INDENT)
+        max_lines = self._limit(_MAX_TEXT_LINES)
+        return textwrap.wrap(
+            escape_control_chars(text), width, max_lines=max_lines, placeholder=" …", break_on_hyphens=False
+        )
+
+
+def _fit_rows(rows: Sequence[Sequence[str]], height: int, noun: str) -> list[str]:
+    """Return the lines of as many whole rows as fit into `height` lines, and a note about the others."""
+    if sum(map(len, rows)) <= height:
+        return [line for row in rows for line in row]
+    lines: list[str] = []
+    shown = 0
+    while len(lines) + len(rows[shown]) < height:
+        lines += rows[shown]
+        shown += 1
+    return [*lines, f"… and {len(rows) - shown} more: add --no-trunc to list all {noun}"]
+
+
+def _format_task_count(service: Json) -> str:
+    return f"{service['Ready']}/{service['Desired']}"
+
+
+def _format_optional_age(timestamp: str | None) -> str:
+    return format_timestamp_age(timestamp).lower() if timestamp else "never"
+
+
+def _format_lag(seconds: float | None) -> str:
+    if seconds is None:
+        return "-"
+    return f"{seconds:.0f} s" if seconds < 120 else humanize_duration(seconds).lower()

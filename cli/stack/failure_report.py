@@ -1,0 +1,112 @@
+"""Explains a failed deploy: the cause, the last log lines, what is serving now, and the next command."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from cli.api.client import DaemonClient
+from cli.api.errors import CliError
+from cli.api.urls import object_path
+from cli.escape import escape_control_chars
+from cli.names.services import has_tty
+from cli.service.health import Service
+from cli.show.units import ellipsize
+from cli.stack.monitor import DeployFailed, ServiceFailure
+from cli.stack.request import stack_api_path
+from cli.terminal.frames import StdioFrameDecoder
+from common.text.update_failure import failed_task_id
+
+LOG_LINES = 10
+MAX_LOG_LINE_LENGTH = 300  # characters
+LOG_READ_TIMEOUT = 5.0  # seconds; the task's node may be unreachable
+MAX_DETAILED_SERVICES = 3
+
+
+def format_failure_report(client: DaemonClient, failed: DeployFailed) -> str:
+    """Return the report. Details that cannot be fetched are omitted, so that they never hide the cause."""
+    lines = [failed.heading] if failed.heading else []
+    for number, failure in enumerate(failed.failures):
+        lines.append(failure.cause)
+        if failure.service is None:
+            continue
+        if number < MAX_DETAILED_SERVICES and not failure.health.dependency_failed:
+            lines += _format_log_lines(client, failure.service)
+        lines.append(f"  Serving now: {_describe_serving(failure)}")
+    lines += _format_next_steps(client, failed)
+    return "\n".join(map(escape_control_chars, lines))
+
+
+def _describe_serving(failure: ServiceFailure) -> str:
+    health = failure.health
+    current = health.ready - health.completed
+    if not current and not health.outdated:
+        return "nothing, the service is down"
+    if _was_rolled_back(failure):
+        return f"the previous version ({current + health.outdated}/{health.desired} tasks)"
+    if not current:
+        return f"the previous version ({health.outdated}/{health.desired} tasks)"
+    if health.outdated:
+        return f"the previous version ({health.outdated}/{health.desired} tasks) and the new one ({current}/{health.desired})"
+    if health.state == "failing":
+        return "the new version, but only between its failures"
+    return f"the new version ({current}/{health.desired} tasks)"
+
+
+def _was_rolled_back(failure: ServiceFailure) -> bool:
+    update = (failure.service or {}).get("UpdateStatus") or {}
+    return bool(update.get("State", "").startswith("rollback"))
+
+
+def _format_log_lines(client: DaemonClient, service: Service) -> list[str]:
+    with suppress(CliError, OSError):
+        if (task_id := _find_failed_task(client, service)) and (lines := _read_log_tail(client, service, task_id)):
+            return ["  Last log lines:", *(f"    {ellipsize(line, MAX_LOG_LINE_LENGTH)}" for line in lines)]
+    return []
+
+
+def _find_failed_task(client: DaemonClient, service: Service) -> str:
+    """Return the ID of the task that failed the update, or else of the newest one with an error that has run, or ""."""
+    update = service.get("UpdateStatus") or {}
+    if task_id := failed_task_id(update.get("Message", "")):
+        return task_id
+    tasks = client.get("/tasks", filters={"service": [service["ID"]], "_up-to-date": ["true"]})
+    started = (task for task in tasks if task["Status"]["State"] in ("starting", "running", "failed"))
+    failed = [task for task in started if task["Status"].get("Err")]
+    return str(max(failed, key=lambda task: task["CreatedAt"])["ID"]) if failed else ""
+
+
+def _read_log_tail(client: DaemonClient, service: Service, task_id: str) -> list[str]:
+    query = {"stdout": True, "stderr": True, "tail": LOG_LINES}
+    with client.stream("GET", object_path("tasks", task_id, "logs"), query=query) as response:
+        response.connection.sock.settimeout(LOG_READ_TIMEOUT)
+        output = b"".join(response.chunks())
+    if not has_tty(service):
+        output = b"".join(payload for _, payload in StdioFrameDecoder().feed(output))
+    return output.decode(errors="replace").expandtabs().splitlines()[-LOG_LINES:]
+
+
+def _format_next_steps(client: DaemonClient, failed: DeployFailed) -> Iterator[str]:
+    deployed = [failure for failure in failed.failures if failure.service is not None]
+    if not deployed:
+        return
+    first = deployed[0]
+    if "no suitable node" in first.reason:
+        yield "Next: lower the service's reservations, relax its constraints or add a node, then run `shoal up` again."
+    elif failed.heading:
+        yield f"Next: the deploy continues in the background; follow it with `shoal status {failed.stack}`."
+    else:
+        name = (first.service or {})["Spec"]["Name"]
+        yield f"Next: fix the cause, then run `shoal up` again. For all logs, run `shoal service logs {name}`."
+
+    is_restored = all(map(_was_rolled_back, deployed)) and not failed.updated
+    if not is_restored and _has_good_revision(client, failed.stack):
+        yield f"To return the whole stack to its last good revision, run `shoal rollback {failed.stack}`."
+
+
+def _has_good_revision(client: DaemonClient, stack: str) -> bool:
+    """Return whether the newest revision is not the only one that may have worked. Earlier releases recorded no status."""
+    with suppress(CliError):
+        *earlier, _ = client.get(stack_api_path(stack), projects=0)["Revisions"] or [None]
+        return any(revision.get("Status", "") in ("succeeded", "") for revision in earlier)
+    return False

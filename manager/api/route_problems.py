@@ -1,0 +1,153 @@
+"""Finds the problems of one web route: its backend, its proxy configuration and its certificate."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import replace
+
+from common.auth import caller
+from common.model import Node, Service, Task, TaskState, WebCertificate, WebRoute
+from common.model.feature_gates import ROUTE_OPTIONS
+from common.protocol.checkup import ERROR, WARNING
+from common.web.idn import display_hostname
+from common.web.route_support import has_gated_access_control
+from common.web.service_routes import acme_hostnames, closed_traefik_paths
+from manager.api.web_details import PORT_CONFLICT_HINT
+from manager.state.health import ServiceHealth
+from manager.state.lookup import node_name, redact_if_hidden, summarize_names
+from manager.state.problems import (
+    CERTIFICATE,
+    PORT,
+    PROXY,
+    ROUTE,
+    TASKS,
+    ServiceProblem,
+    explain_closed_ports,
+    exposed_port,
+    find_closed_ports,
+)
+from manager.state.scale import wakes_on_request
+from manager.state.slots import desired_replicas, should_task_run
+from manager.state.web_certificates import find_serving_certificate, is_from_previous_ca
+from manager.store.base import StoreView
+from manager.validation.web import describe_unreachable_forward_auth
+
+_CERTIFICATE_PENDING = "certificate issuance is pending"
+
+
+def find_backend_problem(
+    view: StoreView, service: Service, route: WebRoute, health: ServiceHealth
+) -> ServiceProblem | None:
+    """Return why the route's requests reach no application, or None."""
+    if route.maintenance and route.host_path in closed_traefik_paths(service.spec):
+        text = "closed because its Traefik labels are not supported: fix them, or define the route in x-shoal.web"
+        return ServiceProblem(ROUTE, ERROR, text)
+
+    is_asleep = wakes_on_request(service.spec) and not service.stopped and not desired_replicas(service.spec.mode)
+    if route.redirect or is_asleep:
+        return None
+    if not any(map(_is_serving, view.find(Task, "service", service.id))):
+        text = f"no task is ready: {health.reason}" if health.reason else "no tasks are running"
+        return ServiceProblem(TASKS, ERROR, text)
+
+    port = route.port or exposed_port(view, service)
+    if not port:
+        text = f"the image does not expose exactly one TCP port: specify one, such as {route.host}:8000{route.path}"
+        return ServiceProblem(ROUTE, ERROR, text)
+    report = find_closed_ports(view, service)
+    if port in report.ports and not route.maintenance:
+        cause, remedy = explain_closed_ports({port}, report)
+        return ServiceProblem(PORT, ERROR, f"the service {cause}", remedy)
+    return None
+
+
+def _is_serving(task: Task) -> bool:
+    return task.status.state is TaskState.RUNNING and task.status.healthy and should_task_run(task)
+
+
+def find_config_problems(view: StoreView, service: Service, route: WebRoute) -> Iterator[ServiceProblem]:
+    """Yield the route's settings that the proxies cannot apply."""
+    if error := describe_unreachable_forward_auth(view, route):
+        yield ServiceProblem(ROUTE, ERROR, error)
+    if has_gated_access_control(route) and (outdated := _nodes_without_route_options(view)):
+        text = f"the route is disabled on {summarize_names(outdated)}, whose release cannot enforce its access control: upgrade Shoal there"
+        yield ServiceProblem(ROUTE, WARNING, text)
+
+    proxy_errors = _proxy_errors(view, route)
+    if proxy_errors and caller.current_caller().role == caller.VIEW:  # HAProxy quotes the settings that it rejects
+        proxy_errors = ["the proxy rejected a setting of this route: the view role cannot see the details"]
+    for error in proxy_errors:
+        yield ServiceProblem(ROUTE, WARNING, error)
+
+    for other in view.find(Service, "web", route.host_path):
+        if other.id != service.id and not route.weight:  # label routes were enabled after both services existed
+            owner = redact_if_hidden(view, other, f"service {other.spec.name}")
+            yield ServiceProblem(ROUTE, WARNING, f"{owner} also uses this route")
+
+
+def proxy_errors_by_node(view: StoreView) -> dict[str, str]:
+    """Return why nodes serve no routes at all, by node name."""
+    live = (node for node in view.all(Node) if node.status.state != "down")
+    return {node_name(node): node.description.proxy_error for node in live if node.description.proxy_error}
+
+
+def find_proxy_problems(view: StoreView) -> list[ServiceProblem]:
+    errors = proxy_errors_by_node(view)
+    live_nodes = view.count(Node) - view.size(Node, "state", "down")
+    level = WARNING if len(errors) < live_nodes else ERROR
+    return [ServiceProblem(PROXY, level, f"node {name}: {error}", PORT_CONFLICT_HINT) for name, error in errors.items()]
+
+
+def find_acme_certificates(view: StoreView, route: WebRoute) -> dict[str, WebCertificate | None]:
+    return {host: find_serving_certificate(view, host) for host in acme_hostnames([route])}
+
+
+def find_acme_problems(view: StoreView, route: WebRoute) -> Iterator[ServiceProblem]:
+    certificates = find_acme_certificates(view, route)
+    own = certificates.get(route.host)
+    has_failed = own is not None and own.not_after <= view.now and bool(own.error or own.chain)
+    for error in _acme_errors(view, route, certificates):
+        if error.endswith(_CERTIFICATE_PENDING):
+            remedy = "wait, and check again with `shoal status`"
+        else:
+            remedy = f"fix the cause, then retry with `shoal web renew {route.host}`"
+        yield ServiceProblem(CERTIFICATE, ERROR if has_failed else WARNING, error, remedy)
+
+
+def _nodes_without_route_options(view: StoreView) -> list[str]:
+    nodes = (node for node in view.all(Node) if node.status.state == "ready")
+    return [node_name(node) for node in nodes if ROUTE_OPTIONS not in node.description.features]
+
+
+def _proxy_errors(view: StoreView, route: WebRoute) -> list[str]:
+    nodes, key = [*view.all(Node)], route.host_path
+    refusals = {node.description.raw_config_errors.get(key) for node in nodes if route.haproxy_config}
+    errors = {node.description.route_errors.get(key) for node in nodes if node.status.state != "down"}
+    return [
+        *(f"haproxy_config was rejected: {text}" for text in sorted(filter(None, refusals))),
+        *sorted(filter(None, errors)),
+    ]
+
+
+def _acme_errors(view: StoreView, route: WebRoute, certificates: Mapping[str, WebCertificate | None]) -> Iterator[str]:
+    """Yield the certificate error of the route's host, then any different errors of its `redirect_from` hostnames."""
+    if host_error := _acme_error(view, certificates[route.host]) if certificates else "":
+        yield host_error
+    for host, certificate in certificates.items():
+        if (error := _acme_error(view, certificate)) not in ("", host_error):
+            yield f"{display_hostname(host)}: {error}"
+    if not certificates:  # ACME is used only if the route's own host is public
+        for host in acme_hostnames(replace(route, host=name, redirect_from=[]) for name in route.redirect_from):
+            yield f"{display_hostname(host)} gets no certificate because it redirects to a private hostname: give it its own route"
+
+
+def _acme_error(view: StoreView, certificate: WebCertificate | None) -> str:
+    if certificate is None or not certificate.chain:
+        return (certificate.error if certificate else "") or _CERTIFICATE_PENDING
+    renewal = f"renewal failed: {certificate.error}" if certificate.error else "renewal is pending"
+    if certificate.not_after <= view.now:
+        return f"the certificate has expired, and {renewal}"
+    if is_from_previous_ca(view, certificate):
+        return f"the certificate is from the previous CA, and {renewal}"
+    return certificate.error and f"certificate {renewal}"

@@ -1,0 +1,123 @@
+"""Decides whether a service works for its users: its tasks, ports, routes, DNS records and certificates.
+
+`shoal up`, `stack deploy`, `status`, `web ls`, `doctor`, notifications and the dashboard all report these problems.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property
+from typing import NamedTuple
+
+from common.model import Secret, Service, WebRoute
+from common.protocol.checkup import ERROR, WARNING
+from common.web.idn import display_hostname
+from common.web.service_routes import explicit_web_routes, is_private_hostname, route_hostnames, terminates_tls
+from manager.api import route_problems
+from manager.api.web_details import CustomCertificateStatus, custom_certificate_ids, inspect_custom_certificate
+from manager.dispatcher.proxy_config import services_with_routes
+from manager.state.health import HEALTHY, ServiceHealth, assess_health
+from manager.state.problems import (
+    CERTIFICATE,
+    DNS,
+    PORT,
+    ROUTE,
+    TASKS,
+    ServiceProblem,
+    find_port_problem,
+    find_task_problem,
+)
+from manager.store.base import StoreView
+from manager.validation.ignored_settings import unenforced_access_controls
+from manager.web_dns import HostnameChecker
+
+
+class ServiceVerdict(NamedTuple):
+    """Holds the health of a service's tasks and all of its problems, errors first."""
+
+    health: ServiceHealth
+    problems: list[ServiceProblem]
+
+
+class ServiceAssessor:
+    """Assesses the services of one view, without I/O.
+
+    DNS problems are those that `hostnames` has already found. Without `unseal`, certificates from secrets are not inspected.
+    """
+
+    def __init__(
+        self,
+        view: StoreView,
+        hostnames: HostnameChecker | None = None,
+        unseal: Callable[[Secret], Secret] | None = None,
+    ) -> None:
+        self._view = view
+        self._hostnames = hostnames
+        self._unseal = unseal
+
+    def assess(self, service: Service) -> ServiceVerdict:
+        """Return the verdict. The automatic `.localhost` route is not part of it, because the service may not speak HTTP."""
+        health = assess_health(self._view, service)
+        problems = [*filter(None, (find_task_problem(service, health), find_port_problem(self._view, service)))]
+        if not service.stopped:
+            for route in explicit_web_routes(service.spec):
+                problems += self._additional_route_problems(service, route, health)
+        problems.sort(key=lambda problem: problem.level != ERROR)
+        return ServiceVerdict(health, problems)
+
+    def _additional_route_problems(
+        self, service: Service, route: WebRoute, health: ServiceHealth
+    ) -> Iterator[ServiceProblem]:
+        """Yield the route's problems with its address, except for those that only repeat the state of the tasks."""
+        address = f"{display_hostname(route.host)}{route.path}"
+        have_tasks_exited = health.state == HEALTHY and health.done > 0
+        for problem in self.route_problems(service, route, health):
+            if problem.check == TASKS and have_tasks_exited and not route.maintenance:
+                remedy = f"check `shoal service logs {service.spec.name}`: a server must keep running in the foreground"
+                yield ServiceProblem(ROUTE, ERROR, f"{address}: the service's tasks have exited", remedy)
+            elif problem.check == DNS:
+                yield problem
+            elif problem.check not in (TASKS, PORT):
+                yield problem._replace(text=f"{address}: {problem.text}")
+
+    def route_problems(self, service: Service, route: WebRoute, health: ServiceHealth) -> Iterator[ServiceProblem]:
+        """Yield the problems of one route, ending with those of single nodes."""
+        view = self._view
+        if problem := route_problems.find_backend_problem(view, service, route, health):
+            yield problem
+        yield from route_problems.find_config_problems(view, service, route)
+        yield from route_problems.find_acme_problems(view, route)
+
+        for finding in self.custom_certificate(route).findings:
+            yield ServiceProblem(CERTIFICATE, finding.level, f"{finding.text}: {finding.next}")
+        for setting in unenforced_access_controls(view, service.spec):
+            if setting.host_path in ("", route.host_path):
+                yield ServiceProblem(ROUTE, WARNING, setting.reason)
+        if self._hostnames is not None:
+            for text, remedy in self._hostnames.problems_for(route).items():
+                yield ServiceProblem(
+                    DNS, WARNING, text, remedy
+                )  # clients may resolve the name differently than managers
+        yield from self._proxy_problems
+
+    def custom_certificate(self, route: WebRoute) -> CustomCertificateStatus:
+        """Inspect the certificate from a secret that nodes present for the route, if there is one."""
+        if self._unseal is None or not terminates_tls(route):
+            return CustomCertificateStatus(None, [])
+        secret_id = route.certificate or self._custom_certificate_ids.get(route.host, "")
+        return inspect_custom_certificate(self._view, route, secret_id, self._unseal)
+
+    @cached_property
+    def _custom_certificate_ids(self) -> dict[str, str]:
+        services = sorted(services_with_routes(self._view), key=lambda service: service.spec.name)
+        return custom_certificate_ids(route for service in services for route in explicit_web_routes(service.spec))
+
+    @cached_property
+    def _proxy_problems(self) -> list[ServiceProblem]:
+        return route_problems.find_proxy_problems(self._view)
+
+
+def public_hostnames(services: Iterable[Service]) -> set[str]:
+    """Return the hostnames of the services' routes that need DNS records."""
+    routes = (route for service in services for route in explicit_web_routes(service.spec))
+    return {host for host in route_hostnames(routes) if not is_private_hostname(host)}

@@ -1,0 +1,99 @@
+"""Turns a service's health and its tasks' port reports into problems, each with a severity and a remedy.
+
+manager/api/verdict.py adds the problems of routes, DNS records and certificates.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import NamedTuple
+
+from common.model import Service, Task
+from common.model.task import ClosedPorts
+from common.protocol.checkup import ERROR, WARNING
+from common.text.listening_ports import format_ports
+from common.web.service_routes import explicit_web_routes
+from manager.state.canary import awaits_approval, is_update_paused
+from manager.state.health import CONVERGING, FAILING, HEALTHY, ServiceHealth
+from manager.state.runs import last_run_error
+from manager.state.task_counts import tasks_in_phase
+from manager.store.base import StoreView
+
+TASKS, UPDATE, PORT, ROUTE, PROXY, DNS, CERTIFICATE = "tasks", "update", "port", "route", "proxy", "dns", "certificate"
+_MAX_SAMPLED_TASKS = 10  # tasks of one version listen on the same ports, so a sample suffices
+
+
+class ServiceProblem(NamedTuple):
+    """Describes one problem. `level` is ERROR if something does not work for the service's users, and otherwise WARNING."""
+
+    check: str
+    level: str
+    text: str
+    remedy: str = ""
+
+
+def find_task_problem(service: Service, health: ServiceHealth) -> ServiceProblem | None:
+    name = service.spec.name
+    if health.state not in (HEALTHY, CONVERGING):
+        level = ERROR if health.state == FAILING or not health.serving else WARNING
+        text = f"service {name} has {health.running} of {health.desired} tasks running: {health.reason}"
+        return ServiceProblem(TASKS, level, text, _suggest_task_remedy(service, health))
+    if awaits_approval(service):
+        remedy = f"run `shoal service approve {name}` or `shoal service rollback {name}`"
+        return ServiceProblem(UPDATE, WARNING, f"an update of service {name} is awaiting approval", remedy)
+    if service.spec.schedule and (error := last_run_error(service)):
+        return ServiceProblem(TASKS, WARNING, f"job {name}: {error}", f"`shoal service history {name}`")
+    return None
+
+
+def _suggest_task_remedy(service: Service, health: ServiceHealth) -> str:
+    name = service.spec.name
+    if health.dependency_failed:
+        return "fix the dependency, then deploy again"
+    if "no suitable node" in health.reason:
+        return "compare the service's reservations, constraints and volumes with `shoal node ls`, or add a node"
+    if is_update_paused(service):
+        return f"check `shoal service logs {name}`, then deploy a fix or run `shoal service rollback {name}`"
+    return f"check `shoal service ps {name}` and `shoal service logs {name}`"
+
+
+def find_closed_ports(view: StoreView, service: Service) -> ClosedPorts:
+    """Return the ports that are closed in all healthy tasks of the current version."""
+    tasks = islice(tasks_in_phase(view, service, "running"), _MAX_SAMPLED_TASKS)
+    reports = [task.status.closed_ports or ClosedPorts() for task in tasks]
+    return min(reports, key=lambda report: len(report.ports), default=ClosedPorts())
+
+
+def find_port_problem(view: StoreView, service: Service) -> ServiceProblem | None:
+    """Report published and routed ports on which the tasks do not listen. Unused extra published ports are only a warning."""
+    report = find_closed_ports(view, service)
+    if not report.ports:
+        return None
+
+    endpoint = service.spec.endpoint_spec
+    published = {port.target_port for port in (endpoint.ports if endpoint else ()) if port.protocol == "tcp"}
+    routes = (route for route in explicit_web_routes(service.spec) if not (route.redirect or route.maintenance))
+    routed = {route.port or exposed_port(view, service) for route in routes}
+    closed = (published | routed).intersection(report.ports)
+    if not closed:
+        return None
+
+    level = ERROR if closed & routed or closed == published | routed else WARNING
+    cause, remedy = explain_closed_ports(closed, report)
+    return ServiceProblem(PORT, level, f"service {service.spec.name} {cause}", remedy)
+
+
+def explain_closed_ports(closed: set[int], report: ClosedPorts) -> tuple[str, str]:
+    """Return the cause, which needs a subject before it, and the remedy."""
+    if loopback := closed.intersection(report.loopback):
+        return f"listens on {format_ports(loopback)} only on localhost", "make the application listen on 0.0.0.0"
+    cause = f"does not listen on {format_ports(closed)}"
+    if report.listening:
+        remedy = "in `ports` and in routes, use a container port that the application listens on"
+        return f"{cause}, only on {format_ports(report.listening)}", remedy
+    return f"{cause} or any other port", "wait if the application is still starting; otherwise check its logs"
+
+
+def exposed_port(view: StoreView, service: Service) -> int:
+    """Return the port that the image exposes, as reported by the service's tasks, or 0."""
+    return max((task.status.web_port for task in view.find(Task, "service", service.id)), default=0)

@@ -1,0 +1,92 @@
+"""Tests the output and exit codes of `shoal status`, and how it and `shoal rollback` select a stack."""
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cli.main import run_command_line
+from cli.show.status_report import StatusReport
+from cli.stack.status import STATUS_PATH
+from tests.unit.cli.fake import fake_daemon, json_response
+
+AT = "2020-01-01T00:00:00Z"
+
+
+def service(name: str, level: str = "ok") -> dict[str, Any]:
+    state = "running" if level == "ok" else "failing"
+    return {"Name": name, "Level": level, "State": state, "Ready": 1, "Desired": 1, "URLs": [], "Ports": []}
+
+
+def volume(name: str) -> dict[str, Any]:
+    replication = {"Node": "node" * 9, "Replicas": 1, "DesiredReplicas": 2, "LagSeconds": 4.2}
+    return {"Name": name, **replication, "BackupTarget": "s3", "LastBackupAt": None}
+
+
+def report(level: str = "ok", **parts: Any) -> dict[str, Any]:
+    deploy = {"Stack": "shop", "Revision": 3, "At": AT, "By": "me@laptop", "Status": "succeeded"}
+    lists = {"Services": [service("shop_web")], "Deploys": [deploy], "Volumes": [], "Problems": []}
+    return {"Stack": "shop", "Level": level, "Cluster": None, **lists, **parts}
+
+
+def test_large_report_fits_one_screen_and_shows_failures_first() -> None:
+    services = [*(service(f"shop_{'long' * 12}{number}") for number in range(50)), service("shop_zulu", "error")]
+    problem = {"Level": "error", "Text": "\033[2J" + "crash " * 200, "Remedy": "check the logs"}
+    status = report("error", Services=services, Volumes=[volume("v" * 70)] * 9, Problems=[problem] * 9)
+    addresses = {each["Name"]: [f"https://{'a' * 60}.example.com", "http://localhost:8080"] for each in services}
+
+    lines = StatusReport(status, addresses).lines()
+    assert len(lines) <= 23
+    assert max(map(len, lines)) <= 80
+    assert lines[4].startswith("zulu ")
+    assert "\033" not in "".join(lines)
+    assert {"         → check the logs", "… and 7 more: add --no-trunc to list all problems"} <= {*lines}
+    assert sum("check the logs" in line for line in StatusReport(status, addresses, trunc=False).lines()) == 9
+
+
+def test_report_shows_addresses_lag_and_backup() -> None:
+    status = report(Volumes=[volume("shop_data") | {"Node": "db1"}])
+    title, deploy, *rest = StatusReport(status, {"shop_web": ["https://shop.example.com", "db1:22"]}).lines()
+    assert title == "Stack shop: working"
+    assert deploy.startswith("Last deploy: revision 3, succeeded, ")
+    assert rest == [
+        "",
+        "SERVICE  TASKS  STATE      ADDRESS",
+        "web      1/1    running    https://shop.example.com",
+        "                           db1:22",
+        "",
+        "VOLUME  NODE  COPIES  LAG  LAST BACKUP",
+        "data    db1   1/2     4 s  never",
+    ]
+
+
+@pytest.mark.parametrize(("level", "code"), [("ok", 0), ("error", 1), ("warning", 2)])
+def test_exit_code_follows_the_verdict(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], level: str, code: int
+) -> None:
+    with fake_daemon(tmp_path, {f"GET {STATUS_PATH}": json_response(report(level))}) as daemon:
+        assert run_command_line(["-H", daemon.url, "status", "--json", "shop"]) == code
+    assert json.loads(capsys.readouterr().out) == report(level)
+
+
+def test_commands_default_to_the_current_project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    rollback = "POST /shoal/v1/cluster/stacks/shop/rollback"
+    responses = {f"GET {STATUS_PATH}": json_response(report()), rollback: json_response({"Name": "shop", "Steps": []})}
+    with fake_daemon(tmp_path, responses) as daemon:
+
+        def run(*args: str) -> str:
+            daemon.requests.clear()
+            code = run_command_line(["-H", daemon.url, *args])
+            assert bool(code) is not bool(daemon.lines)
+            return "".join(daemon.lines)
+
+        assert "shop" not in run("status")
+        assert run("rollback", "-d") == ""
+        (tmp_path / "compose.yaml").write_text("name: shop\nservices: {web: {image: x}}")
+        assert run("status").endswith("stack=shop")
+        assert run("status", "-p", "blog").endswith("stack=blog")
+        assert "shop" not in run("status", "--all")
+        assert run("rollback", "-d").startswith(rollback)
+        assert run("rollback", "") == run("rollback", "-p", "blog", "shop") == ""

@@ -1,0 +1,189 @@
+"""Tests that the status endpoint, the route list, the doctor and notifications report one verdict."""
+
+import socket
+from datetime import datetime, timedelta
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from common.auth.caller import Caller
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.model import (
+    SECOND,
+    Node,
+    Service,
+    Task,
+    TaskState,
+    TaskStatus,
+    VolumePlacement,
+    VolumeState,
+    WebCertificate,
+    WebCertificateSpec,
+)
+from common.model.task import UNHEALTHY_ERROR, ClosedPorts
+from common.model.volume_placement import BackupSchedule, VolumePlacementSpec
+from manager.api import web
+from manager.api.cluster_checks import service_findings
+from manager.api.status import PATH
+from manager.api.summaries import summarize_service
+from manager.controllers.notifications.alert_rules import service_alerts
+from manager.store.base import PutObject
+from manager.web_dns import HostnameChecker
+from tests.unit.manager.api.api import NODE, Api
+from tests.unit.manager.api.test_stack_isolation import forwarded_headers
+from tests.unit.manager.api.test_stacks import PATH as STACKS
+from tests.unit.manager.api.test_stacks import deploy_request, project
+
+ROUTE = {"x-shoal": {"web": "shop.internal:80"}}
+
+
+async def deploy(manager: Api, stack: str = "shop", **service: Any) -> None:
+    await manager.post(f"{STACKS}/{stack}", deploy_request(project(web=service)))
+    await manager.settle()
+    await report_tasks(manager)
+
+
+async def report_tasks(manager: Api, **fields: Any) -> None:
+    for task in manager.store.view().all(Task):
+        status = replace(TaskStatus(state=TaskState.RUNNING, timestamp=task.created_at), **fields)
+        await manager.store.commit([PutObject(replace(task, node_id=NODE, status=status))])
+
+
+def only_service(manager: Api) -> Service:
+    (service,) = manager.store.view().all(Service)
+    return service
+
+
+async def assert_verdict(manager: Api, level: str, text: str) -> None:
+    """Check that the status, the doctor and notifications all report this problem first."""
+    status = await manager.get(PATH, stack="shop")
+    problem = status["Problems"][0]
+    assert (status["Level"], problem["Level"]) == (level, level)
+    assert text in problem["Text"]
+    assert problem["Remedy"]
+
+    view, service = manager.store.view(), only_service(manager)
+    for reported in (next(service_findings(view, service)), next(service_alerts(view, service))):
+        assert (reported.level, reported.text, reported.next) == (level, problem["Text"], problem["Remedy"])
+
+
+async def test_working_stack_has_no_problems(manager: Api) -> None:
+    await deploy(manager, **ROUTE)
+    status = await manager.get(PATH, stack="shop")
+    (service,), (last,) = status["Services"], status["Deploys"]
+    assert (status["Level"], status["Problems"]) == ("ok", [])
+    assert (service["State"], service["Ready"], service["URLs"]) == ("running", 1, ["https://shop.internal"])
+    assert (last["Revision"], last["Status"]) == (1, "succeeded")
+    assert datetime.fromisoformat(last["At"]) <= manager.store.view().now
+    assert (await manager.get(web.PATH))[0]["Troubles"] == []
+    assert (await manager.expect_error("GET", PATH, stack="blog"))[0] == 404
+
+
+async def test_service_that_has_not_started_is_not_reported_as_working(manager: Api) -> None:
+    await deploy(manager)
+    await report_tasks(manager, state=TaskState.PREPARING)
+    status = await manager.get(PATH, stack="shop")
+    assert (status["Level"], status["Services"][0]["State"]) == ("warning", "starting")
+
+
+async def test_route_of_an_unhealthy_task_is_down(manager: Api) -> None:
+    await deploy(manager, **ROUTE)
+    await report_tasks(manager, healthy=False, err=f"{UNHEALTHY_ERROR}: refused")
+    await assert_verdict(manager, "error", "refused")
+    (route,) = await manager.get(web.PATH)
+    assert (route["Down"], route["Troubles"]) == (True, [f"no task is ready: {UNHEALTHY_ERROR}: refused"])
+
+
+@pytest.mark.parametrize(
+    ("service", "closed", "level", "text"),
+    [
+        ({"ports": ["8080:81"]}, ClosedPorts(ports=[81], listening=[80]), "error", "port 81, only on port 80"),
+        ({"ports": ["8080:80"]}, ClosedPorts(ports=[80], loopback=[80]), "error", "port 80 only on localhost"),
+        ({"ports": ["8080:80", "8443:443"]}, ClosedPorts(ports=[443], listening=[80]), "warning", "port 443"),
+        (ROUTE, ClosedPorts(ports=[80]), "error", "port 80 or any other port"),
+    ],
+)
+async def test_closed_port_is_reported(
+    manager: Api, service: dict[str, Any], closed: ClosedPorts, level: str, text: str
+) -> None:
+    await deploy(manager, **service)
+    await report_tasks(manager, closed_ports=closed)
+    await assert_verdict(manager, level, text)
+    assert text in summarize_service(manager.store.view(), only_service(manager)).port_problem
+    assert all(route["Down"] and text in route["Troubles"][0] for route in await manager.get(web.PATH))
+    assert "ClosedPorts" not in (await manager.get("/tasks"))[0]["Status"]
+
+
+async def test_dns_and_certificate_problems_are_reported(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    lookups = []
+
+    def fail_lookup(host: str, *_: object, **__: object) -> None:
+        lookups.append(host)
+        raise socket.gaierror(socket.EAI_NONAME, "unknown")
+
+    await deploy(manager, **{"x-shoal": {"web": "shop.example.com:80"}})
+    monkeypatch.setattr(socket, "getaddrinfo", fail_lookup)
+    monkeypatch.setattr(HostnameChecker, "_max_age", lambda *_: float("inf"))
+    problems = (await manager.get(PATH, stack="shop"))["Problems"]
+    assert [(problem["Level"], problem["Text"]) for problem in problems] == [
+        ("warning", "shop.example.com: certificate issuance is pending"),
+        ("warning", "shop.example.com: no DNS record found"),
+    ]
+
+    spec = WebCertificateSpec(name="shop.example.com", names=["shop.example.com"])
+    await manager.store.commit([PutObject(WebCertificate(id="c", spec=spec, error="validation failed"))])
+    status = await manager.get(PATH, stack="shop")
+    assert (status["Level"], status["Problems"][0]["Text"]) == ("error", "shop.example.com: validation failed")
+    assert lookups == ["shop.example.com"], "a recent result is reused"
+
+
+@pytest.mark.parametrize(("labels", "state"), [({COMPOSE_MODE_LABEL: "true"}, "failing"), ({}, "troubled")])
+async def test_reservation_larger_than_every_node_fails_a_compose_service(
+    manager: Api, labels: dict[str, str], state: str
+) -> None:
+    template = {"ContainerSpec": {"Image": "busybox"}, "Resources": {"Reservations": {"MemoryBytes": 1 << 40}}}
+    spec = {"Name": "shop_web", "Labels": {STACK_LABEL: "shop", **labels}, "TaskTemplate": template}
+    await manager.post("/services/create", spec)
+    await manager.settle()
+    await assert_verdict(manager, "error", "lower the reservation or add a larger node")
+    assert (await manager.get("/services", status="1"))[0]["Health"]["State"] == state
+
+
+async def test_volume_shows_lag_and_overdue_backup(manager: Api) -> None:
+    mount = {"Type": "volume", "Source": "shop_data", "Target": "/data"}
+    template = {"ContainerSpec": {"Image": "busybox", "Mounts": [mount]}}
+    await manager.post(
+        "/services/create", {"Name": "shop_db", "Labels": {STACK_LABEL: "shop"}, "TaskTemplate": template}
+    )
+    now = manager.store.view().now
+    states = {
+        NODE: VolumeState(epoch=1, backed_up_at=now - timedelta(hours=3)),
+        "other": VolumeState(epoch=1, taken_at=now - timedelta(seconds=7)),
+    }
+    spec = VolumePlacementSpec(name="shop_data", copies=1, backup=BackupSchedule(to="s3", every=3600 * SECOND))
+    placement = VolumePlacement(id="v", spec=spec, primary=NODE, replicas=["other"], states=states)
+    await manager.store.commit([PutObject(placement)])
+
+    status = await manager.get(PATH, stack="shop")
+    (volume,) = status["Volumes"]
+    assert volume["LagSeconds"] >= 7
+    assert (volume["Replicas"], datetime.fromisoformat(volume["LastBackupAt"])) == (1, now - timedelta(hours=3))
+    assert "backups" in [problem["Check"] for problem in status["Problems"]]
+
+
+async def test_deploy_role_sees_only_its_stack_and_view_role_sees_the_cluster(manager: Api) -> None:
+    await deploy(manager, "shop")
+    await deploy(manager, "blog")
+    (node,) = manager.store.view().all(Node)
+    await manager.store.commit([PutObject(replace(node, status=replace(node.status, state="down")))])
+
+    alice = forwarded_headers(Caller("alice", "deploy", ("shop",)))
+    _, own = await manager.call("GET", PATH, headers=alice)
+    assert [service["Name"] for service in own["Services"]] == ["shop_web"]
+    assert "blog" not in str(own)
+    assert (await manager.expect_error("GET", PATH, headers=alice, stack="blog"))[0] == 404
+
+    _, whole = await manager.call("GET", PATH, headers=forwarded_headers(Caller("vera", "view", ())))
+    assert (len(whole["Services"]), whole["Cluster"]["ReadyNodes"], whole["Level"]) == (2, 0, "error")
+    assert "nodes" in [problem["Check"] for problem in whole["Problems"]]
