@@ -126,6 +126,7 @@ def _parse_leading_options(declared: CliCommand, args: list[str]) -> tuple[dict[
 
 
 def _report_error(message: str, code: int) -> int:
+    message = message.replace("may require 'docker login'", "may require 'shoal login'")  # the API uses Docker's words
     if "@" in message:
         from common.masking import mask_credentials  # imported lazily to keep startup fast
 

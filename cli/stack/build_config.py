@@ -5,14 +5,23 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, NamedTuple
 
+from cli.api.errors import CliError
+from cli.build.dockerfile_scan import DockerfileReferences, scan_dockerfile
 from cli.build.request import BuildSources
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject
-from cli.stack.shared_images import find_image_building_services
+from cli.stack.shared_images import (
+    built_image_name,
+    find_builders_by_image,
+    find_required_builders,
+    normalize_image_name,
+)
 from common.compose.build_contexts import SERVICE_PREFIX, is_local_build_context
+from common.compose.ciphertext import reject_ciphertext
 from common.compose.errors import ComposeError
 from common.compose.keys import check_compose_keys
 from common.compose.values import (
@@ -64,6 +73,16 @@ class ServiceImageBuild(NamedTuple):
             if location.startswith(SERVICE_PREFIX)
         }
 
+    def scan_dockerfile(self) -> DockerfileReferences:
+        """Return what the Dockerfile refers to. One that is remote, or that the build will report as unreadable, refers to nothing."""
+        from cli.build.directory import BuildContextDirectory
+
+        text = self.sources.inline_dockerfile or b""
+        if not text and is_local_build_context(self.sources.location):
+            with suppress(CliError):
+                text = BuildContextDirectory(self.sources.location, self.sources.dockerfile).read_dockerfile()
+        return scan_dockerfile(text.decode(errors="replace"), json.loads(self.query["buildargs"]))
+
     def with_context_images(self, images: Mapping[str, str]) -> ServiceImageBuild:
         """Return a copy with each "service:NAME" context replaced by that service's image from `images`."""
         from cli.build.named_contexts import IMAGE_CONTEXT_PREFIX
@@ -90,9 +109,8 @@ def plan_builds(project: ComposeProject) -> dict[str, ServiceImageBuild]:
                     raise ComposeError(where, f"service {other!r} is not defined in the project")
                 if other not in builds and not services[other].get("image"):
                     raise ComposeError(where, f"service {other!r} has neither an image nor a build section")
-        needed = _with_build_dependencies(
-            builds, [*(project.only or builds), *find_image_building_services(project).values()]
-        )
+        builds = {name: _with_built_base_images(project, name, build) for name, build in builds.items()}
+        needed = _with_build_dependencies(builds, find_required_builders(project))
         try:
             order = TopologicalSorter(
                 {name: build.services_used_as_contexts.values() for name, build in builds.items()}
@@ -101,6 +119,20 @@ def plan_builds(project: ComposeProject) -> dict[str, ServiceImageBuild]:
         except CycleError as error:
             cycle = " → ".join(reversed(error.args[1]))
             raise ComposeError(f"services.{error.args[1][0]}.build", f"build dependency cycle: {cycle}") from None
+
+
+def _with_built_base_images(project: ComposeProject, name: str, build: ServiceImageBuild) -> ServiceImageBuild:
+    """Add a "service:NAME" context for each image in the Dockerfile that another service builds, because a deploy renames it."""
+    builders = find_builders_by_image(project)
+    builders.pop(
+        normalize_image_name(built_image_name(project, name)), None
+    )  # it may extend a published image of its name
+    contexts = dict(build.sources.contexts)
+    for image in build.scan_dockerfile().images if builders else ():
+        builder = builders.get(normalize_image_name(image))
+        if builder is not None and builder != name:
+            contexts.setdefault(image, f"{SERVICE_PREFIX}{builder}")
+    return build._replace(sources=build.sources._replace(contexts=contexts))
 
 
 def _with_build_dependencies(builds: Mapping[str, ServiceImageBuild], names: Iterable[str]) -> set[str]:
@@ -126,7 +158,9 @@ def _parse_build(value: Any, compose: MergedComposeFiles, where: str) -> Service
         **translate_keys_to_api_fields(config, _QUERY_FIELDS, where),
     }
     arguments = as_key_value_map(config.get("args"), f"{where}.args")
-    query["buildargs"] = json.dumps({n: compose.env.get(n) if v is None else v for n, v in arguments.items()})
+    arguments = {name: compose.env.get(name) if value is None else value for name, value in arguments.items()}
+    reject_ciphertext(arguments, f"{where}.args")
+    query["buildargs"] = json.dumps(arguments)
     platforms = as_str_list(config.get("platforms"), f"{where}.platforms")
     if len(platforms) > 1:
         raise ComposeError(f"{where}.platforms", "multi-platform builds are not supported: specify one platform")

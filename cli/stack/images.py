@@ -19,9 +19,10 @@ from cli.show.progress import format_progress_bar
 from cli.show.status_area import StatusLines
 from cli.stack.build_config import ServiceImageBuild, plan_builds
 from cli.stack.node import DeployTargetNode
-from cli.stack.request import build_deployment, send_deployment, stack_api_path
-from cli.stack.shared_images import built_image_name, find_image_building_services
+from cli.stack.request import build_deployment, send_deployment
+from cli.stack.shared_images import built_image_name, find_required_builders
 from common.compose.errors import ComposeError
+from common.compose.images import UNBUILT_DIGEST
 from common.compose.names import is_stack_repository
 from common.notation.references import split_image_reference
 from common.text.image_reference import DEFAULT_DOMAIN, parse_reference
@@ -42,9 +43,8 @@ def build_project_images(
     registry, client = _push_registry(node, builds), node.client
     results: dict[str, tuple[str, str]] = {}
     images = {name: str(service.get("image") or "") for name, service in project.compose["services"].items()}
-    unbuilt = {
-        name: (target_image_name(node, project, name) if name in builds else images[name], "") for name in images
-    }
+    unbuilt = {name: (image, "") for name, image in images.items()}  # with a pin, the daemon skips the registry
+    unbuilt |= {name: (target_image_name(node, project, name), UNBUILT_DIGEST) for name in builds}
     send_deployment(node, project, build_deployment(node, project, unbuilt), dry_run=True)
     built: list[tuple[ServiceImageBuild, str, str]] = []  # each distinct build, its image ID and its first service
     published: dict[tuple[str, str], tuple[str, str]] = {}  # by image name and ID
@@ -73,16 +73,32 @@ def find_built_images(node: DeployTargetNode, project: ComposeProject) -> dict[s
         return {}
     registry = _push_registry(node, builds)
     results = {}
-    for name in dict.fromkeys([*(project.only or builds), *find_image_building_services(project).values()]):
-        if name in builds:
-            image = target_image_name(node, project, name)
-            if (result := _find_built_image(node.client, image, in_registry=bool(registry))) is None:
-                raise CliError(
-                    f"service {name} has no image: {image} has not been built. Run again without --no-build",
-                    EXIT_BUILD_FAILED,
-                )
-            results[name] = result
+    for name in find_required_builders(project):
+        image = target_image_name(node, project, name)
+        if (result := _find_built_image(node.client, image, in_registry=bool(registry))) is None:
+            published = project.compose["services"][name].get("image")
+            lookup = f", and {published} was not found" if published else ""
+            raise CliError(
+                f"service {name} has no image: {image} has not been built{lookup}. Run again without --no-build",
+                EXIT_BUILD_FAILED,
+            )
+        results[name] = result
     return results
+
+
+def has_built_image(node: DeployTargetNode, image: str) -> bool:
+    """Return whether the cluster has an image under this target name."""
+    if node.registry:
+        return bool(resolve_image_digest(node.client, image))
+    return has_local_image(node, image)
+
+
+def has_local_image(node: DeployTargetNode, image: str) -> bool:
+    try:
+        node.client.get(image_path(image, "json"))
+    except ApiError:  # not found, or a deploy user, who cannot inspect images
+        return False
+    return True
 
 
 def _push_registry(node: DeployTargetNode, builds: Collection[str]) -> str:
@@ -106,26 +122,6 @@ def _find_built_image(client: DaemonClient, image: str, *, in_registry: bool) ->
         if error.status != 404:
             raise
         return None
-
-
-def deployed_images(node: DeployTargetNode, project: ComposeProject) -> dict[str, tuple[str, str]]:
-    """Return the deployed (image, digest) of each service with `build`. An undeployed service gets its target name."""
-    builds = plan_builds(project)
-    if not builds:
-        return {}
-    try:
-        last = node.client.get(stack_api_path(project.name))["Revisions"][-1]
-    except (ApiError, IndexError):
-        last = {}
-    services = (last.get("Project") or {}).get("services") or {}
-    pins = last.get("Images") or {}
-    return {
-        name: (
-            services.get(name, {}).get("image") or target_image_name(node, project, name),
-            pins.get(name, {}).get("Digest", ""),
-        )
-        for name in builds
-    }
 
 
 def target_image_name(node: DeployTargetNode, project: ComposeProject, service: str) -> str:

@@ -1,4 +1,4 @@
-"""Pins an image name to its current digest at deploy time."""
+"""Finds the images of a compose service, and pins an image name to its current digest at deploy time."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import Any
 
 # With these policies, tasks run the image that their node has under the tag, so the tag is not pinned.
 LOCAL_PULL_POLICIES = ("never", "missing")
+UNBUILT_DIGEST = "sha256:" + "0" * 64  # stands for an image that a planned deploy has yet to build
 
 
 def pinned_image_from_distribution(distribution: Mapping[str, Any]) -> dict[str, Any]:
@@ -19,3 +20,15 @@ def pinned_image_from_distribution(distribution: Mapping[str, Any]) -> dict[str,
         for p in distribution.get("Platforms") or ()
     ]
     return {"Digest": distribution["Descriptor"]["digest"], "Platforms": platforms}
+
+
+def is_image_mount(volume: object) -> bool:
+    return isinstance(volume, dict) and volume.get("type") == "image"
+
+
+def mounted_image_names(service: Mapping[str, Any]) -> list[str]:
+    """Return the images in a compose service's `volumes`, which need not be valid."""
+    volumes = service.get("volumes")
+    if not isinstance(volumes, list):
+        return []
+    return [str(volume.get("source") or "") for volume in volumes if is_image_mount(volume)]

@@ -14,7 +14,8 @@ from common.errors import InvalidArgument
 from common.ids import options_fingerprint
 from common.model import Config, Node, PinnedImage, Secret, Service, ServiceSpec, Task
 from common.model.kinds import kind_noun
-from common.model.service import ContainerSpec, Placement
+from common.model.service import ContainerSpec, Placement, TaskSpec
+from common.model.shared import Platform
 from common.text.image_reference import parse_reference
 from common.text.update_failure import summarize_update_failure
 from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
@@ -36,6 +37,7 @@ from manager.state.lookup import node_name
 from manager.state.scoped_view import caller_owns_name, view_for_caller
 from manager.state.slots import IdGenerator, is_job, should_task_run
 from manager.state.specs import (
+    changes_target_port,
     host_mode_ports,
     is_same_service_spec,
     is_same_task_template,
@@ -97,6 +99,7 @@ def plan_service(
             admit_new_service(view, id, spec, desired.middlewares),
             credentials=pull_credentials.seal_service_credentials(vault, id, header),
         )
+        _check_image_exists(desired)
         fields = diff_service_specs(view, ServiceSpec(), service.spec)
         shown = [*describe_new_service(service.spec, fields), *describe_registry_credentials(view, None, service)]
         return ObjectDeployPlan(
@@ -110,6 +113,7 @@ def plan_service(
     renewed = {name: version for name, version in existing.spec.labels.items() if name == VOLUMES_RENEWED_LABEL}
     spec = replace(spec, labels=spec.labels | renewed, task_template=replace(spec.task_template, force_update=forced))
     updated = admit_service_update(view, existing, spec, desired.middlewares)
+    _check_image_exists(desired)
     account, previous = pull_credentials.credentials_after_update(vault, existing, header)
     stuck = is_update_paused(existing) and not awaits_approval(existing)
     stopped = [FieldChange(name="state", old="stopped", new="running")] if existing.stopped else []
@@ -215,26 +219,35 @@ def _has_different_options(node: Node, volume: str, fingerprint: str) -> bool:
     return marks is not None and volume in (volumes or ()) and marks.get(volume, "") != fingerprint
 
 
+def _check_image_exists(desired: DesiredService) -> None:
+    """Report the daemon's finding. Call this after admission, so that a user learns nothing about another stack's images."""
+    if desired.image.error:
+        raise ComposeError(f"services.{desired.key}.image", desired.image.error)
+
+
 def _pin_image(spec: ServiceSpec, image: PinnedImage, existing: Service | None) -> ServiceSpec:
     """Return `spec` with its image pinned to a digest. Without a new digest, an unchanged image keeps its previous pin."""
     template = spec.task_template
-    container, placement = template.container_spec or ContainerSpec(), template.placement
+    container = template.container_spec or ContainerSpec()
     name = parse_reference(container.image).with_default_tag().familiar_reference
-    if image.digest and "@" not in name:
-        name = f"{name}@{image.digest}"
-        if image.platforms:
-            placement = replace(placement or Placement(), platforms=image.platforms)
-    elif (
-        existing
-        and "@" not in name
-        and (before := existing.spec.task_template).container_spec
-        and _image_name(existing) == name
-    ):
-        name = before.container_spec.image
-        if before.placement and before.placement.platforms:
-            placement = replace(placement or Placement(), platforms=before.placement.platforms)
+    platforms: list[Platform] = []
+    if "@" not in name:
+        previous = existing.spec.task_template if existing and _image_name(existing) == name else TaskSpec()
+        previous_name = previous.container_spec.image if previous.container_spec else name
+        name = f"{name}@{image.digest}" if image.digest else previous_name
+        platforms = image.platforms or _platforms(previous)
+        if name == previous_name and _platforms(previous) == _platforms(template):
+            platforms = []  # earlier releases did not limit built images, and an unchanged deploy must not update them
+
+    placement = template.placement
+    if platforms:
+        placement = replace(placement or Placement(), platforms=platforms)
     container = replace(container, image=name)
     return replace(spec, task_template=replace(template, container_spec=container, placement=placement))
+
+
+def _platforms(template: TaskSpec) -> list[Platform]:
+    return template.placement.platforms if template.placement else []
 
 
 def _is_image_retagged(view: StoreView, desired: DesiredService, existing: Service) -> bool:
@@ -275,7 +288,8 @@ def _with_restarts(view: StoreView, step: DeployPlanStep, old: Service, new: Ser
         field.name
         for field in diff_service_specs(view, ServiceSpec(task_template=before), ServiceSpec(task_template=after))
     ]
-    if host_mode_ports(old.spec) != host_mode_ports(new.spec):
+    verifies_port = new.fallback is not None and changes_target_port(old.spec, new.spec)
+    if host_mode_ports(old.spec) != host_mode_ports(new.spec) or verifies_port:
         causes.append("ports")
     restarts = new.spec_version != old.spec_version and (not is_same_task_template(before, after) or "ports" in causes)
     canaries = new.spec.canary.tasks if new.canary_state and new.spec.canary else 0

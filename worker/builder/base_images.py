@@ -13,6 +13,7 @@ from worker.builder.reporter import BuildStepReporter
 from worker.host.locks import KeyedLocks
 from worker.images.catalog import StoredImage
 from worker.images.distribution import platforms
+from worker.images.distribution.access import ImageOrigin, find_image_origin
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.distribution.platforms import Platform
 from worker.images.pins import GcPinSet
@@ -64,17 +65,13 @@ class BaseImageResolver:
         if self.distribution.is_cluster_registry(reference.domain):
             await confinement.check_repository(reference)
             return
-        image, components = self._find_local(str(reference), None), self.images.components
+        image = self._find_local(str(reference), None)
         if image is None:
             return  # the registry authorizes the pull
-        sources = [other for other in components.catalog.references(image.id) if other.digest]
-        # Nodes pull from the cluster registry without credentials, which marks its images as public.
-        is_public = components.blobs.is_public(image.id) and not any(
-            self.distribution.is_cluster_registry(source.domain) for source in sources
-        )
-        if all(source.name != reference.name for source in sources):
-            await confinement.check_repository(reference)  # built or loaded on this node
-        elif not is_public:
+        origin = find_image_origin(self.images, self.distribution, image, reference)
+        if origin is ImageOrigin.LOCAL:
+            await confinement.check_repository(reference)
+        elif origin is ImageOrigin.PRIVATE:
             await self.distribution.describe(reference, await self.client.get_credentials(reference.domain))
 
     def _find_local(self, name: str, platform: Platform | None) -> StoredImage | None:

@@ -9,7 +9,7 @@ from yarl import URL
 
 from common.errors import Forbidden, InvalidArgument, NotFound, ShoalError, TooLarge, Unauthorized, Unavailable
 from common.masking import sanitize_line
-from common.text.image_reference import ImageReference
+from common.text.image_reference import DEFAULT_DOMAIN, ImageReference
 
 _MAX_REASON_LENGTH = 300  # characters
 _CODE_BY_STATUS = {401: "UNAUTHORIZED", 403: "DENIED", 429: "TOOMANYREQUESTS"}
@@ -89,6 +89,12 @@ def pull_error(error: RegistryError, reference: ImageReference) -> ShoalError:
         text = error.text if error.code else "manifest unknown: manifest unknown"
         return NotFound(f"manifest for {reference.familiar_reference} not found: {text}", subject)
     return translate_registry_error(error)
+
+
+def explain_pull_error(error: ShoalError, reference: ImageReference) -> str:
+    """Return the error's message for a service, which does not need Docker's wording and so can name Shoal's login command."""
+    server = "" if reference.domain == DEFAULT_DOMAIN else f" {reference.domain}"
+    return error.message.replace("'docker login'", f"`shoal login{server}`")
 
 
 def translate_registry_error(error: RegistryError) -> ShoalError:

@@ -34,6 +34,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     """Holds the image metadata that is not in its config. `manifest` is a blob digest and `parent` is an image id.
 
     `collection` is set while only deploys and tasks have pulled, built, tagged or pushed the image (worker/disk/image_collector.py).
+    `authorized_stacks` have proved their access to a private image (worker/agent/image_access.py).
     """
 
     id: str
@@ -42,6 +43,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     tagged_at: datetime | None = None
     commit_source: ImageCommitSource | None = msgspec.field(name="committed", default=None)
     collection: ImageCollectionState | None = None
+    authorized_stacks: tuple[str, ...] = ()
 
 
 class StoredImage:
@@ -134,6 +136,15 @@ class ImageCatalog:
         stored = self._images[image]
         if state != stored.record.collection:
             stored.record = msgspec.structs.replace(stored.record, collection=state)
+            with suppress(NoSpace):
+                self._write_record(stored.record)
+
+    def authorize_stack(self, image: str, stack: str) -> None:
+        """Record that the stack has access to the image. On a full disk, this is kept in memory only."""
+        stored = self._images.get(image)
+        if stored is not None and stack not in stored.record.authorized_stacks:
+            stacks = (*stored.record.authorized_stacks, stack)
+            stored.record = msgspec.structs.replace(stored.record, authorized_stacks=stacks)
             with suppress(NoSpace):
                 self._write_record(stored.record)
 

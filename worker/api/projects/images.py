@@ -1,26 +1,38 @@
 """Resolves a stack's image tags to digests. The daemon queries the registries, so this works for every client.
 
+In a compose project, a new image that no registry and no node has fails the deploy, while a deployed image never depends on its
+registry. `stack deploy` keeps Swarm's behavior, in which only the tasks fail.
+
 An image that is not pinned is identified only by its tag, so this module also finds the tasks that run an earlier image of the tag.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import Any
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
 from common.api.parse import convert_json_object
 from common.compose.extensions import PULL_POLICY_BY_NAME
-from common.compose.images import LOCAL_PULL_POLICIES, pinned_image_from_distribution
+from common.compose.images import (
+    LOCAL_PULL_POLICIES,
+    UNBUILT_DIGEST,
+    mounted_image_names,
+    pinned_image_from_distribution,
+)
 from common.compose.names import is_compose_mode
 from common.compose.service_names import cluster_service_name
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.model import Deployment, PinnedImage
 from common.text.image_reference import ImageReference, parse_reference
+from worker.api.projects.cluster_images import ClusterImageLookup, DeployedImage
 from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL, Container
+from worker.host.locks import KeyedLocks
+from worker.host.registry_errors import PullDenied, explain_pull_error
 from worker.images.distribution.credentials import (
     ANONYMOUS,
     AUTH_HEADER,
@@ -33,53 +45,245 @@ from worker.images.distribution.credentials import (
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.store import LocalImageStore
 
-_MAX_CONCURRENT_LOOKUPS = 8
+_MAX_CONCURRENT_QUERIES = 8
+
+T = TypeVar("T")
 
 
 async def pin_deployment_images(
-    distribution: RegistryOperations, deployment: Deployment, headers: Mapping[str, str], cluster: Mapping[str, str]
+    distribution: RegistryOperations,
+    deployment: Deployment,
+    headers: Mapping[str, str],
+    cluster: Mapping[str, str],
+    lookup: ClusterImageLookup | None = None,
 ) -> Deployment:
-    """Add image digests and registry credentials for the services that lack them.
+    """Add image digests, platforms and registry credentials for the services that lack them.
 
     `headers` carries the client's credentials, in the same format as for builds. `cluster` maps each registry to an auth header with
-    the cluster's stored credentials; these are never copied into services. If a lookup fails, the digest is omitted and the managers
-    keep the previous digest. There is no lookup for a service whose pull policy prefers the node's image.
+    the cluster's stored credentials; these are never copied into services. If a query fails, the digest is omitted and the managers
+    keep the previous digest. Without `lookup`, the images are not compared with those in the cluster.
     """
-    semaphore, lookups = (
-        asyncio.Semaphore(_MAX_CONCURRENT_LOOKUPS),
-        dict[str, tuple[ImageReference, RegistryCredentials]](),
-    )
-    services = deployment.project.get("services", {})
-    for name, service in services.items():
-        if not deployment.only or name in deployment.only:
+    resolver = _ImageResolver(distribution, headers.get(CONFIG_HEADER, ""), cluster)
+    selected = set(deployment.only)
+    requests = []
+    for key, service in deployment.project.get("services", {}).items():
+        if not selected or key in selected:
             with suppress(InvalidArgument):  # the managers report invalid references
-                image = parse_reference(str(service.get("image") or ""))
-                auth_headers = {
-                    AUTH_HEADER: deployment.credentials.get(name, ""),
-                    CONFIG_HEADER: headers.get(CONFIG_HEADER, ""),
-                }
-                lookups[name] = image, credentials_from_headers(auth_headers, image.domain)
+                image = resolver.parse_image(str(service.get("image") or ""), deployment.credentials.get(key, ""))
+                requests.append(_ServiceRequest(key, service, image, deployment.images.get(key)))
 
-    async def resolve_digest(image: ImageReference, credentials: RegistryCredentials) -> PinnedImage | None:
-        with suppress(ShoalError):
-            async with semaphore:
-                stored = credentials_from_headers({AUTH_HEADER: cluster.get(image.domain, "")}, image.domain)
-                result = await try_credentials((credentials, stored), lambda item: distribution.describe(image, item))
-                return convert_json_object(pinned_image_from_distribution(result), PinnedImage)
+    pins = await asyncio.gather(*(resolver.resolve(request, lookup) for request in requests))
+    resolved = {request.key: pin for request, pin in zip(requests, pins, strict=True) if pin}
+    client_auth = {
+        request.key: encode_auth_header(request.image.credentials)
+        for request in requests
+        if request.image.credentials != ANONYMOUS
+    }
+    return replace(
+        deployment,
+        images=deployment.images | resolved,
+        credentials=client_auth | deployment.credentials,
+        notes=[*deployment.notes, *sorted(resolver.notes)],
+    )
+
+
+class _Image(NamedTuple):
+    """Holds an image as the compose file names it, with the client's credentials for its registry."""
+
+    name: str
+    reference: ImageReference
+    credentials: RegistryCredentials
+
+    def at_digest(self, digest: str) -> _Image:
+        return self._replace(reference=self.reference._replace(tag="", digest=digest))
+
+
+class _ServiceRequest(NamedTuple):
+    """Holds one service of a deployment. `given` is the pin that the client sent, as it does for an image that it built."""
+
+    key: str
+    service: Mapping[str, Any]
+    image: _Image
+    given: PinnedImage | None
+
+
+class _ImageResolver:
+    """Resolves the images of one deployment. Services with the same image share their registry queries."""
+
+    def __init__(self, distribution: RegistryOperations, client_config: str, cluster: Mapping[str, str]) -> None:
+        self.notes: list[str] = []
+        self._distribution = distribution
+        self._client_config = client_config
+        self._cluster = cluster
+        self._semaphore = asyncio.Semaphore(_MAX_CONCURRENT_QUERIES)
+        self._locks = KeyedLocks()
+        self._results: dict[tuple[object, ImageReference, RegistryCredentials], Any] = {}
+
+    def parse_image(self, name: str, auth_header: str = "") -> _Image:
+        """Raises InvalidArgument."""
+        reference = parse_reference(name).with_default_tag()
+        headers = {AUTH_HEADER: auth_header, CONFIG_HEADER: self._client_config}
+        return _Image(name, reference, credentials_from_headers(headers, reference.domain))
+
+    async def resolve(self, request: _ServiceRequest, lookup: ClusterImageLookup | None) -> PinnedImage | None:
+        """Return the service's pin, or None if it has none."""
+        if lookup is None or not is_compose_mode(request.service):
+            return await self._resolve_like_swarm(request)
+
+        if request.given is not None:
+            pin = await self._add_platforms(request.image, request.given, lookup)
+        else:
+            pin = await self._resolve_image(request, lookup)
+        if error := await self._find_missing_mounted_image(request, lookup):
+            return PinnedImage(error=error)
+        return pin
+
+    async def _resolve_like_swarm(self, request: _ServiceRequest) -> PinnedImage | None:
+        """Pin the tag if its registry has it. A missing image is left for the tasks to report."""
+        if request.given is None and _needs_pin(request):
+            with suppress(ShoalError):
+                return await self._pin(request.image)
         return None
 
-    unpinned = {
-        name: item
-        for name, item in lookups.items()
-        if not (name in deployment.images or item[0].digest or _prefers_local_image(services[name]))
-    }
-    pending = [*{*unpinned.values()}]
-    pins = dict(zip(pending, await asyncio.gather(*(resolve_digest(*item) for item in pending)), strict=True))
-    images = {name: result for name, item in unpinned.items() if (result := pins.get(item))}
-    client_auth = {
-        name: encode_auth_header(credentials) for name, (_, credentials) in lookups.items() if credentials != ANONYMOUS
-    }
-    return replace(deployment, images=images | deployment.images, credentials=client_auth | deployment.credentials)
+    async def _resolve_image(self, request: _ServiceRequest, lookup: ClusterImageLookup) -> PinnedImage | None:
+        image = request.image
+        deployed = await lookup.find_deployed_image(request.key)
+        if deployed is not None and deployed.has_name(image.reference):
+            return await self._refresh_pin(request, deployed, lookup) if _needs_pin(request) else None
+
+        if not _needs_pin(request):
+            error = await self._explain_if_missing(image, _pull_policy(request.service), lookup)
+            return PinnedImage(error=error) if error else None
+        try:
+            return await self._pin(image)
+        except ShoalError as error:
+            if await lookup.may_any_node_have(image.name):
+                return None
+            return PinnedImage(error=_describe_missing_image(image, error))
+
+    async def _refresh_pin(
+        self, request: _ServiceRequest, deployed: DeployedImage, lookup: ClusterImageLookup
+    ) -> PinnedImage | None:
+        """Resolve the tag of a service that already has it. A failure leaves the service as it is."""
+        image = request.image
+        current = PinnedImage(digest=deployed.reference.digest, platforms=deployed.platforms)
+        try:
+            digest = await self._query(self._resolve_deployed_tag, image)
+            if current.digest and await self._is_same_image(image, digest, deployed, lookup):
+                return current
+            return await self._pin(image)
+        except ShoalError as error:
+            if current.digest:
+                reason = explain_pull_error(error, image.reference)
+                self.notes.append(f"service {request.key} keeps its image: cannot check {image.name}: {reason}")
+            return None
+
+    async def _resolve_deployed_tag(self, reference: ImageReference, credentials: RegistryCredentials) -> str:
+        return await self._distribution.resolve_digest(reference, credentials, is_optional=True)
+
+    async def _is_same_image(
+        self, image: _Image, digest: str, deployed: DeployedImage, lookup: ClusterImageLookup
+    ) -> bool:
+        """Return whether the service's tasks would run the same image under `digest`.
+
+        The digest of an index also changes when only the image of another platform was rebuilt.
+        """
+        if digest == deployed.reference.digest:
+            return True
+        describe = self._distribution.describe_manifests
+        new = await self._query(describe, image.at_digest(digest))
+        if len(new.platforms) < 2:
+            return False
+        try:
+            old = await self._query(describe, image.at_digest(deployed.reference.digest))
+        except NotFound:
+            return False  # the registry has deleted it, so other nodes could not pull it
+        platforms = await lookup.find_task_platforms(deployed.service_id)
+        return bool(platforms) and all(old.manifest_digest_for(p) == new.manifest_digest_for(p) for p in platforms)
+
+    async def _add_platforms(self, image: _Image, pin: PinnedImage, lookup: ClusterImageLookup) -> PinnedImage:
+        """Complete the pin of a built image, so that its tasks are placed only on nodes that can run it."""
+        if pin.platforms or pin.digest in ("", UNBUILT_DIGEST):
+            return pin
+        built = image.at_digest(pin.digest)
+        if platform := lookup.find_local_platform(built.reference):
+            offered = [{"os": platform.os, "architecture": platform.architecture}]
+            return _convert_pin({"Descriptor": {"digest": pin.digest}, "Platforms": offered})
+        with suppress(ShoalError):
+            return await self._pin(built)
+        return pin
+
+    async def _find_missing_mounted_image(self, request: _ServiceRequest, lookup: ClusterImageLookup) -> str:
+        """Return the error for a newly mounted tag that exists nowhere, or "". A plan may precede the push to the cluster's registry."""
+        for name in mounted_image_names(request.service):
+            with suppress(InvalidArgument):  # the managers report invalid references
+                image = self.parse_image(name)
+                if image.reference.digest or self._distribution.is_cluster_registry(image.reference.domain):
+                    continue
+                deployed = await lookup.find_deployed_image(request.key)
+                if deployed is not None and name in deployed.mounted_images:
+                    continue
+                if error := await self._explain_if_missing(image, _pull_policy(request.service), lookup):
+                    return f"mounted {error}"
+        return ""
+
+    async def _explain_if_missing(self, image: _Image, policy: str, lookup: ClusterImageLookup) -> str:
+        """Return why no task could get the image, or "" if one could."""
+        if await lookup.may_any_node_have(image.name):
+            return ""
+        if policy == "never":
+            return (
+                f"image {image.name} is not on any node, and its pull policy is never: correct the name, "
+                "load the image on a node, or allow pulls"
+            )
+        try:
+            await self._query(self._distribution.resolve_digest, image)
+        except ShoalError as error:
+            return _describe_missing_image(image, error)
+        return ""
+
+    async def _pin(self, image: _Image) -> PinnedImage:
+        return _convert_pin(await self._query(self._distribution.describe, image))
+
+    async def _query(self, query: Callable[[ImageReference, RegistryCredentials], Awaitable[T]], image: _Image) -> T:
+        """Query the image's registry once, with the client's credentials and then the cluster's. Raises ShoalError."""
+        reference = image.reference
+        key = (query, reference, image.credentials)
+        async with self._locks[str(reference)]:
+            if key not in self._results:
+                stored = credentials_from_headers(
+                    {AUTH_HEADER: self._cluster.get(reference.domain, "")}, reference.domain
+                )
+                try:
+                    async with self._semaphore:
+                        self._results[key] = await try_credentials(
+                            (image.credentials, stored), partial(query, reference)
+                        )
+                except ShoalError as error:
+                    self._results[key] = error
+        result: T | ShoalError = self._results[key]
+        if isinstance(result, ShoalError):
+            raise result
+        return result
+
+
+def _convert_pin(description: Mapping[str, Any]) -> PinnedImage:
+    return convert_json_object(pinned_image_from_distribution(description), PinnedImage)
+
+
+def _needs_pin(request: _ServiceRequest) -> bool:
+    return not (request.image.reference.digest or _prefers_local_image(request.service))
+
+
+def _describe_missing_image(image: _Image, error: ShoalError) -> str:
+    reason = explain_pull_error(error, image.reference)
+    if isinstance(error, PullDenied):
+        advice = "correct the name, or log in"
+    elif isinstance(error, NotFound):
+        advice = "correct the name, or push the image"
+    else:
+        advice = "check the name, and try again when the registry responds"
+    return f"image {image.name} is not on any node and cannot be pulled ({reason}): {advice}"
 
 
 def find_stale_tasks(
@@ -110,4 +314,8 @@ def find_stale_tasks(
 
 
 def _prefers_local_image(service: Mapping[str, Any]) -> bool:
-    return PULL_POLICY_BY_NAME.get(str(service.get("pull_policy"))) in LOCAL_PULL_POLICIES
+    return _pull_policy(service) in LOCAL_PULL_POLICIES
+
+
+def _pull_policy(service: Mapping[str, Any]) -> str:
+    return PULL_POLICY_BY_NAME.get(str(service.get("pull_policy")), "")

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
-from typing import Any
+from typing import Any, TypeVar
 
 from common.aio.backoff import Backoff
 from common.api.filters import QueryFilters
@@ -14,22 +14,24 @@ from common.errors import NotFound, Unavailable
 from common.settings import DaemonSettings
 from common.text.image_reference import ImageReference
 from worker.host.registry_errors import RegistryError, pull_error
-from worker.images.config import parse_image_config
 from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials
-from worker.images.distribution.media import INDEX_TYPES
+from worker.images.distribution.describe import ImageDescriber, ImageDescription
 from worker.images.distribution.origin import ClusterRegistry
 from worker.images.distribution.platforms import Platform
 from worker.images.distribution.progress import ProgressMessage, stream_progress
-from worker.images.distribution.pull import ImagePuller, matches_platform, parse_image_index, parse_image_manifest
+from worker.images.distribution.pull import ImagePuller, matches_platform
 from worker.images.distribution.push import ImagePusher
-from worker.images.distribution.repository import open_registry_repository
+from worker.images.distribution.repository import RegistryRepositoryClient, open_registry_repository
 from worker.images.distribution.search import search_registry
 from worker.images.distribution.transport import RegistryTransport
 from worker.images.p2p.sharing import PeerBlobSharing
 from worker.images.store import LocalImageStore
 
-_DESCRIBE_TIMEOUT = 3.0  # seconds; applies only if the image exists locally
+_DESCRIBE_TIMEOUT = 3.0  # seconds; applies only to optional queries
 _UNRESPONSIVE_BACKOFF = 3.0, 30.0  # initial and maximum seconds to skip an unresponsive registry
+
+T = TypeVar("T")
+_Query = Callable[[RegistryRepositoryClient], Awaitable[T]]
 
 
 class RegistryOperations:
@@ -45,6 +47,7 @@ class RegistryOperations:
         self._images = images
         self._cluster_registry = cluster_registry
         self._unresponsive: dict[str, tuple[float, Backoff]] = {}  # registry → (skip until, backoff)
+        self._describer = ImageDescriber()
         self._transport = RegistryTransport(settings)
         self._puller = ImagePuller(
             images, self._transport, sharing or PeerBlobSharing(images.components), cluster_registry
@@ -117,21 +120,44 @@ class RegistryOperations:
         )
 
     async def describe(self, reference: ImageReference, credentials: RegistryCredentials) -> dict[str, Any]:
-        """Return the descriptor and platforms of a reference at its registry, for GET /distribution/{name}/json.
-
-        Clients call this for every service, so if the image exists locally, an unresponsive registry gets a short timeout and a
-        backoff. The cluster's own registry is exempt.
-        """
+        """Return the descriptor and platforms of a reference at its registry, for GET /distribution/{name}/json."""
         reference = reference.with_default_tag()
+        is_optional = self._exists_locally(reference)
+        description = await self._query(reference, credentials, self._describer.describe, is_optional=is_optional)
+        return description.to_api()
+
+    async def describe_manifests(self, reference: ImageReference, credentials: RegistryCredentials) -> ImageDescription:
+        """Return the manifest of each platform of a reference at its registry."""
+        return await self._query(reference, credentials, self._describer.describe, is_optional=False)
+
+    async def resolve_digest(
+        self, reference: ImageReference, credentials: RegistryCredentials, *, is_optional: bool = False
+    ) -> str:
+        """Return the digest of a reference at its registry, which also proves that the credentials give access to the image."""
+
+        async def resolve(repository: RegistryRepositoryClient) -> str:
+            name = reference.digest or reference.tag
+            return await repository.resolve_digest(name) or (await repository.fetch_manifest(name)).digest
+
+        return await self._query(reference, credentials, resolve, is_optional=is_optional)
+
+    async def _query(
+        self, reference: ImageReference, credentials: RegistryCredentials, query: _Query[T], *, is_optional: bool
+    ) -> T:
+        """Run a query on the reference's repository. Raises NotFound, PullDenied, Unavailable.
+
+        `is_optional` means that the caller can continue without a response. A deploy queries the registry of every service, so an
+        unresponsive one then gets a short timeout and a backoff. The cluster's own registry is exempt.
+        """
         domain = reference.domain
-        if self.is_cluster_registry(domain) or not self._exists_locally(reference):
-            return await self._describe(reference, credentials)
+        if self.is_cluster_registry(domain) or not is_optional:
+            return await self._run_query(reference, credentials, query)
         until, backoff = self._unresponsive.get(domain) or (0.0, Backoff(*_UNRESPONSIVE_BACKOFF))
         if time.monotonic() < until:
             raise Unavailable(f"registry {domain} recently failed to respond: try again later")
         try:
             async with asyncio.timeout(_DESCRIBE_TIMEOUT):
-                result = await self._describe(reference, credentials)
+                result = await self._run_query(reference, credentials, query)
         except (TimeoutError, Unavailable) as error:
             self._unresponsive[domain] = time.monotonic() + backoff.next_delay(), backoff
             raise Unavailable(str(error) or f"request to registry {domain} timed out") from None
@@ -144,29 +170,14 @@ class RegistryOperations:
         except NotFound:
             return False
 
-    async def _describe(self, reference: ImageReference, credentials: RegistryCredentials) -> dict[str, Any]:
+    async def _run_query(self, reference: ImageReference, credentials: RegistryCredentials, query: _Query[T]) -> T:
         try:
             async with open_registry_repository(self._transport, reference, credentials) as repository:
-                manifest = await repository.fetch_manifest(reference.digest or reference.tag)
-                if manifest.media_type in INDEX_TYPES:
-                    offered = [entry.platform for entry in parse_image_index(manifest).manifests]
-                    platforms = [_platform_fields(p.os, p.architecture, p.variant) for p in offered]
-                else:
-                    config = parse_image_config(
-                        await repository.fetch_small_blob(parse_image_manifest(manifest).config.digest)
-                    )
-                    platforms = [_platform_fields(config.os, config.architecture, config.variant)]
+                return await query(repository)
         except RegistryError as error:
             raise pull_error(error, reference) from None
-        descriptor = {"mediaType": manifest.media_type, "digest": manifest.digest, "size": len(manifest.data)}
-        return {"Descriptor": descriptor, "Platforms": platforms}
 
     async def search(
         self, term: str, credentials: RegistryCredentials, filters: QueryFilters, limit: int
     ) -> list[dict[str, Any]]:
         return await search_registry(self._transport, term, credentials, filters, limit)
-
-
-def _platform_fields(os: str, architecture: str, variant: str) -> dict[str, str]:
-    fields = {"architecture": architecture, "os": os, "variant": variant}
-    return {key: value for key, value in fields.items() if value}

@@ -135,7 +135,9 @@ class RegistryRepositoryClient:
             response = await self.request_with_retry(
                 "HEAD", f"{self.base_url}/manifests/{name}", headers={"Accept": MANIFEST_ACCEPT}
             )
-        except RegistryError:
+        except RegistryError as error:
+            if error.status == 429:
+                raise  # a GET would count against the same limit
             return (await self.fetch_manifest(name)).digest
         return response.headers.get("Docker-Content-Digest", "")
 

@@ -1,0 +1,13 @@
+"""Holds the options that decide which images a deploy builds. Importing it does not load the build client."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class BuildFlags(NamedTuple):
+    """Holds the command's --build, --no-build and --pull."""
+
+    build: bool = False
+    no_build: bool = False
+    pull: str | None = None

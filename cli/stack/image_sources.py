@@ -1,0 +1,195 @@
+"""Decides for each service with `build` whether a deploy builds its image or runs the published one that `image` names.
+
+As in Compose, an image that exists is used instead of built. Unlike Compose, a deploy also picks up changed code without --build:
+once the cluster has built an image, or its build inputs have changed, every deploy builds it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from functools import cached_property
+from typing import Any, NamedTuple
+
+from cli.api.errors import ApiError
+from cli.compose.find import ComposeProject
+from cli.image_digest import resolve_image_digest
+from cli.show.status_area import StatusLines
+from cli.stack.build_config import ServiceImageBuild, plan_builds
+from cli.stack.build_flags import BuildFlags
+from cli.stack.build_inputs import digest_build_inputs
+from cli.stack.images import (
+    build_project_images,
+    find_built_images,
+    has_built_image,
+    has_local_image,
+    target_image_name,
+)
+from cli.stack.node import DeployTargetNode
+from cli.stack.plan import Plan
+from cli.stack.request import build_deployment, send_deployment, stack_api_path
+from cli.stack.shared_images import normalize_image_name
+from common.compose.build_contexts import is_local_build_context
+from common.compose.images import UNBUILT_DIGEST
+from common.notation.references import split_image_reference
+
+_LOCAL_POLICIES = ("never", "missing", "if_not_present")
+
+
+class ProjectImages(NamedTuple):
+    """Holds (image, digest) for the services that run a built image, and the `BuildInputs` of the deployment."""
+
+    built: dict[str, tuple[str, str]]
+    build_inputs: dict[str, str]
+
+
+class _DeployedImage(NamedTuple):
+    """Holds what the current revision records about a service. Unknown values are empty."""
+
+    name: str = ""
+    digest: str = ""
+    build_inputs: str = ""
+
+
+def prepare_project_images(
+    node: DeployTargetNode, project: ComposeProject, lines: StatusLines, flags: BuildFlags
+) -> ProjectImages:
+    """Build or find the images of the services that do not use a published one. Raises CliError."""
+    selection = _ImageSelection(node, project, flags)
+    remaining = selection.project_without_published_builds()
+    if flags.no_build:
+        return ProjectImages(find_built_images(node, remaining), {})
+
+    for name in selection.published:
+        image = project.compose["services"][name]["image"]
+        lines.set_status(name, f"using the existing image {image}; pass --build to build it")
+    built = build_project_images(node, remaining, lines)
+    lines.finish()
+    return ProjectImages(built, selection.inputs)
+
+
+def plan_without_building(node: DeployTargetNode, project: ComposeProject, flags: BuildFlags) -> Plan:
+    """Return the project's plan without building. An image counts as changed if its build inputs have. Raises CliError."""
+    selection = _ImageSelection(node, project, flags)
+    if flags.no_build:
+        built = find_built_images(node, selection.project_without_published_builds())
+        return _request_plan(node, project, built, flags)
+
+    names = [name for name in selection.builds if name not in selection.published]
+    expected = {name: selection.predict_image(name) for name in names}
+    plan = _request_plan(node, project, expected, flags)
+    for step in plan["Steps"]:
+        for field in (*step.get("Fields", ()), *step.get("Shown", ())):
+            if UNBUILT_DIGEST in field.get("New", ""):
+                field["New"] = field["New"].replace(f"@{UNBUILT_DIGEST}", " (to be built)")
+
+    unknown = [name for name in names if expected[name][1] != UNBUILT_DIGEST and not selection.can_predict(name)]
+    if unknown:
+        note = f"Images were not built, so this plan may not include image changes for: {', '.join(unknown)}"
+        plan["Notes"] = [*(plan.get("Notes") or ()), note]
+    return plan
+
+
+def _request_plan(
+    node: DeployTargetNode, project: ComposeProject, built: Mapping[str, tuple[str, str]], flags: BuildFlags
+) -> Plan:
+    body = build_deployment(node, project, built)
+    if flags.pull == "never":  # an empty pin skips the lookup, so a file can be checked before its images are loaded
+        body["Images"] = {name: {} for name in body["Project"]["services"]} | body["Images"]
+    return send_deployment(node, project, body, dry_run=True)
+
+
+class _ImageSelection:
+    """Determines which of the selected services with `build` run a published image."""
+
+    def __init__(self, node: DeployTargetNode, project: ComposeProject, flags: BuildFlags) -> None:
+        self._node = node
+        self._project = project
+        self._flags = flags
+        self._revision: Mapping[str, Any] | None = None
+        self.builds = plan_builds(project)
+        self.published = [name for name in self.builds if self._uses_published_image(name)]
+
+    @cached_property
+    def inputs(self) -> dict[str, str]:
+        return digest_build_inputs(self.builds)
+
+    def project_without_published_builds(self) -> ComposeProject:
+        return _without_builds(self._project, self.published)
+
+    def predict_image(self, name: str) -> tuple[str, str]:
+        """Return the (image, digest) that a build would produce, as far as that is known."""
+        target = target_image_name(self._node, self._project, name)
+        deployed = self._find_deployed(name)
+        if self._is_build_of(deployed, target) and not self._have_inputs_changed(name):
+            return deployed.name, deployed.digest
+        return target, UNBUILT_DIGEST
+
+    def can_predict(self, name: str) -> bool:
+        """Return whether unchanged build inputs mean an unchanged image."""
+        return bool(self._find_deployed(name).build_inputs) and _is_determined_by_inputs(self.builds[name])
+
+    def _is_build_of(self, deployed: _DeployedImage, target: str) -> bool:
+        if self._node.registry:
+            return deployed.name == target and bool(deployed.digest)
+        return split_image_reference(deployed.name)[0] == split_image_reference(target)[0]  # its tag is its ID
+
+    def _uses_published_image(self, name: str) -> bool:
+        service = self._project.compose["services"][name]
+        image = str(service.get("image") or "")
+        policy = self._flags.pull or str(service.get("pull_policy") or "")
+        if not image or self._flags.build or (policy == "build" and not self._flags.no_build):
+            return False
+        target = target_image_name(self._node, self._project, name)
+        if self._node.registry and normalize_image_name(image) == normalize_image_name(target):
+            return False  # only a build publishes this name
+
+        always_pulls = policy not in ("", "build", *_LOCAL_POLICIES)
+        deployed = self._find_deployed(name)
+        if deployed.name == image:
+            if always_pulls or not self._have_inputs_changed(name):
+                return True
+            return self._flags.no_build and not has_built_image(self._node, target)
+        if not always_pulls and (self._is_build_of(deployed, target) or has_built_image(self._node, target)):
+            return False
+        return self._exists(image, policy)
+
+    def _exists(self, image: str, policy: str) -> bool:
+        """Return whether tasks can get the image. By default, a copy on one of several nodes is not enough."""
+        accepts_local = self._node.is_only_node or self._flags.no_build or policy in _LOCAL_POLICIES
+        if accepts_local and has_local_image(self._node, image):
+            return True
+        return policy != "never" and bool(resolve_image_digest(self._node.client, image))
+
+    def _have_inputs_changed(self, name: str) -> bool:
+        recorded = self._find_deployed(name).build_inputs
+        return bool(recorded) and recorded != self.inputs[name]
+
+    def _find_deployed(self, name: str) -> _DeployedImage:
+        if self._revision is None:
+            self._revision = _fetch_current_revision(self._node, self._project.name)
+        service = self._revision.get("Project", {}).get("services", {}).get(name, {})
+        pin = self._revision.get("Images", {}).get(name, {})
+        inputs = self._revision.get("BuildInputs", {}).get(name, "")
+        return _DeployedImage(service.get("image") or "", pin.get("Digest", ""), inputs)
+
+
+def _fetch_current_revision(node: DeployTargetNode, stack: str) -> Mapping[str, Any]:
+    try:
+        revisions: list[dict[str, Any]] = node.client.get(stack_api_path(stack))["Revisions"]
+    except ApiError as error:
+        if error.status not in (403, 404):  # the deploy itself reports a stack of another user
+            raise
+        return {}
+    return revisions[-1] if revisions else {}
+
+
+def _is_determined_by_inputs(build: ServiceImageBuild) -> bool:
+    is_always_rebuilt = build.query.get("nocache") or build.query.get("pull")
+    return is_local_build_context(build.sources.location) and not is_always_rebuilt
+
+
+def _without_builds(project: ComposeProject, names: Collection[str]) -> ComposeProject:
+    services = dict(project.compose["services"])
+    for name in names:
+        services[name] = {key: value for key, value in services[name].items() if key != "build"}
+    return project._replace(compose=project.compose.with_services(services))
