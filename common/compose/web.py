@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 from common.compose.errors import ComposeError
@@ -34,6 +35,7 @@ from common.notation.web import (
     parse_web_route,
 )
 
+TRAEFIK_PORT_LABEL = "shoal.traefik-port"  # on a container: the lowest TCP port in `expose` and `ports`
 _PARSERS: dict[str, ValueParser] = {
     TEXT: as_str,
     BOOLEAN: as_bool,
@@ -60,7 +62,11 @@ def translate_web_routes(value: Any, names: StackContext, where: str) -> list[di
 
 
 def apply_default_route_port(spec: dict[str, Any], exposed: set[str]) -> None:
-    """Label the service with the only TCP port in `expose`, if a route may need it. A service label replaces no tasks."""
+    """Record the ports of the compose file for routes that name none.
+
+    The only TCP port in `expose` becomes a service label, which replaces no tasks. Otherwise, a Traefik router takes the lowest port
+    of the file and the image, which only the node can determine.
+    """
     numbers = [port.removesuffix("/tcp") for port in exposed if port.endswith("/tcp")]
     container_labels = spec["TaskTemplate"]["ContainerSpec"].get("Labels", {})
     labels = {name.lower() for name in (*spec["Labels"], *container_labels)}
@@ -71,6 +77,15 @@ def apply_default_route_port(spec: dict[str, Any], exposed: set[str]) -> None:
     )
     if needs_port and len(numbers) == 1:
         spec["Labels"][EXPOSE_LABEL] = numbers[0]
+    elif has_traefik_router(labels) and not has_port_label:
+        published = spec["EndpointSpec"]["Ports"]
+        targets = [port["TargetPort"] for port in published if port.get("Protocol", "tcp") == "tcp"]
+        if lowest := min([*map(int, numbers), *targets], default=0):
+            spec["TaskTemplate"]["ContainerSpec"]["Labels"] = {**container_labels, TRAEFIK_PORT_LABEL: str(lowest)}
+
+
+def has_traefik_router(labels: Iterable[str]) -> bool:
+    return any(name.lower().startswith("traefik.http.routers.") for name in labels)
 
 
 def _translate_route(value: Any, names: StackContext, where: str) -> dict[str, Any]:

@@ -13,6 +13,8 @@ import msgspec
 from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL, EXPOSE_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.web import TRAEFIK_PORT_LABEL
+from common.composefile.pre_start import PRE_START_LABEL
 from common.errors import InvalidArgument
 from common.model import ContainerSpec, Service, ServiceSpec, WebRoute
 from common.model.shared import EMPTY_LABEL, EXTERNAL_LABEL, Mount
@@ -80,7 +82,7 @@ def ignored_setting_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str
     yield from _label_warnings(
         "label", (label for label in spec.labels if not _is_route_option(label)), _SERVICE_LABELS
     )
-    yield from _label_warnings("container label", container.labels, ())
+    yield from _label_warnings("container label", container.labels, (TRAEFIK_PORT_LABEL, PRE_START_LABEL))
     for mount in container.mounts:
         yield from (f"mount {mount.target}: {warning}" for warning in _mount_warnings(view, spec, mount))
 

@@ -124,7 +124,13 @@ async def test_trusted_proxies_supply_client_address(testbed: ProxyTestbed) -> N
     forwarded = ("-H", "X-Forwarded-For: 6.6.6.6, 9.9.9.9, 10.9.1.1", "-H", "X-Forwarded-Proto: https")
     received = (await testbed.get("http://shop.example.com/", *forwarded, outside=True)).echoed["headers"]
     assert [received[f"x-forwarded-{name}"] for name in ("for", "proto", "port")] == ["9.9.9.9", "https", "443"]
+    assert received["x-forwarded-host"] == "shop.example.com"
     assert (await testbed.get("http://shop.example.com/", *forwarded)).status == 308
+    public_host = ("-H", "X-Forwarded-Host: public.example")
+    trusted = await testbed.get(SHOP_URL, *forwarded, *public_host, outside=True)
+    assert trusted.echoed["headers"]["x-forwarded-host"] == "public.example"
+    untrusted = await testbed.get(SHOP_URL, *public_host)
+    assert untrusted.echoed["headers"]["x-forwarded-host"] == "shop.example.com"
     await testbed.set_services(
         endpoint, needs=ProxyInputs(settings=WebSettings(trusted=[proxy_network], proxy_protocol=True))
     )

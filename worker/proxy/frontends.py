@@ -174,6 +174,9 @@ def _client_identity_rules(plan: ProxyConfigPlan) -> Iterator[str]:
         for hop in range(1, 5):
             yield f"  http-request set-src req.hdr_ip(x-forwarded-for,-{hop}) if trusted"
     for name, value in _FORWARDED_HEADERS.items():
+        if name == "X-Forwarded-Host" and plan.settings.trusted:  # by now, only a trusted proxy's header remains
+            yield f"  http-request add-header {name} %[{value}] unless {{ req.hdr(x-forwarded-host) -m found }}"
+            continue
         is_stripped = name.startswith("X-Forwarded-") and not plan.settings.trusted  # adding is faster than replacing
         yield f"  http-request {'add' if is_stripped else 'set'}-header {name} %[{value}]"
     yield "  http-request del-header Forwarded"
