@@ -1,4 +1,4 @@
-"""Parses the daemon settings that control disk space. Invalid values raise InvalidArgument."""
+"""Parses the daemon settings that control disk space, and the memory of builds. Invalid values raise InvalidArgument."""
 
 from __future__ import annotations
 
@@ -26,7 +26,18 @@ class DiskAmount(NamedTuple):
         return min(amount for amount in (share, self.size) if amount is not None)
 
 
+MIN_FREE_INODES = DiskAmount(percentage=5, size=50_000)
+
+
 def parse_disk_amount(setting: str, text: str) -> DiskAmount:
+    return _parse_amount(setting, text, "the disk", MAX_DISK_PERCENTAGE)
+
+
+def parse_build_memory(text: str) -> DiskAmount:
+    return _parse_amount("build-memory", text, "the node's memory", 100)
+
+
+def _parse_amount(setting: str, text: str, whole: str, max_percentage: int) -> DiskAmount:
     """Parse a size such as 2g, a percentage such as 5%, or both separated by a comma."""
     percentages, sizes = list[float](), list[int]()
     with suppress(ValueError):
@@ -35,11 +46,11 @@ def parse_disk_amount(setting: str, text: str) -> DiskAmount:
                 percentages.append(float(match[1]))
             else:
                 sizes.append(parse_bytes(part))
-        if max(percentages, default=0) <= MAX_DISK_PERCENTAGE and min(sizes, default=0) >= 0:
+        if max(percentages, default=0) <= max_percentage and min(sizes, default=0) >= 0:
             return DiskAmount(min(percentages, default=None), min(sizes, default=None))
     raise InvalidArgument(
-        f"invalid {setting} {text!r}: expected a size such as 2g, a percentage of the disk up to "
-        f"{MAX_DISK_PERCENTAGE}%, or both, as in 5%,2g"
+        f"invalid {setting} {text!r}: expected a size such as 2g, a percentage of {whole} up to "
+        f"{max_percentage}%, or both, as in 5%,2g"
     )
 
 

@@ -94,7 +94,8 @@ class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", fo
     registry_mirrors: list[str] = []  # https://host for docker.io, or registry=https://host
     registry_certs: Path = Path("/etc/shoal/certs.d")  # HOST:PORT/*.crt, *.cert with *.key
     cache_size: int = 2048  # MiB
-    build_cache_size: str = "10%,10g"  # this and the next two are parsed in common/disk_settings.py
+    build_memory: str = "75%"  # this and the next three are parsed in common/disk_settings.py
+    build_cache_size: str = "10%,10g"
     image_retention: str = "24h"
     min_free_disk: str = "5%,2g"
     peers_port: int = 7946  # TCP, for the cluster's other nodes
@@ -157,6 +158,11 @@ class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", fo
     def manager_socket(self) -> Path:
         """Return the path of the UNIX socket on which the manager process serves cluster endpoints and worker sessions."""
         return self.state / "manager.sock"
+
+    @property
+    def registry_socket(self) -> Path:
+        """Return the path of the UNIX socket through which the daemon reaches its own registry."""
+        return self.state / "images.sock"
 
 
 def encode_settings(settings: DaemonSettings) -> bytes:

@@ -19,7 +19,7 @@ import msgspec
 
 from common import limits
 from common.auth.oidc_groups import parse_group_mapping as parse_grant
-from common.disk_settings import parse_disk_amount, parse_image_retention
+from common.disk_settings import parse_build_memory, parse_disk_amount, parse_image_retention
 from common.errors import InvalidArgument
 from common.fs.textfiles import read_text
 from common.host import requirements
@@ -36,6 +36,7 @@ from common.web.origin_checks import is_loopback
 DEFAULT_CONFIG_FILE = Path("/etc/shoal/shoald.toml")
 _CACHE_NAME_PATTERN = re.compile(r"[a-z0-9]+([._-][a-z0-9]+)*")  # becomes the first component of its repository names
 _HOSTNAME_PATTERN = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9.:-]{0,252}|::[a-fA-F0-9:.]*")
+_MIN_BUILD_MEMORY = 6 << 20  # bytes; the lowest limit of any container
 _MAX_SOCKET_PATH = 107  # bytes of sun_path without the trailing NUL: unix(7)
 _LOG_DRIVERS = ("json-file", "local", "none", "syslog", "journald", "fluentd", "gelf")
 SETTING_HELP = {
@@ -102,13 +103,17 @@ SETTING_HELP = {
     "registry_mirrors": "Preferred registry mirror: https://HOST for docker.io, or REGISTRY=https://HOST (repeatable)",
     "registry_certs": "Directory of registry CA certificates (HOST:PORT/*.crt) and client certificates (*.cert with *.key)",
     "cache_size": "Size in MiB of the LRU cache of unused image content, kept for other nodes and later pulls",
+    "build_memory": (
+        "Memory limit of each RUN command in a build: a size, a percentage of the node's memory, or both for the "
+        "smaller one; 0 disables it"
+    ),
     "build_cache_size": "Size limit of the build cache: a size, a percentage of the disk, or both for the smaller one",
     "image_retention": (
         "How long to keep the images of removed services, or forever to disable image collection. The leader's value "
         "applies to the registry"
     ),
     "min_free_disk": (
-        "Free space below which the node is under disk pressure: a size, a percentage of the disk, or both for the "
+        "Free space below which the node is under disk pressure and cancels builds: a size, a percentage of the disk, or both for the "
         "smaller one; 0 disables the check"
     ),
     "peers_port": "TCP port on which nodes fetch image content and managers access task containers; another is chosen if it is in use",
@@ -282,6 +287,7 @@ def validate_settings(settings: DaemonSettings) -> DaemonSettings:
         _parse_key_value("labels", label)
     parse_node_resources(settings.node_generic_resources)
     _check_registry(settings)
+    _check_build_memory(settings.build_memory)
     parse_disk_amount("build-cache-size", settings.build_cache_size)
     parse_disk_amount("min-free-disk", settings.min_free_disk)
     parse_image_retention(settings.image_retention)
@@ -341,6 +347,12 @@ def _check_store(settings: DaemonSettings) -> None:
     for name in configured:
         if not Path(getattr(settings, name)).is_file():
             raise InvalidArgument(f"{name.replace('_', '-')} {getattr(settings, name)!r} is not a file")
+
+
+def _check_build_memory(text: str) -> None:
+    limit = parse_build_memory(text).resolve(os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"))
+    if 0 < limit < _MIN_BUILD_MEMORY:
+        raise InvalidArgument(f"invalid build-memory {text!r}: the minimum is 6m, or 0 for no limit")
 
 
 def _check_registry(settings: DaemonSettings) -> None:

@@ -183,11 +183,12 @@ class _BuildEndpoints:
             helpers = await stack.enter_async_context(self.builder.helper_pool())
             workspace = await stack.enter_async_context(self.builder.workspace())
             trace = _create_trace_state(request)
-            spec, context = await load(request, spec, _LoadResources(client, workspace, trace, helpers, stack))
-            if named := _parse_named_contexts(request):
-                # never move files out of a cached directory
-                source_dir = workspace if context.identity else context.directory
-                spec = await self._add_named_contexts(named, spec, source_dir, client, helpers, stack)
+            async with self.builder.guard_resources():
+                spec, context = await load(request, spec, _LoadResources(client, workspace, trace, helpers, stack))
+                if named := _parse_named_contexts(request):
+                    # never move files out of a cached directory
+                    source_dir = workspace if context.identity else context.directory
+                    spec = await self._add_named_contexts(named, spec, source_dir, client, helpers, stack)
             files = [export for export in _parse_exports(request) if export.kind != "moby"]
             if files:  # export files instead of tagging an image
                 spec = msgspec.structs.replace(spec, tags=())

@@ -258,6 +258,9 @@ class ImageBuilder(Protocol):
     def persistent_workspace(self, name: str) -> AbstractAsyncContextManager[Path]:
         """Provide exclusive use of a directory that keeps its contents across builds under this name."""
 
+    def guard_resources(self) -> AbstractAsyncContextManager[None]:
+        """Cancel the block before it exhausts the node's disk or memory. Raises NoSpace, Unavailable. `build` guards itself."""
+
     def helper_pool(self) -> HelperProcessPool:
         """Return a pool of helper processes, as an async context manager. It reuses a recent build's warm process."""
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -13,6 +14,7 @@ import msgspec
 from common.errors import InvalidArgument, NotFound
 from common.settings import DaemonSettings
 from common.text.image_reference import ImageReference, parse_reference
+from common.text.sizes import format_binary_size
 from worker.builder.assemble import assemble_image, squash_stage
 from worker.builder.base import (
     BuildClient,
@@ -33,10 +35,12 @@ from worker.builder.dockerfile.parse import parse_dockerfile
 from worker.builder.file_workers import HelperProcessPool
 from worker.builder.intermediate import IntermediateContainers
 from worker.builder.layout import BuildDirectoryLayout
+from worker.builder.memory_limit import default_memory_limit, limit_memory
 from worker.builder.overlays import BuildStepOverlays
 from worker.builder.plan import BuildPlan, BuildStage, make_build_plan
 from worker.builder.pruning import BuildCache
 from worker.builder.reporter import BuildReporter
+from worker.builder.resource_guard import guard_resources, measure_free_resources, minimum_free_resources
 from worker.builder.sandboxes import BuildNetworkSandboxPool
 from worker.builder.snapshot import BuildSnapshot, LayerStack
 from worker.builder.snapshot_store import BuildSnapshotStore
@@ -105,6 +109,11 @@ class LocalImageBuilder:
     def helper_pool(self) -> HelperProcessPool:
         return HelperProcessPool(self._components.warm_helper)
 
+    def guard_resources(self) -> AbstractAsyncContextManager[None]:
+        settings = self._components.settings
+        measure = partial(measure_free_resources, settings.root)
+        return guard_resources(minimum_free_resources(settings), measure, self.cache.request_space)
+
     @asynccontextmanager
     async def workspace(self) -> AsyncIterator[Path]:
         task = asyncio.current_task()
@@ -155,6 +164,7 @@ class LocalImageBuilder:
         reporter = BuildReporter(plan, progress)
         if plan.unused_args:
             reporter.warn(f"One or more build-args [{' '.join(plan.unused_args)}] were not consumed")
+        request = self._limit_memory(request, reporter, confined=confinement is not None)
         client = client or StaticBuildClient()
         async with AsyncExitStack() as stack:
             if helpers is None:
@@ -175,11 +185,21 @@ class LocalImageBuilder:
             stack.callback(self._components.snapshots.unpin, build.pinned_snapshots)
             await _apply_dockerignore(build)
             try:
-                await run_stages(build, lambda stage: self._save_stage_image(build, stage, max_time))
-                stored = await self._export(build, build.stages[plan.target.number].result(), names, max_time)
+                async with self.guard_resources():
+                    await run_stages(build, lambda stage: self._save_stage_image(build, stage, max_time))
+                    stored = await self._export(build, build.stages[plan.target.number].result(), names, max_time)
             finally:
                 self.cache.schedule_maintenance()
         return stored.id
+
+    def _limit_memory(self, request: BuildRequest, reporter: BuildReporter, *, confined: bool) -> BuildRequest:
+        default = default_memory_limit(self._components.settings)
+        resources = limit_memory(request.resources, default, confined=confined)
+        if resources.memory < request.resources.memory:
+            reporter.warn(
+                f"the memory limit is lowered to {format_binary_size(default)}, this node's build-memory setting"
+            )
+        return _normalize_request(msgspec.structs.replace(request, resources=resources))
 
     async def _ensure_isolated_network(self) -> None:
         async with self._network_lock:

@@ -43,6 +43,7 @@ from worker.runtime.users import resolve_user
 
 _ID_PREFIX = "build-"
 _CHUNK_SIZE = 1 << 15
+_OOM_SCORE_ADJUSTMENT = 1000  # if the node runs out of memory, the kernel kills builds before tasks
 _KILL_ATTEMPTS, _KILL_RETRY_DELAY = 500, 0.01
 
 OutputCallback = Callable[[int, bytes], None]
@@ -141,6 +142,7 @@ class BuildCommandRunner:
             "capabilities": sets,
             "rlimits": oci_rlimits(host.ulimits),
             "noNewPrivileges": False,
+            "oomScoreAdj": _OOM_SCORE_ADJUSTMENT,
         }
         if security.apparmor:
             await apparmor.ensure_apparmor_profile(security.apparmor)

@@ -64,6 +64,7 @@ class BuildCache:
         self._components = components
         self._budget = parse_disk_amount("build-cache-size", components.settings.build_cache_size)
         self._wake = asyncio.Event()
+        self._space_requests = asyncio.Queue[int](maxsize=1)
 
     def list_records(self) -> list[BuildCacheRecord]:
         images = {chain for stored in self._components.images.components.catalog for chain in stored.chains}
@@ -175,8 +176,25 @@ class BuildCache:
     def schedule_maintenance(self) -> None:
         self._wake.set()
 
+    def request_space(self, free_bytes: int) -> None:
+        """Start `reclaim_space` in the background."""
+        if self._space_requests.empty():
+            self._space_requests.put_nowait(free_bytes)
+
     async def run(self) -> None:
-        """Run `maintain` after builds, until canceled."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._reclaim_on_request(), name="reclaim build cache")
+            await self._maintain_after_builds()
+
+    async def _reclaim_on_request(self) -> None:
+        while True:
+            free_bytes = await self._space_requests.get()
+            try:
+                await self.reclaim_space(free_bytes)
+            except (ShoalError, OSError) as error:
+                log.warning("failed to evict build cache", error=str(error))
+
+    async def _maintain_after_builds(self) -> None:
         while True:
             await self._wake.wait()
             while not self._components.snapshots.has_unsynced():

@@ -15,6 +15,7 @@ from worker.builder.confinement import confine_network
 from worker.builder.container import RunStepCommand, build_host_config
 from worker.builder.dockerfile import instructions as ins
 from worker.builder.dockerfile.lines import parse_heredoc_marker, split_words
+from worker.builder.memory_limit import explain_exit_code
 from worker.builder.overlays import BuildStepOverlay
 from worker.builder.reporter import BuildStepReporter
 from worker.builder.run_recorder import RunRecorder
@@ -56,7 +57,8 @@ async def execute_run_instruction(stage: RunningStage, reporter: BuildStepReport
                 if code:
                     await recorder.keep_container(code, overlay.upper)
                     command = " ".join(script.argv)
-                    raise BuildFailed(f"The command '{command}' returned a non-zero code: {code}", code)
+                    cause = explain_exit_code(code, build.request.resources)
+                    raise BuildFailed(f"The command '{command}' returned a non-zero code: {code}{cause}", code)
                 return commit(overlay.upper if any(overlay.upper.iterdir()) else None)
 
         await stage.run_with_cache(reporter, build.cache_key("run", stage.identity, inputs), text, execute)

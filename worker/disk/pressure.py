@@ -11,14 +11,13 @@ import structlog
 from msgspec.structs import replace
 
 from common.aio.supervise import describe_failure
-from common.disk_settings import DiskAmount
+from common.disk_settings import MIN_FREE_INODES, DiskAmount
 from common.errors import ShoalError
 from common.model import NodeDescription
 
 POLL_INTERVAL = 2.0  # seconds
 RECLAIM_INTERVAL = 15.0  # seconds between attempts to free space
 RECOVERY_FACTOR = 1.5  # pressure ends at this multiple of the minimum, so that the state does not flap
-MIN_FREE_INODES = DiskAmount(percentage=5, size=50_000)
 
 log = structlog.get_logger()
 

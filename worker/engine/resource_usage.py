@@ -14,6 +14,7 @@ from common.errors import NotFound
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.containers import ContainerManager
 from worker.engine.http_stats import HttpStats, collect_http_stats
+from worker.host.host import read_meminfo
 from worker.network.assembly.networks import LocalNetworkManager
 from worker.proxy.proxy import WebProxy
 from worker.runtime.cgroup_stats import host_cpu_busy_time
@@ -116,6 +117,5 @@ def count_standalone_containers(containers: Iterable[Container]) -> StandaloneCo
 
 def _host_memory_used() -> int:
     """Return the host memory in use (total minus available), in bytes."""
-    lines = (line.split() for line in Path("/proc/meminfo").read_text().splitlines()[:3])
-    meminfo = {name: int(kilobytes) << 10 for name, kilobytes, *_ in lines}
-    return meminfo["MemTotal:"] - meminfo["MemAvailable:"]
+    meminfo = read_meminfo()
+    return meminfo["MemTotal"] - meminfo["MemAvailable"]

@@ -39,6 +39,12 @@ def memory_bytes() -> int:
     return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
 
 
+def read_meminfo() -> dict[str, int]:
+    """Return the sizes in /proc/meminfo in bytes, by names such as MemAvailable."""
+    lines = (line.split() for line in Path("/proc/meminfo").read_text().splitlines() if line.endswith("kB"))
+    return {name.rstrip(":"): int(kilobytes) << 10 for name, kilobytes, _ in lines}
+
+
 def hostname() -> str:
     return platform.node()
 

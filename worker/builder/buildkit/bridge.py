@@ -115,7 +115,9 @@ class LLBBridgeService:
             raise Unsupported(LLB_UNSUPPORTED)
         async with AsyncExitStack() as resources, AsyncExitStack() as stack:
             workspace = await resources.enter_async_context(self._builder.workspace())
-            directory = await (await self._open_sources(job, workspace, stack)).fetch(source)
+            sources = await self._open_sources(job, workspace, stack)
+            async with self._builder.guard_resources():
+                directory = await sources.fetch(source)
             if job.ended_at is None:
                 job.resources.push_async_exit(resources.pop_all())
         ref = f"files-{len(job.fetched_dirs)}"
@@ -164,7 +166,8 @@ class LLBBridgeService:
             async with AsyncExitStack() as stack:
                 workspace = await stack.enter_async_context(self._builder.workspace())
                 sources = await self._open_sources(job, workspace, stack)
-                request, context = await sources.load(options)
+                async with self._builder.guard_resources():
+                    request, context = await sources.load(options)
                 request = replace(request, tags=job.tags)
                 image = await self._builder.build(request, context, job.progress, sources.session, sources.helpers)
         except ShoalError as error:

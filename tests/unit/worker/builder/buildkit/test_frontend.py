@@ -79,6 +79,10 @@ class _FakeBuilder:
         yield self._directory
 
     @asynccontextmanager
+    async def guard_resources(self) -> AsyncIterator[None]:
+        yield
+
+    @asynccontextmanager
     async def helper_pool(self) -> AsyncIterator[HelperProcessPool]:
         warm_helper = WarmHelperProcess()
         try:
