@@ -6,3 +6,4 @@ is lost, and stops when that client disconnects. A DETACHED one runs like any jo
 
 ONE_OFF_LABEL = "shoal.one-off"
 ATTACHED, DETACHED = "attached", "detached"
+COPIES_FILES_LABEL = "shoal.one-off.copies-files"  # on a container whose client downloads files after it has exited

@@ -37,10 +37,14 @@ def main() -> NoReturn:
 
 
 def _escape_unencodable_output() -> None:
-    """Escape unencodable characters in non-UTF-8 locales, so that printing a name cannot crash a command."""
+    """Escape unencodable characters in non-UTF-8 locales, so that printing a name cannot crash a command.
+
+    Redirected output is always UTF-8, as Docker's is, because escapes would corrupt JSON and YAML.
+    """
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper) and stream.encoding.lower() != "utf-8":
-            stream.reconfigure(errors="backslashreplace")
+            is_redirected = stream is sys.stdout and not stream.isatty()
+            stream.reconfigure(encoding="utf-8" if is_redirected else None, errors="backslashreplace")
 
 
 def daemon() -> int:

@@ -157,10 +157,15 @@ def _is_named_after(name: str, directory: str) -> bool:
     return name == sanitize_project_name(os.path.basename(directory))
 
 
-@reporting_compose_errors()
 def default_project_services() -> set[str]:
     """Return the service names of the default compose file. Raises CliError."""
-    return read_service_names(_find_compose_files(ComposeProjectOptions(), os.environ))
+    return defined_service_names(ComposeProjectOptions())
+
+
+@reporting_compose_errors()
+def defined_service_names(options: ComposeProjectOptions) -> set[str]:
+    """Return the service names in the project's files, without validating them. Raises CliError."""
+    return read_service_names(_find_compose_files(options, os.environ))
 
 
 def _find_compose_files(options: ComposeProjectOptions, shell: Mapping[str, str]) -> list[str]:

@@ -11,7 +11,7 @@ import io
 import os
 import sys
 import tarfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 
 from cli.api.errors import CliError
@@ -43,13 +43,19 @@ class ChunkReader(io.RawIOBase):
         return data[:end]
 
 
-def extract_tar(chunks: Iterator[bytes], dest: CopyDestination, *, owners: bool = False) -> None:
-    """Extract an archive, renaming its root to the destination's name. `owners` preserves user and group IDs."""
+def extract_tar(
+    chunks: Iterator[bytes],
+    dest: CopyDestination,
+    *,
+    owners: bool = False,
+    select: Callable[[tarfile.TarInfo], bool] = lambda member: True,
+) -> None:
+    """Extract the selected members of an archive, renaming its root to the destination's name. `owners` preserves user and group IDs."""
     if not os.path.isdir(dest.directory):
         raise CliError(f"directory {dest.directory} does not exist")
     try:
         with tarfile.open(fileobj=ChunkReader(chunks), mode="r|") as archive:
-            _TarExtractor(archive, dest, owners).run()
+            _TarExtractor(archive, dest, owners).run(select)
     except tarfile.TarError as error:
         raise CliError(f"invalid archive from the container: {error}") from None
     except OSError as error:
@@ -67,8 +73,8 @@ class _TarExtractor:
         if not owners:
             archive.chown = lambda *_: None  # type: ignore[method-assign] # tarfile lets its steps be replaced
 
-    def run(self) -> None:
-        for member in self._archive:
+    def run(self, select: Callable[[tarfile.TarInfo], bool]) -> None:
+        for member in filter(select, self._archive):
             renamed = self._relocate_member(member)
             if renamed is not None:
                 self._extract(renamed)
@@ -105,9 +111,22 @@ class _TarExtractor:
             self._check_within_root(os.path.join(self._root, member.linkname), member.name)
         if os.path.isdir(target) and not os.path.islink(target):
             raise CliError(f"cannot overwrite directory {target} with a file")
-        with suppress(FileNotFoundError):
-            os.unlink(target)
-        self._archive.extract(member, self._root, numeric_owner=True)
+        self._extract_atomically(member, target)
+
+    def _extract_atomically(self, member: tarfile.TarInfo, target: str) -> None:
+        """Write the member under a temporary name first, so that an interrupted copy leaves an existing file intact."""
+        partial = copy.copy(member)
+        partial.name = os.path.join(os.path.dirname(member.name), f".shoal-partial-{os.urandom(8).hex()}")
+        partial_path = os.path.join(self._root, partial.name)
+        try:
+            self._archive.extract(partial, self._root, numeric_owner=True)
+            os.replace(partial_path, target)
+        except OSError as error:
+            error.filename = target
+            raise
+        finally:
+            with suppress(FileNotFoundError):
+                os.unlink(partial_path)
 
     def _make_directory(self, target: str, member: tarfile.TarInfo) -> None:
         if os.path.islink(target) or (os.path.exists(target) and not os.path.isdir(target)):

@@ -10,7 +10,7 @@ from typing import Self, TextIO
 from unicodedata import category, east_asian_width
 
 from cli.escape import escape_control_chars
-from cli.show.style import colorize, is_ansi_terminal, should_use_color
+from cli.show.style import PROGRESS_VARIABLE, colorize, is_ansi_terminal, should_use_color
 
 _COLOR_PATTERN = re.compile(r"(\033\[[\d;]*m)")
 _COLOR_OR_CHAR_PATTERN = re.compile(rf"{_COLOR_PATTERN.pattern[1:-1]}|.", re.DOTALL)
@@ -90,7 +90,10 @@ class StatusLines(TerminalStatusArea):
     """Shows one status line per name on stderr."""
 
     def __init__(self, names: Iterable[str], *, quiet: bool = False, live: bool | None = None) -> None:
-        super().__init__(sys.stderr, live=live, quiet=quiet)
+        progress = os.environ.get(PROGRESS_VARIABLE)
+        if live is None and progress in ("tty", "plain"):
+            live = progress == "tty"
+        super().__init__(sys.stderr, live=live, quiet=quiet or progress == "quiet")
         self._statuses = dict.fromkeys(names, ("", ""))
         self._name_width = max(map(len, self._statuses), default=0)
         self._use_color = should_use_color(sys.stderr)

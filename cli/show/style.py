@@ -1,4 +1,4 @@
-"""Provides terminal colors and the terminal size. Colors are used only on a terminal, and never if NO_COLOR is set."""
+"""Provides terminal colors and the terminal size. By default, colors are used only on a terminal, and never if NO_COLOR is set."""
 
 from __future__ import annotations
 
@@ -8,6 +8,9 @@ import sys
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import TextIO
+
+ANSI_VARIABLE = "COMPOSE_ANSI"  # holds the value of `shoal compose --ansi`
+PROGRESS_VARIABLE = "COMPOSE_PROGRESS"  # holds the value of `shoal compose --progress`
 
 _ANSI_CODES = {
     "red": "31",
@@ -32,6 +35,9 @@ COLOR_PALETTE = (
 
 
 def is_ansi_terminal(stream: TextIO) -> bool:
+    mode = os.environ.get(ANSI_VARIABLE)
+    if mode in ("always", "never"):
+        return mode == "always"
     return stream.isatty() and os.environ.get("TERM") != "dumb"
 
 

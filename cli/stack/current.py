@@ -8,6 +8,8 @@ from cli.api.errors import CliError, StackNotDeployed
 from cli.compose.find import (
     EXIT_NO_COMPOSE_FILE,
     ComposeProject,
+    ComposeProjectOptions,
+    defined_service_names,
     load_compose_project,
     project_name,
 )
@@ -45,13 +47,32 @@ def load_current_project(session: CliSession, names: Sequence[str] = ()) -> Comp
     return load_compose_project(project_options_from(session, {"names": names}))
 
 
-def find_project_services(session: CliSession, names: Sequence[str] = ()) -> list[Service]:
-    """Return the project's deployed services with these compose names, or all of them. Raises CliError if one is missing."""
-    stack = current_project_name(session)
+def find_project_services(
+    session: CliSession, names: Sequence[str] = (), *, skip_undeployed: bool = False
+) -> list[Service]:
+    """Return the project's deployed services with these compose names, or all of them. Raises CliError if one is missing.
+
+    With `skip_undeployed`, a service is allowed to be missing if the compose file defines it.
+    """
+    return select_stack_services(session, project_options_from(session, {}), names, skip_undeployed=skip_undeployed)
+
+
+def select_stack_services(
+    session: CliSession, options: ComposeProjectOptions, names: Sequence[str], *, skip_undeployed: bool
+) -> list[Service]:
+    """Implement `find_project_services` for the project that `options` select."""
+    stack = project_name(options)
     listed = session.client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
     deployed = {compose_service_name(service): service for service in listed}
     for name in names:
-        if name not in deployed:
+        if name not in deployed and not (skip_undeployed and _is_defined(options, name)):
             known = f"deployed: {', '.join(sorted(deployed))}" if deployed else "run `shoal up` to deploy it"
             raise CliError(f"no such service in stack {stack}: {name} ({known})")
-    return [deployed[name] for name in dict.fromkeys(names or sorted(deployed))]
+    return [deployed[name] for name in dict.fromkeys(names or sorted(deployed)) if name in deployed]
+
+
+def _is_defined(options: ComposeProjectOptions, service: str) -> bool:
+    try:
+        return service in defined_service_names(options)
+    except CliError:
+        return False

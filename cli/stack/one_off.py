@@ -14,27 +14,36 @@ from cli.names.containers import task_container_id
 from cli.run.session import ContainerAttachment, start_failure_exit_code
 from cli.service.health import fetch_service_health
 from cli.service.progress import LIVE_STATES
+from cli.stack.run_files import OneOffFiles
 from cli.terminal.attached import AttachOptions
 
 MIN_POLL_INTERVAL, MAX_POLL_INTERVAL = 0.01, 0.5  # seconds
 QUIET_PERIOD = 2.0  # seconds before the reason for a delay is reported
 
 
-def run_attached_one_off(client: DaemonClient, job: str, streams: AttachOptions) -> int:
-    """Return the command's exit code. Raises CliError if it cannot start."""
+def run_attached_one_off(client: DaemonClient, job: str, streams: AttachOptions, files: OneOffFiles) -> int:
+    """Return the command's exit code. Raises CliError if it cannot start, or if its files cannot be copied."""
+    holds_only_copy = False
     try:
-        task = wait_for_one_off_task(client, job, "starting")
-        code = ContainerAttachment(client, task_container_id(task), streams).attach_and_claim()
+        container = task_container_id(wait_for_one_off_task(client, job, "starting"))
+        files.upload(container)
+        code = ContainerAttachment(client, container, streams).attach_and_claim()
         if code is None:
             wait_for_one_off_task(client, job, "complete")  # raises the task's error
-        return EXIT_DAEMON if code is None else code
+            return EXIT_DAEMON
+
+        holds_only_copy = True
+        files.download(container)
+        holds_only_copy = False
+        return code
     except ApiError as error:
         if error.status == 404 and not client.get("/services", filters={"name": [job]}):
             raise CliError(f"the command was stopped because its job {job} was removed", EXIT_DAEMON) from None
         raise
     finally:
-        with suppress(CliError):  # the managers remove it instead
-            client.delete(object_path("services", job))
+        if not holds_only_copy:
+            with suppress(CliError):  # the managers remove it instead
+                client.delete(object_path("services", job))
 
 
 def wait_for_one_off_task(client: DaemonClient, job: str, *states: str) -> dict[str, Any]:

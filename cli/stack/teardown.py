@@ -6,12 +6,12 @@ import time
 from collections.abc import Mapping
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError
+from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.names.actions import stop_services_in_order
 from cli.names.services import Service, compose_service_name
 from cli.show.status_area import StatusLines
-from cli.stack.plan import print_plan_notes
+from cli.stack.plan import Plan, print_plan_notes
 from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL
 
@@ -37,6 +37,36 @@ def remove_stack(
     if early := [service for service in listed if timeout is not None or service["Spec"].get("DependsOn")]:
         _stop_services(client, _select_in_scope(client, name, early, scope) if scope else early, timeout)
     plan = client.delete(stack_api_path(name), volumes=volumes or None, **(scope or {}))
+    _wait_for_removal(client, name, plan, names)
+
+
+def remove_services(
+    client: DaemonClient,
+    stack: str,
+    services: list[Service],
+    *,
+    volumes: bool = False,
+    anonymous_volumes: bool = False,
+    timeout: int | None = None,
+) -> None:
+    """Remove some of a stack's services and show the progress. `volumes` stands for the named ones that only they use."""
+    names = {service["ID"]: service["Spec"]["Name"] for service in services}
+    if timeout is not None or any(service["Spec"].get("DependsOn") for service in services):
+        _stop_services(client, services, timeout)
+    query = {"service": [*names.values()], "volumes": volumes, "anonymous-volumes": anonymous_volumes}
+    try:
+        plan = client.delete(stack_api_path(stack, "services"), **query)
+    except ApiError as error:
+        if error.status not in (403, 404, 405) or stack in error.reason:
+            raise
+        raise CliError(
+            f"cannot remove single services: {error.reason}. If the cluster runs an older release, upgrade it or use `shoal service rm`"
+        ) from None
+    _wait_for_removal(client, stack, plan, names)
+
+
+def _wait_for_removal(client: DaemonClient, name: str, plan: Plan, names: Mapping[str, str]) -> None:
+    """Show the progress of the plan's steps in stack `name`. `names` holds the names of its services by ID."""
     print_plan_notes(plan)
     steps = plan["Steps"]
     services = [step["Name"] for step in steps if step["Kind"] == "service"]

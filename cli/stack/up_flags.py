@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path
 from cli.compose.find import ComposeProject
-from cli.names.actions import stop_services_in_order, wait_task_exit_codes
+from cli.names.actions import CLUSTER_PATH, stop_services_in_order, wait_task_exit_codes
 from cli.names.services import compose_service_name
 from cli.service.health import fetch_service_health
 from cli.stack.logs import LOG_DRAIN_DELAY
 from cli.stack.monitor import DeploymentMonitor
+from cli.stack.node import DeployTargetNode
 from cli.stack.plan import Plan
+from cli.stack.request import DeploymentBody, send_deployment
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name, is_pre_start_job
 from common.composefile.normalize import drop_dependencies
@@ -44,6 +46,49 @@ def override_pull_policy(project: ComposeProject, policy: str) -> ComposeProject
 
     services = {name: override(service) for name, service in project.compose["services"].items()}
     return project._replace(compose=project.compose.with_services(services))
+
+
+class StartFlags(NamedTuple):
+    """Holds --no-recreate and --no-start."""
+
+    no_recreate: bool = False
+    no_start: bool = False
+
+
+def send_with_start_flags(
+    node: DeployTargetNode, project: ComposeProject, body: DeploymentBody, flags: StartFlags, *, dry_run: bool = False
+) -> Plan:
+    """Call `send_deployment`. With --no-recreate, deployed services are left out of it, and are only started."""
+    if not flags.no_recreate:
+        return _send(node, project, body, no_start=flags.no_start, dry_run=dry_run)
+
+    selected = project.only or project.compose["services"]
+    listed = node.client.get("/services", filters={"label": [f"{STACK_LABEL}={project.name}"]})
+    deployed = {key: service for service in listed if (key := compose_service_name(service)) in selected}
+    plan: Plan = {"Name": project.name, "Changed": False, "Steps": [], "Notes": []}
+    if missing := [key for key in selected if key not in deployed]:
+        partial = project._replace(only=missing)
+        plan = _send(node, partial, {**body, "Only": missing}, no_start=flags.no_start, dry_run=dry_run)
+
+    for service in deployed.values():
+        step = {"Kind": "service", "Name": service["Spec"]["Name"], "Action": "keep"}
+        if service.get("Stopped") and not flags.no_start:
+            step |= {"Action": "update", "Fields": [{"Name": "state", "Old": "stopped", "New": "running"}]}
+            plan["Changed"] = True
+        plan["Steps"].append(step)
+        if not (flags.no_start or dry_run):
+            node.client.post(CLUSTER_PATH + object_path("services", service["ID"], "start"))
+    return plan
+
+
+def _send(
+    node: DeployTargetNode, project: ComposeProject, body: DeploymentBody, *, no_start: bool, dry_run: bool
+) -> Plan:
+    if no_start:
+        body = {**body, "NoStart": True}
+        if not send_deployment(node, project, body, dry_run=True).get("NoStart"):
+            raise CliError("the cluster runs an older release, which would start the services: upgrade it first")
+    return send_deployment(node, project, body, dry_run=dry_run)
 
 
 def recreate_unchanged_tasks(client: DaemonClient, plan: Plan, names: Collection[str]) -> None:

@@ -48,7 +48,10 @@ class AttachStreamPump:
         self._is_outgoing_encrypted = False
 
     def run(self) -> None:
-        """Relay data until the daemon closes the stream. Raises ConnectError if the connection is lost."""
+        """Relay data until the daemon closes the stream. Raises ConnectError if the connection is lost.
+
+        Raises BrokenPipeError if the reader of the output has exited.
+        """
         self._write_output(self._connection.take_buffered())
         self._sock.setblocking(False)
         if sys.platform == "win32" and isinstance(self._stdin, int):
@@ -60,6 +63,8 @@ class AttachStreamPump:
                 pass
             self._connection.check_end_of_stream()
         except (ConnectionError, TimeoutError) as error:
+            if isinstance(error, BrokenPipeError) and isinstance(self._stdout, int):
+                raise  # `_send` handles the daemon's end, so this is the output
             raise ConnectError(f"lost connection to the daemon: {error.strerror or error}") from None
         finally:
             self._connection.close()

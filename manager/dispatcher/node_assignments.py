@@ -30,9 +30,11 @@ from common.model import (
     WebCertificate,
 )
 from common.model.feature_gates import ROUTE_OPTIONS, ROUTE_PORTS, SUPPORTED_FEATURES
+from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_digest
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
 from manager.dispatcher.subscriptions import SubscriptionIndex
+from manager.state.foreign_images import find_foreign_images
 from manager.state.slots import is_job
 from manager.state.specs import with_spec_and_networks
 from manager.store.base import StoreView
@@ -242,7 +244,8 @@ class NodeAssignments:
                 route_ports=self._route_ports(service, task),
                 has_credentials=registry_auth.has_registry_credentials(view, service),
                 confined=service.spec.confined,
-                fresh=service.spec.schedule is not None,
+                foreign_images=find_foreign_images(view, service, resolved.spec),
+                fresh=service.spec.schedule is not None or ONE_OFF_LABEL in service.spec.labels,
             )
         sent = self._sent["tasks"].get(id)
         if resolved.spec is None and sent is not None:

@@ -32,13 +32,17 @@ class DeployPlanStep(Spec, frozen=True, kw_only=True):
 
 
 class DeployPlan(Spec, frozen=True, kw_only=True, omit_defaults=False):
-    """The steps of a deploy. `revision` is the stack's revision after the deploy, even if nothing changes."""
+    """The steps of a deploy. `revision` is the stack's revision after the deploy, even if nothing changes.
+
+    `no_start` confirms the deployment's field of that name, which earlier releases ignore.
+    """
 
     name: str
     revision: int
     changed: bool
     steps: list[DeployPlanStep] = []
     notes: list[str] = []
+    no_start: bool = False
 
 
 class DeployRejected(InvalidArgument):

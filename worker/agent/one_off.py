@@ -19,9 +19,16 @@ def _requires_claim(container: Container) -> bool:
 
 
 async def wait_for_claim(container: Container) -> None:
-    """Return when the container is allowed to start. Raises Unavailable if its client does not connect in time."""
-    if _requires_claim(container) and not await wait_event(CLAIM_TIMEOUT, container.claimed):
-        raise Unavailable(f"the client of the one-off command did not connect within {CLAIM_TIMEOUT:g} seconds")
+    """Return when the container is allowed to start. Raises Unavailable if its client does not connect in time.
+
+    A client that is still uploading files gets more time.
+    """
+    while _requires_claim(container):
+        uploaded = container.uploaded_bytes
+        if await wait_event(CLAIM_TIMEOUT, container.claimed):
+            return
+        if container.uploaded_bytes == uploaded:
+            raise Unavailable(f"the client of the one-off command did not connect within {CLAIM_TIMEOUT:g} seconds")
 
 
 @asynccontextmanager

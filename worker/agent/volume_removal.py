@@ -15,6 +15,8 @@ from common.errors import Conflict, NotFound
 from common.ids import options_fingerprint
 from common.model import NodeDescription, Volume
 from common.protocol.wire import Assignments
+from common.specs.anonymous_volumes import service_anonymous_volume_pattern
+from worker.engine.container.container import SERVICE_NAME_LABEL
 from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo
 from worker.volumes.local import LocalVolumeStore
 
@@ -79,8 +81,8 @@ class VolumeRemover:
 
     async def _try_fulfill(self, removal: Volume) -> bool:
         names = [removal.spec.name]
-        if names == [anonymous_volume_pattern(removal.spec.labels.get(STACK_LABEL, ""))]:
-            names = [volume.name for volume in self._volumes.list() if ANONYMOUS_LABEL in (volume.labels or {})]
+        if removal.spec.name.endswith("*"):
+            names = [volume.name for volume in self._volumes.list() if removal.spec.name in _anonymous_patterns(volume)]
         return all([await self._try_remove(name, removal) for name in names])
 
     async def _try_remove(self, name: str, removal: Volume) -> bool:
@@ -96,6 +98,15 @@ class VolumeRemover:
             log.warning("failed to remove volume, retrying", volume=name, error=str(error))
             return False
         return True
+
+
+def _anonymous_patterns(volume: VolumeInfo) -> tuple[str, ...]:
+    """Return the patterns that select the volume if it is anonymous: that of its stack, and that of its service."""
+    labels = volume.labels or {}
+    if ANONYMOUS_LABEL not in labels:
+        return ()
+    stack_pattern = anonymous_volume_pattern(labels.get(STACK_LABEL, ""))
+    return stack_pattern, service_anonymous_volume_pattern(labels.get(SERVICE_NAME_LABEL, ""))
 
 
 def _matches_request(volume: VolumeInfo, removal: Volume) -> bool:

@@ -94,15 +94,19 @@ class _PathEndpoints:
             "keep_kind": http.query_bool(request, "noOverwriteDirNonDir"),
             "keep_links": http.query_bool(request, "keepLinks"),
         }
+
+        async def chunks() -> AsyncIterator[bytes]:
+            async for chunk in stream_request_body(request):
+                container.uploaded_bytes += len(chunk)
+                yield chunk
+
         async with _container_root(self._images, self._volumes, container) as view:
             owner = None
             if http.query_bool(request, "copyUIDGID") and container.config.user:
                 user = await asyncio.to_thread(resolve_user, Path(view["root"]), container.config.user)
                 owner = (user.uid, user.gid)
             with _annotate_not_found(request, container):
-                await run_subprocess_job(
-                    "put", stream_request_body(request), frames=True, path=path, owner=owner, **keep, **view
-                )
+                await run_subprocess_job("put", chunks(), frames=True, path=path, owner=owner, **keep, **view)
         self._events.publish("container", "extract-to-dir", container.id, {**container.event_attributes, "path": path})
         return http.empty_response(200)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from cli.api.errors import CliError, SilentExit
@@ -27,12 +28,13 @@ from cli.names.services import Service, compose_service_name
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.stack.current import current_project_name, find_project_services
+from cli.stack.replicas import select_replica_tasks
 from cli.terminal.tty import check_stdin_is_tty
 from common.compose.names import STACK_LABEL
 
 _SERVICE_ID_LABEL = "com.docker.swarm.service.id"
 _PS_COLUMNS = ["Name", "Image", "Command", "Service", "RunningFor", "Status", "Ports"]
-_index_option = grammar.option("--index", type=int, default=0, help="Replica to use, counting from 1")
+index_option = grammar.option("--index", type=int, default=0, help="Replica to use, counting from 1")
 terminal_options = option_group(
     grammar.option("-i", "--interactive", is_flag=True, default=True, help="Forward standard input (default true)"),
     grammar.option("-t", "--tty", is_flag=True, default=None, help="Allocate a pseudo-TTY (default: on a terminal)"),
@@ -69,16 +71,9 @@ def ps(
     status: tuple[str, ...],
     names: tuple[str, ...],
 ) -> None:
-    services = {service["ID"]: service for service in find_project_services(session, names)}
-    filters = {**filters, "label": [*filters.get("label", ()), f"{STACK_LABEL}={current_project_name(session)}"]}
     if status:
-        filters["status"] = [*filters.get("status", ()), *status]
-    containers = [
-        _with_service_fields(container, services[id])
-        for container in list_containers(session.client, True, filters=filters, all=everything or "status" in filters)
-        if (id := container["Labels"].get(_SERVICE_ID_LABEL)) in services
-    ]
-    containers.sort(key=lambda container: (container["Service"], container["Names"]))
+        filters = {**filters, "status": [*filters.get("status", ()), *status]}
+    containers = list_project_containers(session, names, filters, include_exited=everything or "status" in filters)
     if only_services:
         for name in dict.fromkeys(container["Service"] for container in containers):
             print(name)
@@ -87,6 +82,32 @@ def ps(
     visible = [*_PS_COLUMNS, *(["Node"] if len({container.get("Node") for container in containers}) > 1 else [])]
     columns = _container_columns(trunc, digests=bool(form))
     print_list(containers, columns, visible, form=form, quiet="ID" if quiet else "", trunc=trunc)
+
+
+def list_project_containers(
+    session: CliSession,
+    names: Sequence[str],
+    filters: Mapping[str, list[str]] | None = None,
+    *,
+    include_exited: bool = False,
+) -> list[dict[str, Any]]:
+    """Return the containers of the named services on all nodes, without those that a newer task has replaced."""
+    services = {service["ID"]: service for service in find_project_services(session, names, skip_undeployed=True)}
+    stack_label = f"{STACK_LABEL}={current_project_name(session)}"
+    query = dict(filters or {})
+    query["label"] = [*query.get("label", ()), stack_label]
+    listed = list_containers(session.client, True, filters=query, all=include_exited)
+    if include_exited:
+        tasks = select_replica_tasks(session.client.get("/tasks", filters={"label": [stack_label]}))
+        current = set(map(task_container_id, tasks))
+        listed = [container for container in listed if container["Id"] in current or container["State"] == "running"]
+
+    containers = [
+        _with_service_fields(container, services[id])
+        for container in listed
+        if (id := container["Labels"].get(_SERVICE_ID_LABEL)) in services
+    ]
+    return sorted(containers, key=lambda container: (container["Service"], container["Names"]))
 
 
 def _with_service_fields(container: dict[str, Any], service: Service) -> dict[str, Any]:
@@ -125,7 +146,7 @@ def _format_health(container: dict[str, Any]) -> str:
     examples=["shoal compose exec web sh", "shoal compose exec -T db psql < dump.sql"],
 )
 @exec_options
-@_index_option
+@index_option
 @terminal_options
 @name_argument("SERVICE", "service")
 @trailing_args()
@@ -141,14 +162,15 @@ def execute(session: CliSession, /, service: str, index: int, **_: object) -> No
 
 @command(usage="SERVICE:PATH PATH|-  or  PATH|- SERVICE:PATH", examples=["shoal compose cp web:/var/log/app.log ."])
 @copy_options
-@_index_option
+@grammar.option("--all", is_flag=True, expose_value=False, help="Accepted for compatibility: copies go to all tasks")
+@index_option
 @grammar.pass_session
 def cp(session: CliSession, archive: bool, follow_link: bool, index: int, source: str, target: str) -> None:
-    """Copies from the service's first task, or to all of its tasks."""
+    """Copies from the service's first task, or to all of its tasks. They do not have to be running."""
     src, dest = parse_copy_path(source), parse_copy_path(target)
     if bool(src.container) == bool(dest.container):
         raise grammar.UsageError("exactly one of the paths must be in a service, as SERVICE:PATH")
-    containers = _find_containers(session, src.container or dest.container, index)
+    containers = _find_containers(session, src.container or dest.container, index, include_exited=True)
     if src.container:
         copy_files(session.client, src._replace(container=containers[0]), dest, owners=archive, follow=follow_link)
         return
@@ -158,10 +180,14 @@ def cp(session: CliSession, archive: bool, follow_link: bool, index: int, source
         copy_files(session.client, src, dest._replace(container=container), owners=archive, follow=follow_link)
 
 
-def _find_containers(session: CliSession, name: str, index: int) -> list[str]:
-    """Return the IDs of a service's running containers, or only that of replica `index`. Raises CliError if there are none."""
+def _find_containers(session: CliSession, name: str, index: int, *, include_exited: bool = False) -> list[str]:
+    """Return the IDs of a service's containers, or only that of replica `index`. Raises CliError if there are none."""
     (service,) = find_project_services(session, [name])
-    tasks = enumerate(running_tasks(session.client, service), 1)
+    if include_exited:
+        candidates = select_replica_tasks(session.client.get("/tasks", filters={"service": [service["ID"]]}))
+    else:
+        candidates = running_tasks(session.client, service)
+    tasks = enumerate(candidates, 1)
     containers = [task_container_id(task) for position, task in tasks if index in (0, task.get("Slot") or position)]
     if not containers:
         subject = f"replica {index} of service {name}" if index else f"service {name}"

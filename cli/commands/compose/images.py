@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from cli.api.errors import ApiError
+from cli.api.errors import ApiError, CliError
+from cli.commands.compose.group import progress_option, set_progress_mode
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject
 from cli.flags import grammar
@@ -14,18 +15,29 @@ from cli.flags.shared import names_argument, no_progress_option
 from cli.pull import pull_image
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
+from cli.stack.build_flags import BuildFlags
 from cli.stack.current import load_current_project
-from cli.stack.images import build_project_images
+from cli.stack.image_sources import prepare_project_images
+from cli.stack.images import EXIT_BUILD_FAILED, build_project_images
 from cli.stack.node import DeployTargetNode
 from cli.stack.shared_images import find_image_building_services
 from common.compose.keys import require_compose_map
 from common.compose.values import as_key_value_map
 from common.notation.references import split_image_reference
 
+BuiltImages = dict[str, tuple[str, str]]  # (image, digest) by service
+
 
 @command(usage="[SERVICE...]", examples=["shoal compose build", "shoal compose build --no-cache web"])
 @grammar.option("--build-arg", multiple=True, metavar="NAME[=VALUE]", help="Set a build argument")
+@grammar.option(
+    "--force-rm", is_flag=True, expose_value=False, help="Accepted for compatibility: builds leave no containers"
+)
 @grammar.option("--no-cache", is_flag=True, help="Do not use the build cache")
+@grammar.option(
+    "--parallel", is_flag=True, expose_value=False, help="Accepted for compatibility: Shoal schedules the builds"
+)
+@progress_option
 @grammar.option("--pull", is_flag=True, help="Always check for newer base images")
 @no_progress_option
 @grammar.option("--with-dependencies", is_flag=True, help="Also build the services that these depend on")
@@ -35,12 +47,14 @@ def build(
     session: CliSession,
     build_arg: tuple[str, ...],
     no_cache: bool,
+    progress: str | None,
     pull: bool,
     quiet: bool,
     with_dependencies: bool,
     names: tuple[str, ...],
 ) -> None:
     """Pushes the images to the cluster's registry, for `shoal up --no-build`. Running services do not change."""
+    set_progress_mode(progress)
     project = load_current_project(session, names)
     project = project if with_dependencies else project._replace(only=names)
     args = {name: value if equals else None for name, equals, value in (text.partition("=") for text in build_arg)}
@@ -64,6 +78,20 @@ def build_services(
     lines = StatusLines(project.only or services, quiet=quiet)
     if not build_project_images(DeployTargetNode(session.client), project, lines):
         grammar.echo("WARNING: nothing to build: no selected service has a build section", err=True)
+
+
+def find_or_build_images(
+    node: DeployTargetNode, project: ComposeProject, *, rebuild: bool, no_build: bool = False
+) -> BuiltImages:
+    """Return the most recently built images of the selected services. Build them if one is missing, or with `rebuild`."""
+    lines = StatusLines(project.only or project.compose["services"])
+    if not rebuild:
+        try:
+            return prepare_project_images(node, project, lines, BuildFlags(no_build=True)).built
+        except CliError as error:
+            if no_build or error.exit_code != EXIT_BUILD_FAILED:
+                raise
+    return prepare_project_images(node, project, lines, BuildFlags(build=rebuild)).built
 
 
 @command(usage="[SERVICE...]", examples=["shoal compose pull", "shoal compose pull db"])

@@ -2,34 +2,35 @@
 
 from __future__ import annotations
 
-import os
 import re
 import shlex
+from collections.abc import Sequence
 from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError, SilentExit
 from cli.commands.compose.containers import should_allocate_tty, terminal_options
+from cli.commands.compose.images import BuiltImages, find_or_build_images
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject
 from cli.flags import grammar
 from cli.flags.grammar import as_usage_error, command, trailing_args
 from cli.flags.shared import name_argument
 from cli.session import CliSession
-from cli.show.status_area import StatusLines
-from cli.stack.client_mounts import find_client_mount_notes
 from cli.stack.current import load_current_project
-from cli.stack.images import EXIT_BUILD_FAILED, build_project_images, find_built_images
 from cli.stack.node import DeployTargetNode
 from cli.stack.one_off import run_attached_one_off, wait_for_one_off_task
 from cli.stack.plan import print_plan_notes
 from cli.stack.request import build_deployment, send_deployment
+from cli.stack.run_files import CopiedPath, OneOffFiles
+from cli.stack.run_mounts import RunMounts
 from cli.stack.target import confirm_project_origin
+from cli.stack.up_flags import PULL_POLICIES, override_pull_policy
 from cli.terminal.attached import AttachOptions
 from common.compose.values import as_key_value_map, as_labels
+from common.composefile.bind_mounts import first_relative_bind_source
 from common.notation.pairs import collect_environment
-
-BuiltImages = dict[str, tuple[str, str]]  # (image, digest) by service
+from common.one_off import COPIES_FILES_LABEL
 
 
 @command(
@@ -41,6 +42,8 @@ BuiltImages = dict[str, tuple[str, str]]  # (image, digest) by service
     ],
 )
 @grammar.option("--build", is_flag=True, help="Build the images first, even if they exist")
+@grammar.option("--cap-add", multiple=True, help="Add a Linux capability")
+@grammar.option("--cap-drop", multiple=True, help="Drop a Linux capability")
 @grammar.option("-d", "--detach", is_flag=True, help="Run in the background and print the job's name")
 @grammar.option("--entrypoint", help="Override the entrypoint")
 @grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Set an environment variable")
@@ -49,13 +52,21 @@ BuiltImages = dict[str, tuple[str, str]]  # (image, digest) by service
 @grammar.option("--name", "container_name", default="", help="Name of the container")
 @grammar.option("--no-deps", is_flag=True, help="Do not start or wait for the service's dependencies")
 @grammar.option("-p", "--publish", multiple=True, metavar="PORT", help="Publish a port")
+@grammar.option("--pull", type=grammar.ChoiceType(PULL_POLICIES), help="Override the pull_policy for this command")
 @grammar.option("--quiet-pull", is_flag=True, help="Accepted for compatibility: nodes pull silently")
+@grammar.option("--remove-orphans", is_flag=True, help="Accepted for compatibility: `shoal up` removes orphans")
 @grammar.option("--rm", is_flag=True, help="Accepted for compatibility: the container is always removed")
 @grammar.option("-P", "--service-ports", is_flag=True, help="Publish the service's ports")
 @terminal_options
 @grammar.option("--use-aliases", is_flag=True, help="Also respond to the service's names on its networks")
 @grammar.option("-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group")
-@grammar.option("-v", "--volume", multiple=True, metavar="SOURCE:TARGET", help="Mount a volume or a directory")
+@grammar.option(
+    "-v",
+    "--volume",
+    multiple=True,
+    metavar="SOURCE:TARGET",
+    help="Mount a volume, or a file or directory of this machine",
+)
 @grammar.option("-w", "--workdir", help="Working directory in the container")
 @name_argument("SERVICE")
 @trailing_args()
@@ -72,16 +83,26 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
     if params["container_name"]:
         _check_name_is_free(session.client, params["container_name"])
     one_off = _with_overrides(project, name, params, streams)
+    if params["pull"]:  # not for the dependencies, which a different policy would restart
+        one_off = override_pull_policy(one_off, _effective_pull_policy(node, params["pull"]))
+    one_off, copied_paths = _resolve_volume_options(node, one_off, name, params["volume"])
+    if copied_paths and params["detach"]:
+        raise CliError(
+            f"cannot use {copied_paths[0].source} with --detach: the command may run on another machine, so this client has to "
+            "copy the files. Omit --detach, or use a named volume"
+        )
+    files = OneOffFiles(session.client, copied_paths)
+
     project = project._replace(only=[name]) if params["no_deps"] else project
-    built = _find_or_build_images(node, project, rebuild=params["build"])
+    built = find_or_build_images(node, project, rebuild=params["build"])
     if dependencies := [other for other in project.only if other != name]:
         _deploy_dependencies(node, project._replace(only=dependencies), built)
     options = {"detach": params["detach"], "use-aliases": params["use_aliases"], "name": params["container_name"]}
     plan = send_deployment(node, one_off, build_deployment(node, one_off, built), one_off=options)
-    print_plan_notes({"Notes": find_client_mount_notes(node, one_off)})
+    print_plan_notes(plan)
     job = next(step["Name"] for step in plan["Steps"] if step["Kind"] == "service")
     if not params["detach"]:
-        raise SilentExit(run_attached_one_off(session.client, job, streams))
+        raise SilentExit(run_attached_one_off(session.client, job, streams, files))
     wait_for_one_off_task(session.client, job, "running", "complete")
     print(job)
 
@@ -113,8 +134,9 @@ def _with_overrides(
     overrides = {"command": [*params["words"]], "user": params["user"], "working_dir": params["workdir"]}
     service |= {key: value for key, value in overrides.items() if value}
     service |= {"tty": streams.tty, "stdin_open": streams.stdin}
-    if params["volume"]:
-        service["volumes"] = [*(service.get("volumes") or ()), *map(_with_absolute_source, params["volume"])]
+    for key in ("cap_add", "cap_drop"):
+        if params[key]:
+            service[key] = [*(service.get(key) or ()), *params[key]]
     if not params["service_ports"]:
         service["ports"] = [*params["publish"]]
     if params["no_deps"]:
@@ -123,20 +145,30 @@ def _with_overrides(
     return project._replace(compose=compose, only=[name])
 
 
-def _with_absolute_source(mount: str) -> str:
-    """Resolve a relative source against the working directory. In the file, it would be relative to the project."""
-    source, colon, rest = mount.partition(":")
-    return os.path.abspath(source) + colon + rest if source.startswith(".") else mount
+def _effective_pull_policy(node: DeployTargetNode, policy: str) -> str:
+    """Let other nodes pull despite "never". Scripts pass it after `compose pull`, which reaches only the connected node."""
+    return "missing" if policy == "never" and not node.is_only_node else policy
 
 
-def _find_or_build_images(node: DeployTargetNode, project: ComposeProject, *, rebuild: bool) -> BuiltImages:
-    if not rebuild:
-        try:
-            return find_built_images(node, project)
-        except CliError as error:
-            if error.exit_code != EXIT_BUILD_FAILED:
-                raise
-    return build_project_images(node, project, StatusLines(project.only))
+def _resolve_volume_options(
+    node: DeployTargetNode, project: ComposeProject, name: str, options: Sequence[str]
+) -> tuple[ComposeProject, list[CopiedPath]]:
+    """Return the project with the `-v` options applied to service `name`, and the local paths that its container needs a copy of."""
+    if not options:
+        return project, []
+    compose = project.compose
+    with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
+        is_remote = not node.sees_project_files(compose) or node.receives_project_paths(project.name, compose)
+        is_bound_to_node = node.is_only_node or bool(first_relative_bind_source(name, compose))
+        mounts = RunMounts(project, name, runs_here=is_bound_to_node and not is_remote)
+        mounts.add_all(options)
+    print_plan_notes({"Notes": mounts.notes})
+
+    service = {**compose["services"][name], "volumes": mounts.mounts}
+    if any(path.is_writable for path in mounts.copies):
+        service["labels"] = {**as_labels(service.get("labels"), f"services.{name}.labels"), COPIES_FILES_LABEL: "true"}
+    compose = compose.with_sections(services={**compose["services"], name: service}, volumes=mounts.volumes)
+    return project._replace(compose=compose), mounts.copies
 
 
 def _deploy_dependencies(node: DeployTargetNode, project: ComposeProject, built: BuiltImages) -> None:

@@ -28,7 +28,8 @@ _services_argument = names_argument("SERVICE", required=False)
 def logs(session: CliSession, /, names: tuple[str, ...], no_color: bool, no_log_prefix: bool, **query: Any) -> None:
     if no_color:
         os.environ["NO_COLOR"] = "1"
-    if (services := find_project_services(session, names)) or is_search(query):
+    services = find_project_services(session, names, skip_undeployed=not is_search(query))
+    if services or is_search(query):
         match = ServiceOrStackMatch(services, "" if names else current_project_name(session))
         print_service_logs(session.client, match, {"stdout": True, "stderr": True, **query}, prefix=not no_log_prefix)
 
@@ -38,7 +39,7 @@ def logs(session: CliSession, /, names: tuple[str, ...], no_color: bool, no_log_
 @_services_argument
 @grammar.pass_session
 def stop(session: CliSession, timeout: int | None, names: tuple[str, ...]) -> None:
-    stop_services_in_order(session.client, find_project_services(session, names), timeout)
+    stop_services_in_order(session.client, find_project_services(session, names, skip_undeployed=True), timeout)
 
 
 @command(usage="[SERVICE...]")

@@ -43,12 +43,16 @@ exec_options = option_group(
 @exec_options
 @grammar.option("-i", "--interactive", is_flag=True, default=None, help="Keep standard input open")
 @grammar.option("-t", "--tty", is_flag=True, help="Allocate a pseudo-TTY")
+@grammar.option("-T", "--no-tty", is_flag=True, help="Do not allocate a pseudo-TTY, and forward standard input")
 @name_argument("CONTAINER|SERVICE", "container")
 @trailing_args()
 @grammar.pass_session
 def execute(session: CliSession, /, **_: object) -> None:
     """Exits with the command's exit code. A service receives standard input even without -i; pass -i=false to prevent that."""
     ctx = grammar.current_invocation()
+    if ctx.params["no_tty"]:
+        ctx.params["tty"] = False
+        ctx.params["interactive"] = ctx.params["interactive"] is not False
     params, client, request = ctx.params, session.client, exec_request_body(ctx)
     if not params["detach"]:
         check_stdin_is_tty(params["interactive"], params["tty"])

@@ -41,15 +41,15 @@ def _port_bindings(client: DaemonClient, name: str) -> dict[str, list[dict[str, 
     def container_bindings(name: str) -> dict[str, list[dict[str, str]]]:
         target = client.get(object_path("containers", name, "json"))
         if id := (target["Config"].get("Labels") or {}).get("com.docker.swarm.service.id"):
-            return _service_bindings(client.get(object_path("services", id)))
+            return service_port_bindings(client.get(object_path("services", id)))
         return target["NetworkSettings"].get("Ports") or {}
 
     return run_on_container_or_services(
-        client, name, container_bindings, lambda target: _service_bindings(target.single_service)
+        client, name, container_bindings, lambda target: service_port_bindings(target.single_service)
     )
 
 
-def _service_bindings(service: dict[str, Any]) -> dict[str, list[dict[str, str]]]:
+def service_port_bindings(service: dict[str, Any]) -> dict[str, list[dict[str, str]]]:
     bindings: dict[str, list[dict[str, str]]] = {}
     for port in (service.get("Endpoint") or {}).get("Ports") or []:
         binding = {"HostIp": port.get("HostIP") or "0.0.0.0", "HostPort": str(port.get("PublishedPort", 0))}

@@ -7,6 +7,7 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import detach_option, name_argument, no_progress_option
 from cli.names.actions import CLUSTER_PATH
+from cli.names.project_services import fetch_service
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
 
@@ -17,7 +18,7 @@ from cli.session import CliSession
 @name_argument("SERVICE")
 @grammar.pass_session
 def approve(session: CliSession, detach: bool, quiet: bool, name: str) -> None:
-    service = session.client.get(object_path("services", name))
+    service = fetch_service(session.client, name)
     session.client.post(
         CLUSTER_PATH + object_path("services", service["ID"], "approve"), version=service["Version"]["Index"]
     )

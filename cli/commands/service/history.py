@@ -5,10 +5,10 @@ from __future__ import annotations
 import shlex
 from typing import Any
 
-from cli.api.urls import object_path
 from cli.escape import escape_control_chars
 from cli.flags.grammar import command, pass_session
 from cli.flags.shared import list_format_option, name_argument
+from cli.names.project_services import fetch_service
 from cli.service.runs import job_runs
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
@@ -24,7 +24,7 @@ DEFAULT_COLUMNS = ["Run", "Due", "Started", "Took", "State", "ExitCode", "Error"
 @name_argument("JOB")
 @pass_session
 def history(session: CliSession, form: str, name: str) -> None:
-    service = session.client.get(object_path("services", name))
+    service = fetch_service(session.client, name)
     print_list(list(reversed(job_runs(service))), COLUMNS, DEFAULT_COLUMNS, form=form)
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from cli.api.urls import object_path
 from cli.commands.service.ls import service_image_name, service_mode
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import format_option, names_argument
+from cli.names.project_services import fetch_service
 from cli.service.canary import format_canary_comparison
 from cli.service.runs import job_runs
 from cli.session import CliSession
@@ -34,7 +34,7 @@ def inspect(session: CliSession, form: str, pretty: bool, names: tuple[str, ...]
         yield from format_canary_comparison(session.client, service)
 
     def fetch(name: str) -> Any:
-        return session.client.get(object_path("services", name), explain=pretty or None)
+        return fetch_service(session.client, name, explain=pretty or None)
 
     print_objects(names, fetch, form, summary if pretty else None)
 

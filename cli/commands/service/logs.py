@@ -11,6 +11,7 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument, no_trunc_option
 from cli.flags.types import TIMESTAMP, UINT
+from cli.names.project_services import fetch_service
 from cli.session import CliSession
 from cli.show.logs import LogPrefixer, stream_logs
 from cli.show.tasks import IdToNameResolver
@@ -47,7 +48,7 @@ def logs(session: CliSession, /, name: str, no_resolve: bool, raw: bool, **given
 def _resolve_log_source(client: DaemonClient, name: str) -> tuple[str, bool]:
     """Return the logs path of a service or task, and whether it uses a TTY."""
     try:
-        source = client.get(object_path("services", name))
+        source = fetch_service(client, name)
     except ApiError as error:
         if error.status != 404:
             raise

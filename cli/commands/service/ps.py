@@ -7,10 +7,10 @@ from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
-from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import filter_option, names_argument, task_list_options
+from cli.names.project_services import fetch_service
 from cli.session import CliSession
 from cli.show.tasks import print_tasks
 from cli.show.units import format_timestamp_age
@@ -58,7 +58,7 @@ def _fetch_services(client: DaemonClient, names: tuple[str, ...]) -> tuple[list[
     services, errors = [], []
     for name in names:
         try:
-            services.append(client.get(object_path("services", name)))
+            services.append(fetch_service(client, name))
         except ApiError as error:
             if error.status != 404:
                 raise

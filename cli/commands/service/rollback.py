@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from cli.api.urls import object_path
 from cli.commands.service.update import update_service
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import detach_option, name_argument, no_progress_option
+from cli.names.project_services import fetch_service
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
 
@@ -17,7 +17,7 @@ from cli.session import CliSession
 @name_argument("SERVICE")
 @grammar.pass_session
 def rollback(session: CliSession, detach: bool, quiet: bool, name: str) -> None:
-    service = session.client.get(object_path("services", name))
+    service = fetch_service(session.client, name)
     service_id = update_service(session.client, service, service["Spec"], rollback=True)
     print(name, flush=True)
     wait_for_service(session.client, service_id, detach=detach, quiet=quiet, rollback=True)

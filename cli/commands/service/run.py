@@ -6,6 +6,7 @@ from cli.api.errors import SilentExit
 from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command, trailing_args
+from cli.names.project_services import fetch_service
 from cli.service.runs import follow_job_run
 from cli.session import CliSession
 
@@ -21,7 +22,7 @@ from cli.session import CliSession
 @grammar.pass_session
 def run(session: CliSession, detach: bool, name: str, words: tuple[str, ...]) -> None:
     """Streams the job's output and exits with its exit code. ARGs replace the job's configured arguments."""
-    service = session.client.get(object_path("services", name))
+    service = fetch_service(session.client, name)
     body = {"Args": list(words)} if words else {}
     number = session.client.post(object_path("shoal/v1/cluster/services", service["ID"], "run"), body)["Run"]
     if detach:

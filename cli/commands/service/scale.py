@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
-from cli.api.urls import object_path
 from cli.commands.service.update import update_service
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import names_argument
+from cli.names.project_services import fetch_service
 from cli.service.spec import set_replicas as set_scale
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
@@ -22,21 +22,25 @@ from cli.session import CliSession
 @names_argument("SERVICE=REPLICAS")
 @grammar.pass_session
 def scale(session: CliSession, detach: bool, names: tuple[str, ...]) -> None:
-    targets = dict(_parse_scale(text) for text in names)
+    scale_services(session.client, dict(map(parse_scale, names)), detach=detach)
+
+
+def scale_services(client: DaemonClient, targets: dict[str, int], *, detach: bool) -> None:
+    """Set each service's number of replicas. Raises CliError for those that failed, after scaling the others."""
     errors, scaled = [], []
     for name, replicas in targets.items():
         try:
-            scaled.append(_scale_service(session.client, name, replicas))
+            scaled.append(_scale_service(client, name, replicas))
             print(f"{name} scaled to {replicas}", flush=True)
         except (ApiError, ValueError) as error:
             errors.append(f"{name}: {error}")
     for service_id in scaled:
-        wait_for_service(session.client, service_id, detach=detach)
+        wait_for_service(client, service_id, detach=detach)
     if errors:
         raise CliError("\n".join(errors))
 
 
-def _parse_scale(text: str) -> tuple[str, int]:
+def parse_scale(text: str) -> tuple[str, int]:
     name, _, count = text.partition("=")
     if not name or not count.isdigit():
         raise grammar.UsageError(f"invalid scale specifier {text!r}: expected SERVICE=REPLICAS")
@@ -44,6 +48,6 @@ def _parse_scale(text: str) -> tuple[str, int]:
 
 
 def _scale_service(client: DaemonClient, name: str, replicas: int) -> str:
-    service = client.get(object_path("services", name))
+    service = fetch_service(client, name)
     set_scale(service["Spec"], replicas)
     return update_service(client, service, service["Spec"])

@@ -10,6 +10,7 @@ from cli.flags import grammar
 from cli.flags.field import request_field_option
 from cli.flags.grammar import command
 from cli.flags.shared import detach_option, name_argument, no_progress_option
+from cli.names.project_services import fetch_service
 from cli.service import collections, scalars
 from cli.service.collections import get_dotted_path
 from cli.service.compat import check_daemon_features
@@ -48,7 +49,7 @@ def update(
     session: CliSession, /, detach: bool, quiet: bool, rollback: bool, with_registry_auth: bool, name: str, **_: object
 ) -> None:
     client = session.client
-    service = client.get(object_path("services", name))
+    service = fetch_service(client, name)
     spec = service["Spec"] if rollback else _build_updated_spec(client, service["Spec"])
     service_id = update_service(client, service, spec, rollback=rollback, with_registry_auth=with_registry_auth)
     print(name, flush=True)

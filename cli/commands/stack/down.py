@@ -4,19 +4,20 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.api.errors import ApiError
+from cli.api.errors import ApiError, CliError
 from cli.compose.find import directory_scope, find_project_files, project_name
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import stop_timeout_option
+from cli.flags.shared import names_argument, stop_timeout_option
 from cli.session import CliSession
+from cli.stack.current import select_stack_services
 from cli.stack.image_removal import list_project_images, remove_project_images
 from cli.stack.options import origin_yes_option, project_options, project_options_from, remove_orphans_option
 from cli.stack.target import announce_target, confirm_origin
-from cli.stack.teardown import remove_stack
+from cli.stack.teardown import remove_services, remove_stack
 
 
-@command(examples=["shoal down", "shoal down -v -p shop"])
+@command(usage="[SERVICE...]", examples=["shoal down", "shoal down -v -p shop", "shoal down worker"])
 @project_options
 @grammar.option("-v", "--volumes", is_flag=True, help="Also remove the stack's volumes on all nodes")
 @grammar.option(
@@ -27,6 +28,7 @@ from cli.stack.teardown import remove_stack
 @stop_timeout_option
 @remove_orphans_option
 @origin_yes_option
+@names_argument("SERVICE", required=False)
 @grammar.pass_session
 def down(
     session: CliSession,
@@ -35,12 +37,15 @@ def down(
     timeout: int | None,
     remove_orphans: bool,
     yes: bool,
+    names: tuple[str, ...],
     **given: Any,
 ) -> None:
     """Removes the stack's services, and its networks, secrets and configs once nothing else uses them.
 
-    Succeeds if the stack does not exist.
+    Succeeds if the stack does not exist. If you name services, only they are removed, and with -v the volumes that only they use.
     """
+    if names and rmi:
+        raise CliError("--rmi applies to the whole stack and cannot be combined with service names")
     options = project_options_from(session, given)
     name = project_name(options)
     files = find_project_files(options) if options.files or not options.name else None
@@ -48,7 +53,14 @@ def down(
     scope = {} if remove_orphans else directory_scope(options, name)
     if files:
         services = scope["services"].split(",") if scope else []
-        confirm_origin(session.client, name, files, services, "removes", prompt=not yes)
+        confirm_origin(session.client, name, files, names or services, "removes", prompt=not yes)
+    if names:
+        if selected := select_stack_services(session, options, names, skip_undeployed=True):
+            remove_services(session.client, name, selected, volumes=volumes, anonymous_volumes=volumes, timeout=timeout)
+        else:
+            grammar.echo(f"Nothing to remove: stack {name} has not deployed {', '.join(names)}", err=True)
+        return
+
     images = list_project_images(session.client, options, only_unnamed=rmi == "local") if rmi else []
     try:
         remove_stack(session.client, name, volumes=volumes, scope=scope, timeout=timeout)

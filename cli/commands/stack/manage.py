@@ -21,6 +21,7 @@ from cli.flags.shared import (
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.tasks import print_tasks
+from cli.stack.current import require_current_project
 from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL
 
@@ -45,25 +46,27 @@ def _with_stack_filter(filters: dict[str, list[str]], stack: str) -> dict[str, l
     return {**filters, "label": [*filters.get("label", []), f"{STACK_LABEL}={stack}"]}
 
 
-@command(usage="STACK")
+@command(usage="[STACK]")
 @filter_option("name=shop_web, mode=replicated")
 @list_format_option
 @quiet_option
-@name_argument("STACK")
+@name_argument("[STACK]", required=False)
 @grammar.pass_session
-def services(session: CliSession, filters: dict[str, list[str]], form: str, quiet: bool, name: str) -> None:
+def services(session: CliSession, filters: dict[str, list[str]], form: str, quiet: bool, name: str | None) -> None:
+    name = require_current_project(session, "STACK") if name is None else name
     matches = session.client.get("/services", filters=_with_stack_filter(filters, name), status=True)
     if not matches:
         raise CliError(f"nothing found in stack: {name}")
     print_services(matches, form=form, quiet=quiet)
 
 
-@command(usage="STACK")
+@command(usage="[STACK]")
 @filter_option("name=shop_web.1, desired-state=running")
 @task_list_options
-@name_argument("STACK")
+@name_argument("[STACK]", required=False)
 @grammar.pass_session
-def ps(session: CliSession, filters: dict[str, list[str]], name: str, **shown: Any) -> None:
+def ps(session: CliSession, filters: dict[str, list[str]], name: str | None, **shown: Any) -> None:
+    name = require_current_project(session, "STACK") if name is None else name
     tasks = session.client.get("/tasks", filters=_with_stack_filter(filters, name))
     if not tasks:
         raise CliError(f"nothing found in stack: {name}")

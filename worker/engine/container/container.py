@@ -46,6 +46,7 @@ class Container:
         self.lock = asyncio.Lock()
         self.attach_waiters = AttachWaiters()
         self.claimed = asyncio.Event()  # set while the client of a one-off command is connected
+        self.uploaded_bytes = 0  # through the archive endpoint, since the daemon started
         self.ended: RecurringEvent[ContainerState] = RecurringEvent()
         self.removed: RecurringEvent[ContainerState] = RecurringEvent()
         self.restart_suppressed = asyncio.Event()

@@ -1,0 +1,127 @@
+"""Implements `shoal compose version`, `ls`, `images`, `port` and `top`."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from cli.api.errors import CliError
+from cli.api.urls import object_path
+from cli.commands.compose.containers import index_option, list_project_containers
+from cli.commands.container.port import service_port_bindings
+from cli.flags import grammar
+from cli.flags.grammar import command
+from cli.flags.shared import name_argument, names_argument, quiet_option
+from cli.names.containers import running_tasks
+from cli.names.services import service_stack_name
+from cli.session import CliSession
+from cli.show.ports import join_host_port
+from cli.show.table import print_table
+from cli.stack.current import find_project_services
+from common.compose.names import STACK_LABEL
+from common.notation.references import split_image_reference
+
+COMPOSE_VERSION = "2.40.3"  # the last 2.x release: installers check for a minimum, and many also for a leading "2."
+_format_option = grammar.option(
+    "--format", "form", type=grammar.ChoiceType(("table", "json")), default="table", help="Output format"
+)
+
+
+@command(examples=["shoal compose version --short"])
+@grammar.option(
+    "-f", "--format", "form", type=grammar.ChoiceType(("pretty", "json")), default="pretty", help="Output format"
+)
+@grammar.option("--short", is_flag=True, help="Only print the version number")
+def version(form: str, short: bool) -> None:
+    """Install scripts compare this number with the version that they require. `shoal version` shows Shoal's own."""
+    if short:
+        print(COMPOSE_VERSION)
+    elif form == "json":
+        print(json.dumps({"version": f"v{COMPOSE_VERSION}"}))
+    else:
+        print(f"Docker Compose version v{COMPOSE_VERSION} (emulated by Shoal)")
+
+
+@command()
+@grammar.option("-a", "--all", "everything", is_flag=True, help="Also show projects that have no running task")
+@_format_option
+@grammar.option("-q", "--quiet", is_flag=True, help="Only show project names")
+@grammar.pass_session
+def ls(session: CliSession, everything: bool, form: str, quiet: bool) -> None:
+    running: dict[str, int] = {}
+    for service in session.client.get("/services", filters={"label": [STACK_LABEL]}, status=True):
+        stack = service_stack_name(service)
+        running[stack] = running.get(stack, 0) + service["ServiceStatus"]["RunningTasks"]
+
+    rows = [
+        {"Name": stack, "Status": f"running({count})" if count else "exited"}
+        for stack, count in sorted(running.items())
+        if count or everything
+    ]
+    if quiet:
+        print("".join(f"{row['Name']}\n" for row in rows), end="")
+    else:
+        _print_rows(rows, {"Name": "NAME", "Status": "STATUS"}, form)
+
+
+@command(usage="[SERVICE...]")
+@_format_option
+@quiet_option
+@names_argument("SERVICE", required=False)
+@grammar.pass_session
+def images(session: CliSession, form: str, quiet: bool, names: tuple[str, ...]) -> None:
+    containers = list_project_containers(session, names, include_exited=True)
+    if quiet:
+        ids = dict.fromkeys(container["ImageID"].removeprefix("sha256:") for container in containers)
+        print("".join(f"{id}\n" for id in ids), end="")
+        return
+
+    rows = []
+    for container in containers:
+        repository, tag = split_image_reference(container["Image"].partition("@")[0])
+        name = container["Names"][0].removeprefix("/")
+        rows.append(
+            {"ContainerName": name, "Repository": repository, "Tag": tag or "latest", "ID": container["ImageID"]}
+        )
+    _print_rows(rows, {"ContainerName": "CONTAINER", "Repository": "REPOSITORY", "Tag": "TAG", "ID": "IMAGE ID"}, form)
+
+
+def _print_rows(rows: list[dict[str, str]], titles: dict[str, str], form: str) -> None:
+    if form == "json":
+        print(json.dumps(rows))
+    else:
+        print_table([[*titles.values()], *([row[key] for key in titles] for row in rows)])
+
+
+@command(usage="SERVICE PRIVATE_PORT", examples=["shoal compose port web 80"])
+@index_option
+@grammar.option("--protocol", type=grammar.ChoiceType(("tcp", "udp")), default="tcp", help="Protocol of the port")
+@name_argument("SERVICE")
+@name_argument("PRIVATE_PORT", "private", type=int)
+@grammar.pass_session
+def port(session: CliSession, index: int, protocol: str, name: str, private: int) -> None:
+    (service,) = find_project_services(session, [name])
+    task_ports: list[dict[str, Any]] = []  # a node chooses the number of a host port that the file leaves open
+    for task in running_tasks(session.client, service):
+        if index in (0, task.get("Slot")):
+            task_ports += (task["Status"].get("PortStatus") or {}).get("Ports") or ()
+
+    for source in ({"Endpoint": {"Ports": task_ports}}, service):
+        for binding in service_port_bindings(source).get(f"{private}/{protocol}", ()):
+            if binding["HostPort"] != "0":
+                print(join_host_port(binding["HostIp"], binding["HostPort"]))
+                return
+    raise CliError(f"service {name} does not publish port {private}/{protocol}: `shoal compose ps` lists its ports")
+
+
+@command(usage="[SERVICE...]")
+@names_argument("SERVICE", required=False)
+@grammar.pass_session
+def top(session: CliSession, names: tuple[str, ...]) -> None:
+    rows = []
+    for container in list_project_containers(session, names):
+        response = session.client.get(object_path("containers", container["Id"], "top"))
+        rows = rows or [["SERVICE", *response["Titles"]]]
+        rows += [[container["Service"], *process] for process in response["Processes"] or ()]
+    if rows:
+        print_table(rows)

@@ -1,0 +1,152 @@
+"""Implements `shoal compose create`, `rm`, `kill`, `pause`, `unpause`, `scale` and `wait`."""
+
+from __future__ import annotations
+
+from cli.api.client import DaemonClient
+from cli.api.errors import CliError, SilentExit
+from cli.api.urls import object_path
+from cli.commands.compose.containers import list_project_containers
+from cli.commands.compose.images import find_or_build_images
+from cli.commands.service.scale import parse_scale, scale_services
+from cli.flags import grammar
+from cli.flags.grammar import command
+from cli.flags.shared import names_argument
+from cli.names.actions import stop_services_in_order, wait_task_exit_codes
+from cli.names.services import Service, compose_service_name
+from cli.service.health import fetch_service_health
+from cli.session import CliSession
+from cli.show.prompt import confirm
+from cli.stack.current import current_project_name, find_project_services
+from cli.stack.node import DeployTargetNode
+from cli.stack.options import origin_yes_option, project_options_from, remove_orphans_option, service_options
+from cli.stack.plan import print_plan_notes
+from cli.stack.request import build_deployment
+from cli.stack.target import confirm_project_origin, load_and_announce_project
+from cli.stack.teardown import remove_services
+from cli.stack.up_flags import PULL_POLICIES, StartFlags, override_pull_policy, send_with_start_flags
+from common.compose.names import STACK_LABEL
+
+_services_argument = names_argument("SERVICE", required=False)
+
+
+@command(usage="[SERVICE...]", examples=["shoal compose create && shoal compose start db"])
+@grammar.option("--build", is_flag=True, help="Build the images first, even if they exist")
+@grammar.option("--no-build", is_flag=True, help="Do not build; use the most recently built images")
+@grammar.option("--force-recreate", is_flag=True, help="Accepted for compatibility: `start` creates the containers")
+@grammar.option("--no-recreate", is_flag=True, help="Do not change services that are already deployed")
+@grammar.option("--pull", type=grammar.ChoiceType(PULL_POLICIES), help="Override the pull_policy of the services")
+@grammar.option("--quiet-pull", is_flag=True, help="Accepted for compatibility: nodes pull silently")
+@remove_orphans_option
+@origin_yes_option
+@service_options
+@grammar.pass_session
+def create(
+    session: CliSession,
+    build: bool,
+    no_build: bool,
+    no_recreate: bool,
+    pull: str | None,
+    remove_orphans: bool,
+    yes: bool,
+    **given: object,
+) -> None:
+    """New services are deployed stopped, and stopped ones stay stopped. A running service is updated if its definition changed."""
+    if build and no_build:
+        raise CliError("--build and --no-build are mutually exclusive")
+    project = load_and_announce_project(session, project_options_from(session, given))
+    project = project._replace(keep_orphans=project.keep_orphans and not remove_orphans)
+    if pull:
+        project = override_pull_policy(project, pull)
+    confirm_project_origin(session.client, project, prompt=not yes)
+
+    node = DeployTargetNode(session.client)
+    built = find_or_build_images(node, project, rebuild=build, no_build=no_build)
+    flags = StartFlags(no_recreate=no_recreate, no_start=True)
+    print_plan_notes(send_with_start_flags(node, project, build_deployment(node, project, built), flags))
+
+
+@command(usage="[SERVICE...]", examples=["shoal compose rm -f", "shoal compose rm -fsv db"])
+@grammar.option("-f", "--force", is_flag=True, help="Do not prompt for confirmation")
+@grammar.option("-s", "--stop", is_flag=True, help="Also stop and remove running services")
+@grammar.option("-v", "--volumes", is_flag=True, help="Also remove the services' anonymous volumes")
+@_services_argument
+@grammar.pass_session
+def rm(session: CliSession, force: bool, stop: bool, volumes: bool, names: tuple[str, ...]) -> None:
+    """Named volumes are kept. `shoal up` deploys the services again."""
+    stack = current_project_name(session)
+    services = find_project_services(session, names, skip_undeployed=True)
+    if not stop:
+        stopped = _find_stopped_service_ids(session.client, stack)
+        services = [service for service in services if service["ID"] in stopped]
+    if not services:
+        grammar.echo("No stopped services to remove", err=True)
+        return
+
+    confirm(force, f"This removes {', '.join(map(compose_service_name, services))} from stack {stack}.")
+    remove_services(session.client, stack, services, anonymous_volumes=volumes)
+
+
+def _find_stopped_service_ids(client: DaemonClient, stack: str) -> set[str]:
+    """Return the services that were stopped or have exited. A scheduled job or an idle autoscaled service is neither."""
+    stopped = set()
+    for service, health in fetch_service_health(client, label=[f"{STACK_LABEL}={stack}"]):
+        has_exited = health.has_ended and health.desired > 0 and not service["Spec"].get("Schedule")
+        if service.get("Stopped") or has_exited:
+            stopped.add(service["ID"])
+    return stopped
+
+
+@command(usage="[SERVICE...]", examples=["shoal compose kill -s HUP web"])
+@grammar.option("-s", "--signal", help="Signal to send (default SIGKILL)")
+@grammar.option("--remove-orphans", is_flag=True, help="Accepted for compatibility: all deployed services are included")
+@_services_argument
+@grammar.pass_session
+def kill(session: CliSession, signal: str | None, names: tuple[str, ...], **_: object) -> None:
+    """After SIGKILL, the services stay stopped until `start` or `up`."""
+    if signal is not None and signal.upper().removeprefix("SIG") not in ("KILL", "9"):
+        for container in list_project_containers(session, names):
+            session.client.post(object_path("containers", container["Id"], "kill"), signal=signal)
+        return
+    stop_services_in_order(session.client, find_project_services(session, names, skip_undeployed=True), 0)
+
+
+@command(usage="[SERVICE...]")
+@_services_argument
+@grammar.pass_session
+def pause(session: CliSession, names: tuple[str, ...]) -> None:
+    _apply_to_containers(session, names, "running", "pause")
+
+
+@command(usage="[SERVICE...]")
+@_services_argument
+@grammar.pass_session
+def unpause(session: CliSession, names: tuple[str, ...]) -> None:
+    _apply_to_containers(session, names, "paused", "unpause")
+
+
+def _apply_to_containers(session: CliSession, names: tuple[str, ...], state: str, action: str) -> None:
+    for container in list_project_containers(session, names):
+        # The list's state for a container on another node does not show a pause.
+        if session.client.get(object_path("containers", container["Id"], "json"))["State"]["Status"] == state:
+            session.client.post(object_path("containers", container["Id"], action))
+
+
+@command(usage="SERVICE=REPLICAS [SERVICE=REPLICAS...]", examples=["shoal compose scale web=3"])
+@grammar.option("--no-deps", is_flag=True, help="Accepted for compatibility: dependencies are never changed")
+@names_argument("SERVICE=REPLICAS")
+@grammar.pass_session
+def scale(session: CliSession, names: tuple[str, ...], **_: object) -> None:
+    replicas = dict(map(parse_scale, names))
+    services = find_project_services(session, [*replicas])
+    targets = {service["Spec"]["Name"]: replicas[compose_service_name(service)] for service in services}
+    scale_services(session.client, targets, detach=False)
+
+
+@command(usage="SERVICE [SERVICE...]", examples=["shoal compose wait tests"])
+@names_argument("SERVICE")
+@grammar.pass_session
+def wait(session: CliSession, names: tuple[str, ...]) -> None:
+    """Exits with the first exit code that is not 0."""
+    services: list[Service] = find_project_services(session, names)
+    codes = [*wait_task_exit_codes(session.client, services)]
+    raise SilentExit(next(filter(None, codes), 0))

@@ -1,0 +1,49 @@
+"""Removes some services of a stack. Its networks, secrets and configs stay, for the next deploy."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+from common.compose.names import STACK_LABEL
+from common.compose.service_names import compose_service_key
+from common.errors import NotFound
+from common.ids import random_object_id
+from common.model import Service, Volume, VolumeSpec
+from common.specs.anonymous_volumes import service_anonymous_volume_pattern
+from manager.loops.reaper import service_removal_changes
+from manager.stacks.plan import DeployPlanStep
+from manager.stacks.teardown import plan_stack_removal
+from manager.store.base import Change, PutObject, StoreView
+
+
+def plan_service_removal(
+    view: StoreView,
+    stack: str,
+    names: Collection[str],
+    *,
+    volumes: bool = False,
+    anonymous_volumes: bool = False,
+    ids: Callable[[], str] = random_object_id,
+) -> tuple[list[Change], list[DeployPlanStep]]:
+    """Return the changes and plan steps that remove the services with these full names. Raises NotFound.
+
+    `volumes` also removes the named volumes that no other service needs.
+    """
+    deployed = {service.spec.name: service for service in view.find(Service, "stack", stack)}
+    changes: list[Change] = []
+    steps: list[DeployPlanStep] = []
+    for name in dict.fromkeys(names):
+        if name not in deployed:
+            raise NotFound(f"no such service in stack {stack}: {name}", ("service", name))
+        changes += service_removal_changes(view, deployed[name])
+        steps.append(DeployPlanStep(kind="service", name=name, action="remove"))
+        pattern = service_anonymous_volume_pattern(name)
+        if anonymous_volumes and not view.find(Volume, "name", pattern):
+            changes.append(PutObject(Volume(id=ids(), spec=VolumeSpec(name=pattern, labels={STACK_LABEL: stack}))))
+
+    if volumes:
+        others = [compose_service_key(name, other.spec.labels) for name, other in deployed.items() if name not in names]
+        stack_changes, stack_steps = plan_stack_removal(view, stack, volumes=True, keep=others, ids=ids)
+        changes += [change for change in stack_changes if isinstance(change.object, Volume)]
+        steps += [step for step in stack_steps if step.kind == "volume"]
+    return changes, steps
