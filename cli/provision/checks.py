@@ -22,7 +22,7 @@ _DNF_PYTHON_PACKAGE = "python3.12"  # for RHEL 9, whose python3 is 3.9
 _OPTIONAL_PORTS = {
     Port(80, "tcp"): "serve HTTP routes",
     Port(443, "tcp"): "serve HTTPS routes",
-    Port(5000, "tcp"): "use the built-in registry",
+    Port(5000, "tcp"): "offer the built-in registry to programs other than Shoal",
 }
 
 

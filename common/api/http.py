@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import os
 import socket
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
@@ -58,11 +57,14 @@ def listen_tcp(host: str, port: int) -> socket.socket:
 
 async def listen_unix(runner: web.BaseRunner, path: Path) -> None:
     """Serve `runner` on a UNIX socket that only the current user can access. Raises OSError."""
-    mask = os.umask(0o177)
+    listener = socket.socket(socket.AF_UNIX)
     try:
-        await web.UnixSite(runner, str(path), backlog=BACKLOG).start()
-    finally:
-        os.umask(mask)
+        listener.bind(str(path))
+        path.chmod(0o600)  # no client can connect until the socket listens
+        await web.SockSite(runner, listener, backlog=BACKLOG).start()
+    except BaseException:
+        listener.close()
+        raise
 
 
 def create_http_runner(

@@ -57,7 +57,7 @@ def local_registry_domain(settings: list[str]) -> str:
 
 def is_local_registry(host: str, settings: list[str]) -> bool:
     """Return whether `host`, such as localhost:5000, is this node's own registry on loopback."""
-    name, _, port = host.rpartition(":")
+    name, _, port = host.lower().rpartition(":")
     return any(
         address.is_loopback and port == str(address.port) and (name == "localhost" or name.strip("[]") in address.hosts)
         for address in registry_listen_addresses(settings)

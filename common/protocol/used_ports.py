@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 USED_PORTS_HEADER = "X-Shoal-Held-Ports"
+YIELDING_PORTS_HEADER = "X-Shoal-Yielding-Ports"
 REGISTRY_OWNER = "Shoal's own registry"
 _MAX_HEADER_LENGTH = 6000  # characters; conflicts with ports beyond the cutoff are detected when the service runs
 _CONTAINER_PREFIX = "container "
@@ -25,6 +26,15 @@ def parse_used_ports(headers: Mapping[str, str]) -> dict[str, str]:
     """Return a description of each port's owner, by port."""
     pairs = (entry.partition("=") for entry in headers.get(USED_PORTS_HEADER, "").split(",") if entry)
     return {port: f"{_CONTAINER_PREFIX}{name}" if name else REGISTRY_OWNER for port, _, name in pairs}
+
+
+def yielding_ports_header(ports: Iterable[int]) -> dict[str, str]:
+    """Build the header for the TCP ports that the proxy or the registry holds on loopback, and releases to whoever publishes them."""
+    return {YIELDING_PORTS_HEADER: ",".join(map(str, sorted(ports)))}
+
+
+def parse_yielding_ports(headers: Mapping[str, str]) -> set[int]:
+    return {int(entry) for entry in headers.get(YIELDING_PORTS_HEADER, "").split(",") if entry.isdecimal()}
 
 
 def is_port_owner_a_container(owner: str) -> bool:

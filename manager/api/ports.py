@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from aiohttp import web
@@ -20,7 +20,8 @@ _PROC_NET_DIR = Path("/proc/self/net")
 
 async def local_port_owners(request: web.Request) -> dict[str, str]:
     """Map each port in use ("8080/tcp") to its owner: a process, a container or the registry."""
-    listening = await asyncio.to_thread(lambda: [*listening_tcp_ports(_PROC_NET_DIR)])
+    yielding = used_ports.parse_yielding_ports(request.headers)
+    listening = await asyncio.to_thread(lambda: [*listening_tcp_ports(_PROC_NET_DIR, yielding)])
     owners = used_ports.parse_used_ports(request.headers)
     if caller.current_caller().role == DEPLOY:
         owners = {
@@ -30,9 +31,11 @@ async def local_port_owners(request: web.Request) -> dict[str, str]:
     return {**dict.fromkeys(listening, UNKNOWN_HOLDER), **owners}
 
 
-def listening_tcp_ports(tables: Path) -> Iterator[str]:
-    """Return the listening TCP ports.
+def listening_tcp_ports(tables: Path, yielding: Collection[int] = ()) -> Iterator[str]:
+    """Return the listening TCP ports, ignoring the loopback sockets of the `yielding` ports.
 
     UDP is omitted because its table cannot tell other listeners from the sockets that reserve service ports.
     """
-    return (f"{listener.local_port}/tcp" for listener in read_tcp_sockets(tables, listening=True))
+    for listener in read_tcp_sockets(tables, listening=True):
+        if not (listener.local_port in yielding and listener.local_address.is_loopback):
+            yield f"{listener.local_port}/tcp"

@@ -30,7 +30,7 @@ def describe_port_conflict(view: StoreView, node: Node, ports: Iterable[str], ho
 
 def _suggest_remedy(holder: str) -> str:
     if holder == REGISTRY_OWNER:
-        return "start the daemon with --registry localhost:5001"
+        return "change the port in the daemon's --registry setting"
     return "remove the container" if is_port_owner_a_container(holder) else "stop that process"
 
 

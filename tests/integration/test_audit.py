@@ -89,9 +89,9 @@ def test_cluster_audit_events_name_user_and_changed_fields(shoald: Daemon) -> No
 def test_registry_pushes_are_audited(shoald: Daemon, audit_log: Path) -> None:
     shoald.docker("tag", "busybox", "localhost:5000/app:1")
     shoald.docker("push", "localhost:5000/app:1")
-    assert wait_for_entry(audit_log, "PUT", "/v2/app/manifests/1")["address"] == "127.0.0.1"
+    assert wait_for_entry(audit_log, "PUT", "/v2/app/manifests/1")["user"] == "root"
     result = shoald.shoal("events", "--audit", "--since", "1h", "--until", "0s", "-f", "type=image")
-    assert "@127.0.0.1 create image app:1" in result.stdout
+    assert f" root@{os.uname().nodename} create image app:1" in result.stdout
 
 
 def test_audit_entries_are_delivered_once_syslog_is_available(tmp_path: Path) -> None:

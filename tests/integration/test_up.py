@@ -353,14 +353,12 @@ def test_external_volume_is_never_created_or_removed(project: ComposeProject) ->
 
 
 def test_port_conflict_is_rejected_before_any_change(project: ComposeProject) -> None:
-    project.write("compose.yaml", "services:\n  web:\n    image: busybox\n    ports: ['5000:80']")
-    output = project.shoal("up", "-d", code=15)
-    assert output.startswith("compose.yaml, line 4: services.web.ports: port 5000/tcp on node ")
-    assert "is in use by Shoal's own registry" in output
     project.services.daemon.launch("mine", "sleep", "99", PortBindings={"80/tcp": [{"HostPort": "8090"}]})
-    project.write("compose.yaml", "services: {web: {image: busybox, command: sleep 99, ports: ['8090:80']}}")
+    project.write(
+        "compose.yaml", "services:\n  web:\n    image: busybox\n    ports: ['8090:80']\n    command: sleep 99"
+    )
     output = project.shoal("up", "--wait", code=15)
-    assert "port 8090/tcp on node " in output
+    assert output.startswith("compose.yaml, line 4: services.web.ports: port 8090/tcp on node ")
     assert "is in use by container mine" in output
     assert project.services.api.services() == []
     project.services.daemon.remove_containers("mine")

@@ -54,7 +54,8 @@ class NetworkSandboxSpec(msgspec.Struct, frozen=True, kw_only=True):
 
     If `assigned` is set, the control plane has already allocated the addresses on cluster networks; otherwise this node requests them.
     `privileged` disables anti-spoofing on local networks, since such a container controls the host anyway. `user_namespace` owns the
-    network namespace. The services of `stack` take precedence when a name is resolved.
+    network namespace. The services of `stack` take precedence when a name is resolved. `host_listeners` are the TCP ports that a
+    container in the host network exposes.
     """
 
     container_id: str
@@ -73,6 +74,7 @@ class NetworkSandboxSpec(msgspec.Struct, frozen=True, kw_only=True):
     privileged: bool = False
     user_namespace: str = msgspec.field(name="users", default="")
     stack: str = ""
+    host_listeners: tuple[int, ...] = ()
 
 
 class NetworkSandbox(msgspec.Struct, frozen=True, kw_only=True):

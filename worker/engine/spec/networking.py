@@ -6,6 +6,7 @@ from typing import Any
 
 from common.compose.names import STACK_LABEL
 from common.errors import Conflict, NotFound
+from common.model.container import ContainerConfig
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.index import ContainerIndex
 from worker.engine.spec import ports
@@ -35,7 +36,12 @@ def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], user_namesp
         privileged=host.privileged,
         user_namespace=user_namespace,
         stack=config.labels.get(STACK_LABEL, ""),
+        host_listeners=_exposed_tcp_ports(config) if host.network_mode == "host" else (),
     )
+
+
+def _exposed_tcp_ports(config: ContainerConfig) -> tuple[int, ...]:
+    return tuple(number for number, protocol in ports.exposed_ports(config) if protocol == "tcp")
 
 
 async def open_or_join_network_sandbox(

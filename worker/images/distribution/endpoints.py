@@ -11,7 +11,7 @@ from typing import Literal, NamedTuple
 
 from common.errors import InvalidArgument
 from common.net import tls_trust
-from common.net.registry_address import parse_registry_mirrors
+from common.net.registry_address import is_local_registry, parse_registry_mirrors
 from common.settings import DaemonSettings
 from common.text.image_reference import DEFAULT_DOMAIN, DOCKER_HUB_HOST, registry_domain
 
@@ -37,6 +37,8 @@ def registry_host(address: str) -> str:
 def registry_endpoints(domain: str, settings: DaemonSettings, *, push: bool = False) -> list[RegistryEndpoint]:
     """Return the endpoints in the order to try them. Mirrors are skipped for pushes."""
     mirrors = () if push else _mirror_endpoints(domain, settings)
+    if is_local_registry(domain, settings.registry):
+        return [*mirrors, RegistryEndpoint(f"http://{domain}", False)]
     return [*mirrors, *_direct_endpoints(registry_host(domain), settings.insecure_registries)]
 
 

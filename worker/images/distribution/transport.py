@@ -6,15 +6,16 @@ import ssl
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
+from pathlib import Path
 from typing import Any, Literal
 
 import aiohttp
 from yarl import URL
 
 from common.auth import caller
-from common.auth.caller import DEPLOY
 from common.errors import Forbidden, Unavailable
 from common.net.error_messages import describe_request_error
+from common.net.internal_http import create_internal_session
 from common.net.local_guard import LocalAddressBlocked
 from common.net.outbound import MAX_REDIRECTS, READ_TIMEOUT, REDIRECT_STATUSES, create_outbound_session
 from common.net.registry_address import is_local_registry
@@ -40,6 +41,8 @@ NETWORK_ERRORS = (aiohttp.ClientError, TimeoutError, ConnectionError)
 class RegistryTransport(SharedHttpSession):
     """Pools the connections to all registries, with a separate pool for confined users.
 
+    Requests for the built-in registry use its UNIX socket, because a project may have published the registry's TCP port.
+
     `trusted_endpoints` means that every endpoint comes from the daemon's settings, so confinement does not apply.
     """
 
@@ -48,10 +51,11 @@ class RegistryTransport(SharedHttpSession):
         self.settings = settings
         self.trusted_endpoints = trusted_endpoints
         self._confined_pool = SharedHttpSession(partial(_create_session, block_local=True))
+        self._built_in_pool = SharedHttpSession(partial(_create_built_in_session, settings.registry_socket))
 
     @asynccontextmanager
     async def keep_open(self) -> AsyncIterator[None]:
-        async with super().keep_open(), self._confined_pool.keep_open():
+        async with super().keep_open(), self._confined_pool.keep_open(), self._built_in_pool.keep_open():
             yield
 
     def session_for(self, endpoint: RegistryEndpoint, target: URL) -> aiohttp.ClientSession:
@@ -63,7 +67,11 @@ class RegistryTransport(SharedHttpSession):
             or is_listed_insecure(host, settings.insecure_registries)
         )
         exempt = self.trusted_endpoints or (configured and _host_and_port(target) == host)
-        return self.session if exempt or not is_caller_confined() else self._confined_pool.session
+        if is_caller_confined() and not exempt:
+            return self._confined_pool.session
+        if is_local_registry(_host_and_port(target), settings.registry):
+            return self._built_in_pool.session
+        return self.session
 
 
 def _host_and_port(target: URL) -> str:
@@ -76,6 +84,10 @@ def _create_session(*, block_local: bool = False) -> aiohttp.ClientSession:
     trust_nothing = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     # Digests cover the stored bytes, so disable transfer compression.
     return create_outbound_session(tls=trust_nothing, block_local=block_local, decompress=False)
+
+
+def _create_built_in_session(socket: Path) -> aiohttp.ClientSession:
+    return create_internal_session(aiohttp.UnixConnector(str(socket)), auto_decompress=False)
 
 
 class RegistryEndpointClient:
@@ -127,12 +139,9 @@ class RegistryEndpointClient:
             ) from None
 
     def _caller_headers(self, target: URL) -> Mapping[str, str]:
-        """Return headers that identify a deploy user to the cluster registry, so that it applies that user's permissions."""
-        is_local = (
-            is_local_registry(self.endpoint.host, self._transport.settings.registry)
-            and _host_and_port(target) == self.endpoint.host
-        )
-        return caller.caller_headers() if is_local and caller.current_caller().role == DEPLOY else {}
+        """Return headers that identify the user to the built-in registry, which applies their permissions and audits their writes."""
+        is_built_in = is_local_registry(_host_and_port(target), self._transport.settings.registry)
+        return caller.caller_headers() if is_built_in else {}
 
     def _ssl_for(self, target: URL) -> ssl.SSLContext | Literal[False]:
         host = _host_and_port(target)

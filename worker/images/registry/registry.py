@@ -19,6 +19,7 @@ from worker.images.registry.base import PeerBlobs, RegistryManagerClient
 from worker.images.registry.blobs import RegistryBlobEndpoints
 from worker.images.registry.content import RegistryContentStore
 from worker.images.registry.listings import RegistryListingEndpoints
+from worker.images.registry.loopback import is_port_assigned
 from worker.images.registry.manifests import RegistryManifestEndpoints
 from worker.images.registry.metadata import RegistryMetadataClient
 from worker.images.registry.pull_through import PullThroughCache
@@ -27,6 +28,7 @@ from worker.images.registry.server import serve_registry
 from worker.images.registry.upload_endpoints import BlobUploadEndpoints
 from worker.images.registry.uploads import BlobUploadStore
 from worker.membership.authenticator import UserAuthenticator
+from worker.network.services.registry_sockets import RegistrySockets
 
 
 class ClusterRegistryServer:
@@ -46,6 +48,7 @@ class ClusterRegistryServer:
         self._uploads = BlobUploadStore(settings.root)
         self._caches = PullThroughCache(settings, self.metadata, self.content)
         self._replicator = BlobReplicator(self.metadata, self.content, retained, components)
+        self._assignments = Assignments()
 
     def routes(self) -> list[web.RouteDef]:
         return [
@@ -75,17 +78,22 @@ class ClusterRegistryServer:
         return digest in self._retained or bool(await self.metadata.find_sources(digest))
 
     def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
+        self._assignments = assignments
         if confirmed:
             self._replicator.set_desired(assignments.holds)
 
-    async def run(self, notes: Iterable[Middleware], users: UserAuthenticator) -> None:
+    async def run(self, notes: Iterable[Middleware], users: UserAuthenticator, sockets: RegistrySockets) -> None:
         """Serve the configured addresses and run the background tasks until canceled.
 
         The `notes` middlewares see every request. The cluster's `users` are accepted in addition to the htpasswd file.
         """
         async with asyncio.TaskGroup() as group:
             group.create_task(self.run_background_tasks(), name="registry maintenance")
-            group.create_task(serve_registry(self.routes(), self._settings, notes, users), name="registry")
+            server = serve_registry(self.routes(), self._settings, notes, users, sockets, self._is_port_assigned)
+            group.create_task(server, name="registry")
+
+    def _is_port_assigned(self, port: int) -> bool:
+        return is_port_assigned(self._assignments, port)
 
     async def run_background_tasks(self) -> None:
         async with asyncio.TaskGroup() as group:

@@ -73,6 +73,7 @@ from worker.network.services.balance import IngressMesh
 from worker.network.services.healthports import HealthPortServer
 from worker.network.services.ingress import IngressPorts
 from worker.network.services.proxy_sockets import ProxySockets
+from worker.network.services.registry_sockets import RegistrySockets
 from worker.network.services.relays import PortRelaySupervisor
 from worker.network.services.vips import VipBalancer
 from worker.network.wireguard.tunnel import WireGuardTunnel
@@ -97,7 +98,7 @@ class LocalNetworkManager:
         self._firewall = Firewall(settings.nft_table)
         self._anti_spoofing = AntiSpoofing(settings.nft_table)
         keeper = ListenerKeeper(settings.state / "network" / "port-listeners.pid")
-        self._ports = HostPortReservations(self._describe_port_owner, self._yield_proxy_port, keeper)
+        self._ports = HostPortReservations(self._describe_port_owner, self._yield_port, keeper)
         self._publisher = PortPublisher(self._firewall, self._ports, self._threads)
         etc = ContainerEtcFiles(settings, self._records)
         self._vips = VipBalancer(self._threads)
@@ -120,7 +121,8 @@ class LocalNetworkManager:
             http_port=settings.web_http_port,
             https_port=settings.web_https_port,
         )
-        self.proxy_sockets = ProxySockets(listen, self.ingress_changed.set)
+        self.proxy_sockets = ProxySockets(listen, self.ingress_changed.set, self._is_exposed_on_host)
+        self.registry_sockets = RegistrySockets(self._is_used_on_loopback)
         self._health_ports = HealthPortServer()
         self._lifecycle = NetworkLifecycle(self._records, self._catalog, self._bridges, self._firewall)
         self._cluster = ClusterNetworkManager(
@@ -182,8 +184,14 @@ class LocalNetworkManager:
         web = "the web proxy" if protocol == "tcp" and self.proxy_sockets.is_listening_on(port) else ""
         return self.describe_port_publisher(protocol, port) or web
 
-    def _yield_proxy_port(self, protocol: str, port: int) -> bool:
-        return protocol == "tcp" and self.proxy_sockets.yield_port(port)
+    def _is_exposed_on_host(self, port: int) -> bool:
+        return any(port in record.spec.host_listeners for record in self._sandboxes.all())
+
+    def _is_used_on_loopback(self, port: int) -> bool:
+        return self._ports.is_reserved_on_loopback(port) or self._is_exposed_on_host(port)
+
+    def _yield_port(self, protocol: str, port: int) -> bool:
+        return protocol == "tcp" and (self.proxy_sockets.yield_port(port) or self.registry_sockets.yield_port(port))
 
     async def start_up(self) -> None:
         """Load the records from disk, register the predefined networks and rebuild the firewall to match."""
@@ -269,6 +277,8 @@ class LocalNetworkManager:
         except BaseException:
             await asyncio.shield(self._attachments.detach_all(spec.container_id))
             raise
+        for port in spec.host_listeners:
+            self._yield_port("tcp", port)
         for network in self._catalog.container_networks(spec.container_id):
             self._publish_event("connect", network, spec.container_id)
         return sandbox

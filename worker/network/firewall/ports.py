@@ -10,6 +10,7 @@ import errno
 import socket
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from ipaddress import ip_address
 
 from common.errors import Forbidden, InvalidArgument, ShoalError, Unsupported
 from worker.network.base import PortMapping
@@ -129,6 +130,13 @@ class HostPortReservations:
                 holder.close()
         return False
 
+    def is_reserved_on_loopback(self, port: int) -> bool:
+        """Return whether a container or service receives the TCP connections to this port of the loopback interface."""
+        return any(
+            protocol == "tcp" and number == port and covers_loopback(address)
+            for protocol, address, number in self._reservations
+        )
+
     def set_blocked(self, ports: Iterable[tuple[str, int]]) -> None:
         """Refuse new reservations of these (protocol, port) pairs, even after their current owners release them."""
         self._blocked = set(ports)
@@ -166,6 +174,14 @@ class HostPortReservations:
         if address == wildcard:
             return any(p == protocol and n == port and (":" in a) == (":" in address) for p, a, n in self._reservations)
         return (protocol, address, port) in self._reservations or (protocol, wildcard, port) in self._reservations
+
+
+def covers_loopback(address: str) -> bool:
+    """Return whether a port that is published on this host address is reachable on loopback. "" means any address."""
+    if not address:
+        return True
+    parsed = ip_address(address)
+    return parsed.is_loopback or parsed.is_unspecified
 
 
 def _candidate_ports(port: int, last: int) -> Iterable[int]:

@@ -24,10 +24,17 @@ class ProxySockets:
     """Holds the listening sockets. `generation` increases on each change.
 
     `conflicts` lists the ports in use elsewhere, and `missing_addresses` the configured addresses that the host does not have.
-    `on_yield` is called after a port was released to a container or service.
+    `on_yield` is called after a port was released to a container or service. `is_exposed(port)` returns whether a container in the
+    host network exposes the port, which then takes precedence over routes that are served only on loopback.
     """
 
-    def __init__(self, config: ProxyListenConfig, on_yield: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        config: ProxyListenConfig,
+        on_yield: Callable[[], None],
+        is_exposed: Callable[[int], bool] = lambda _: False,
+    ) -> None:
+        self._is_exposed = is_exposed
         self.config = config
         self._ports = {"PLAIN": config.http_port, "SECURE": config.https_port}  # keyed by environment variable prefix
         self._loopback_only = not config.addresses  # until `open` is called, for adopted sockets
@@ -47,9 +54,10 @@ class ProxySockets:
         self.conflicts, self.missing_addresses, self._loopback_only = set(), set(), loopback_only
         for kind, port in self._ports.items():
             bound = {sock.getsockname()[:2] for sock in self._listeners[kind]}
-            if published(port) or bound - {(address, port) for address in addresses}:
+            is_taken = bool(published(port)) or (loopback_only and self._is_exposed(port))
+            if is_taken or bound - {(address, port) for address in addresses}:
                 self._shut_down_port(kind)
-            if published(port):
+            if is_taken:
                 self.conflicts.add(port)
                 continue
             try:
@@ -69,13 +77,21 @@ class ProxySockets:
                 except _AddressUnavailable:
                     self.missing_addresses |= {address} & {*self.config.addresses}
 
+    def yielding_ports(self) -> set[int]:
+        """Return the ports that the proxy holds only on loopback, and therefore releases to a container or service."""
+        if not self._loopback_only:
+            return set()
+        return {
+            self._ports[kind]
+            for kind, listeners in self._listeners.items()
+            if listeners and bound_address(listeners[0]) in _LOOPBACK_ADDRESSES
+        }
+
     def yield_port(self, port: int) -> bool:
         """Release a loopback-only port by shutting down its sockets in every process. Return False for any other port."""
-        kind = next((kind for kind, number in self._ports.items() if number == port), "")
-        listeners = self._listeners.get(kind)
-        if not (self._loopback_only and listeners and bound_address(listeners[0]) in _LOOPBACK_ADDRESSES):
+        if port not in self.yielding_ports():
             return False
-        self._shut_down_port(kind)
+        self._shut_down_port(next(kind for kind, number in self._ports.items() if number == port))
         self._on_yield()
         return True
 

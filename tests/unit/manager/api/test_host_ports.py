@@ -41,6 +41,21 @@ def test_only_listening_sockets_count_as_used_ports(tmp_path: Path) -> None:
     assert [*listening_tcp_ports(tmp_path)] == ["22/tcp"]
 
 
+@pytest.mark.parametrize(("address", "rejected"), [("127.0.0.1", False), ("0.0.0.0", True)])
+async def test_port_that_the_proxy_or_registry_releases_is_not_a_conflict(
+    manager: Api, address: str, rejected: bool
+) -> None:
+    """They hold it only on loopback, so a listener on another address belongs to another process."""
+    with socket.create_server((address, 0)) as listener:
+        port = listener.getsockname()[1]
+        headers = used_ports.yielding_ports_header([port])
+        if rejected:
+            _, message = await manager.expect_error("POST", f"{STACKS}/shop", project_with_port(port), headers)
+            assert "is in use by another process" in message
+        else:
+            assert (await manager.post(f"{STACKS}/shop", project_with_port(port), headers))["Notes"] == []
+
+
 async def test_service_create_warns_about_port_in_use(manager: Api) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
@@ -63,7 +78,7 @@ async def test_service_create_warns_about_port_in_use(manager: Api) -> None:
         (
             "5000/tcp=",
             "port 5000/tcp on node node0 is in use by Shoal's own registry, and no other node is available: "
-            "publish a different port, or start the daemon with --registry localhost:5001",
+            "publish a different port, or change the port in the daemon's --registry setting",
             "port 5000/tcp on node node0 is in use by Shoal's own registry: the service is reachable through the other nodes",
         ),
         (
@@ -108,6 +123,7 @@ async def test_port_conflict_appears_in_task_node_and_service_status(manager: Ap
     assert "port 22/tcp, 23/tcp on node one" in (await manager.get(f"/nodes/{NODE}"))["Status"]["Message"]
     health = (await manager.get("/services", status="1"))[0]["Health"]
     assert (health["State"], health["Why"]) == ("failing", expected), "the service is unreachable on every node"
+    assert not health["Started"], "`up -d` must not report success"
     await add_ready_node(manager, "two")
     health = (await manager.get("/services", status="1"))[0]["Health"]
     assert health["State"] == "well"

@@ -41,8 +41,9 @@ def test_mirrors_precede_the_registry_except_for_push() -> None:
 
 
 def test_insecure_registries_may_lack_tls() -> None:
-    both = [("https://localhost:5000", False), ("http://localhost:5000", False)]
-    assert endpoint_urls("localhost:5000") == both
+    both = [("https://localhost:5001", False), ("http://localhost:5001", False)]
+    assert endpoint_urls("localhost:5001") == both
+    assert endpoint_urls("localhost:5000") == [("http://localhost:5000", False)], "the built-in registry has no TLS"
     assert endpoint_urls("reg:5000") == [("https://reg:5000", True)]
     assert endpoint_urls("reg:5000", insecure_registries=["reg:5000"])[1] == ("http://reg:5000", False)
     assert is_insecure_registry("[::1]:5000", [])

@@ -119,7 +119,7 @@ async def test_idle_connection_is_closed_only_if_unauthenticated(
     settings = DaemonSettings(registry_cert=str(certificate), registry_key=str(key))
     app = server.create_registry_app([web.get("/", handle_request)], RegistryAuthenticator(str(tmp_path / "users")))
     server_task = asyncio.create_task(
-        server._listen(app, ListenAddress(("127.0.0.1",), port), server.server_ssl_context(settings))
+        server._listen_with_tls(app, ListenAddress(("127.0.0.1",), port), server.server_ssl_context(settings))
     )
     await eventually(lambda: _is_listening(port))
     reader, writer = await connect()
