@@ -463,10 +463,14 @@ class CanaryState(Spec, frozen=True, kw_only=True):
 
 
 class UpdateFallback(Spec, frozen=True, kw_only=True):
-    """Describes the working version that an unfinished update replaces. `healthy` is false if its tasks fail their health check."""
+    """Describes the working version that an unfinished update replaces. `healthy` is false if its tasks fail their health check.
+
+    `open_ports` are the ingress ports on which it accepts connections, such as "8080/tcp". New tasks must open them too.
+    """
 
     spec_version: int
     healthy: bool = True
+    open_ports: list[str] = []
 
 
 class JobRun(Spec, frozen=True, kw_only=True):

@@ -16,6 +16,7 @@ from common.errors import Conflict
 from common.model import Cluster, Network, NetworkAttachment, Node, Service, Task, TaskState
 from manager.loops.allocation_queue import TaskAllocationQueue
 from manager.loops.base import Requeue, TaskEvent
+from manager.loops.handover import is_address_held_by_predecessor
 from manager.scheduling.allocator import networks as subnets
 from manager.scheduling.allocator.nodes import allocate_ingress_addresses
 from manager.scheduling.allocator.services import (
@@ -184,6 +185,8 @@ class TaskAllocator:
         for id in (*overlays.difference(configs), *configs):
             config = configs.get(id)
             requested = [ip for ip in (config.ipv4_address, config.ipv6_address) if ip] if config else []
+            if requested and is_address_held_by_predecessor(self._stored.view, task, requested):
+                requested = []
             yield NetworkAttachment(
                 network_id=id,
                 addresses=self._networks.allocate(id, requested) if id in overlays else [],

@@ -2,21 +2,26 @@
 
 Blocked tasks already exist, with desired state READY. The restart loop starts them, and the updater replaces older tasks.
 
-If a dependency has `restart` set, updating the dependency also restarts the dependent service.
+If a dependency has `restart` set, updating the dependency also restarts the dependent service. If the update of a dependency is rolled
+back, the update that waits for it is rolled back too, unless it has an `update_config`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 
 from msgspec.structs import replace
 
-from common.model import Service, Task
+from common.errors import ShoalError
+from common.model import EPOCH, Service, Task
 from manager.loops.base import Requeue
 from manager.state.dependencies import first_unmet_dependency, is_rollout_settled, resolve_dependency
+from manager.state.fallback import rolls_back_by_default
 from manager.state.slots import awaits_dependencies, current_generation, is_job
 from manager.state.specs import force_new_version
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
+from manager.validation.admission import admit_automatic_rollback
 
 
 class ServiceDependencyLoop:
@@ -72,6 +77,8 @@ def _reconcile_service(view: StoreView, service: Service) -> Iterator[Change]:
             yield PutObject(force_new_version(service))
         elif generations.keys() - service.dependency_generations.keys():
             yield PutObject(replace(service, dependency_generations=service.dependency_generations | generations))
+    elif restored := _roll_back_with_dependency(view, service):
+        yield PutObject(restored)
     elif first_unmet_dependency(view, service) is None:
         if status is not None and status.completed_at is None:
             status = replace(status, started_at=view.now)
@@ -83,6 +90,21 @@ def _reconcile_service(view: StoreView, service: Service) -> Iterator[Change]:
                 update_status=status,
             )
         )
+
+
+def _roll_back_with_dependency(view: StoreView, service: Service) -> Service | None:
+    """Return the service rolled back, if a required dependency was rolled back while the service's update waited for it."""
+    own = service.update_status
+    if own is None or not rolls_back_by_default(service):
+        return None
+    for dependency in service.spec.depends_on:
+        target = resolve_dependency(view, service, dependency) if dependency.required else None
+        status = target.update_status if target else None
+        if status and status.state.startswith("rollback") and (status.started_at or EPOCH) >= (own.started_at or EPOCH):
+            message = f"update rolled back because its dependency {dependency.service} was rolled back"
+            with suppress(ShoalError):  # the update then continues, and reports its own result
+                return admit_automatic_rollback(view, service, message)
+    return None
 
 
 def _dependency_generations(view: StoreView, service: Service) -> dict[str, tuple[int, int]]:

@@ -17,10 +17,12 @@ from msgspec.structs import replace
 from common.model import Node, Service, Task, TaskState, Version
 from common.model.service import JobRun
 from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
+from manager.loops.handover import has_temporary_address
 from manager.loops.ordered import can_evict, task_became_healthy
 from manager.loops.restart_backoff import is_task_start_held, next_restart_count, restart_due_at
 from manager.state.canary import is_update_paused
 from manager.state.disruption import is_running_healthy
+from manager.state.fallback import runs_fallback_version
 from manager.state.runs import active_job_runs
 from manager.state.slots import (
     EXITED_STATES,
@@ -103,9 +105,19 @@ class TaskRestartLoop(TaskCreatingLoop):
         yield from map(shut_down_task, to_replace)
         if to_replace and not alive and (successor := self._create_successor(view, service, to_replace[-1])):
             yield PutObject(successor)
-        for task in alive:
-            if is_task_start_held(task):
-                yield from _start_when_due(view, service, tasks, task)
+        # Only the oldest live task can start: a prepared replacement waits for the task that it replaces.
+        if to_replace or not alive or not is_task_start_held(task := alive[0]):
+            return
+        if has_temporary_address(service, task):
+            yield shut_down_task(task)
+            node_id = "" if task.slot else task.node_id
+            yield PutObject(
+                new_task(
+                    service, self._new_id(), slot=task.slot, node_id=node_id, ready=True, version=task.spec_version
+                )
+            )
+        else:
+            yield from _start_when_due(view, service, tasks, task)
 
     def _create_overlapping_successor(self, service: Service, task: Task) -> Task:
         """Create a task that starts while `task` still runs. A paused update's version has failed, so it is not used."""
@@ -151,13 +163,14 @@ def _serves_until_replaced(view: StoreView, service: Service, task: Task, slot_t
 def _successor_version(service: Service, task: Task) -> Version | None:
     """Return the successor's spec version, or None for the current one.
 
-    The previous version keeps serving while the new one waits for dependencies or is in its canary phase.
+    The previous version keeps serving while the new one waits for dependencies or is in its canary phase, and in the slots that
+    an update with a fallback has not reached.
     """
     if is_job(service) or task.spec_version == service.spec_version:
         return None
     if service.canary_state:
         return stable_spec_version(service)
-    return task.spec_version if awaits_dependencies(service) else None
+    return task.spec_version if awaits_dependencies(service) or runs_fallback_version(service, task) else None
 
 
 def _active_run(service: Service, task: Task) -> JobRun | None:

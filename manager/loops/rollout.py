@@ -15,9 +15,12 @@ import msgspec
 from common.model import EPOCH, Node, Service, Task, TaskState, UpdateConfig
 from common.model.service import Canary
 from common.model.task import UNHEALTHY_ERROR
-from manager.loops.restart_backoff import MAX_CLOCK_SKEW, pending_deadline
+from manager.loops.handover import expects_freed_resources, is_prepared
+from manager.loops.restart_backoff import MAX_CLOCK_SKEW, is_task_start_held, pending_deadline
 from manager.scheduling.scheduler.filters import node_satisfies_placement
+from manager.scheduling.scheduler.usage import NO_RESERVATION, task_reservation
 from manager.state.canary import requires_approval
+from manager.state.fallback import rolls_back_by_default, runs_fallback_version
 from manager.state.slots import (
     EXITED_STATES,
     group_by_slot,
@@ -28,21 +31,27 @@ from manager.state.slots import (
     stable_spec_version,
     timedelta_from_ns,
 )
-from manager.state.specs import is_version_outdated
-from manager.state.update_order import STOP_FIRST, update_order
+from manager.state.specs import is_version_outdated, route_ports
+from manager.state.update_order import START_FIRST, is_exposed, update_order
 from manager.store.base import StoreView
 
 # After this time, an unschedulable task no longer counts toward the batch. If the slot's old task is still serving, the timeout is at
 # least the monitor period.
 UNSCHEDULABLE_TIMEOUT = timedelta(seconds=1)
-MAX_START_FIRST_ATTEMPTS = 3  # failures before the old task is stopped first instead
+CONTENDED_TIMEOUT = timedelta(minutes=2)  # applies instead while another service is releasing reservations
+MAX_OVERLAP_ATTEMPTS = 3  # failures of a replacement before the old task is stopped without waiting for it
+# With the defaults of `shoal up`, the first new task serves for TRIAL_PERIOD before any other task is stopped. The update completes
+# HANDOVER_PERIOD later, when the old tasks have left load balancing. Together they take as long as the default monitor period.
+TRIAL_PERIOD = timedelta(seconds=4)
+HANDOVER_PERIOD = timedelta(seconds=1)
 
 
 class SlotUpdateProgress(msgspec.Struct, frozen=True):
     """Holds one slot's state during an update.
 
-    `old` and `new` are its live tasks by version. `recent` holds the current-version tasks created during this update, oldest first.
-    `unschedulable_since` stays None while any task of the service is still stopping.
+    `old` and `new` are its live tasks by version; an old task that has proved itself comes last. `recent` holds the current-version
+    tasks created during this update, oldest first. `unschedulable_since` stays None while any task of the service is still stopping, or
+    is being prepared to replace another.
     """
 
     number: int
@@ -92,12 +101,13 @@ class Rollout:
         self._started_at = status.started_at if status and status.started_at else EPOCH
         self._canary_state, self._canary = service.canary_state, service.spec.canary or Canary()
         tasks = view.find(Task, "service", service.id)
-        self._last_stopped_at = _last_stop_time(view, tasks)
+        self._has_trial = rolls_back_by_default(service)
         slots = [
             tasks
             for tasks in group_by_slot(tasks).values()
             if any(map(should_task_run, tasks)) or is_slot_finished(service, tasks)
         ]
+        self._last_stopped_at = None if any(map(_is_preparing_replacement, slots)) else _last_stop_time(view, tasks)
         self.slots = [*map(self._slot_progress, slots)]
 
     @cached_property
@@ -126,6 +136,24 @@ class Rollout:
         inherited = any(task.spec_version.index in self._canary_state.superseded_versions for task in slot.old)
         done = any(map(self._is_done, slot.recent[-1:]))
         return bool(slot.new) or slot.has_failed or done or inherited
+
+    @cached_property
+    def trial_deadline(self) -> datetime | None:
+        """When the first new task will have served long enough, or None if no trial is in progress."""
+        started_at = min(filter(None, (slot.settled_at for slot in self.slots)), default=None)
+        if not self._has_trial or started_at is None:
+            return None
+        return pending_deadline(started_at, TRIAL_PERIOD, self._view.now)
+
+    @property
+    def awaits_trial(self) -> bool:
+        """Whether the new version must prove itself, and none of its tasks has come up yet."""
+        return self._has_trial and not any(slot.settled_at for slot in self.slots)
+
+    @property
+    def prepared_slots(self) -> list[SlotUpdateProgress]:
+        """The slots whose new task is ready to start as soon as the old one has stopped."""
+        return [slot for slot in self.slots if slot.old and any(map(is_prepared, slot.new))]
 
     @property
     def in_progress_slots(self) -> list[SlotUpdateProgress]:
@@ -167,10 +195,18 @@ class Rollout:
 
     def _scheduling_deadline(self, slot: SlotUpdateProgress) -> datetime | None:
         """Return when the slot will be considered unschedulable, or None if it already is or is not waiting for a node."""
-        timeout = (
-            max(UNSCHEDULABLE_TIMEOUT, timedelta_from_ns(self.config.monitor)) if slot.old else UNSCHEDULABLE_TIMEOUT
-        )
-        return pending_deadline(slot.unschedulable_since, timeout, self._view.now) if slot.unschedulable_since else None
+        if slot.unschedulable_since is None:
+            return None
+        timeout = UNSCHEDULABLE_TIMEOUT
+        if slot.old:
+            timeout = max(timeout, timedelta_from_ns(self.config.monitor))
+        if slot.old and self._has_reservation and expects_freed_resources(self._view, slot.serving_task):
+            timeout = max(timeout, CONTENDED_TIMEOUT)
+        return pending_deadline(slot.unschedulable_since, timeout, self._view.now)
+
+    @property
+    def _has_reservation(self) -> bool:
+        return task_reservation(self._service.spec.task_template) != NO_RESERVATION
 
     @property
     def newly_healthy_tasks(self) -> list[Task]:
@@ -188,6 +224,8 @@ class Rollout:
     @property
     def replaced_slots(self) -> list[SlotUpdateProgress]:
         """The slots whose old task can be stopped, because the new one is serving or has completed."""
+        if self.trial_deadline:
+            return []
         return [
             slot
             for slot in self.slots
@@ -196,14 +234,15 @@ class Rollout:
 
     @property
     def superseded_tasks(self) -> list[Task]:
-        """The leftover tasks of an interrupted update, in non-canary slots where the stable version is also serving."""
+        """The leftover tasks of an interrupted update: those that never started, and those next to a canary's stable version."""
+        unstarted = [task for slot in self.slots if slot.new for task in slot.old if is_task_start_held(task)]
         old_sets = (
             slot.old
             for slot in self.slots
             if self._canary_state and len(slot.old) > 1 and not self._is_canary_slot(slot)
         )
         pairs = ((next(filter(self._serves_stable_version, old), None), old) for old in old_sets)
-        return [task for stable, old in pairs if stable for task in old if task is not stable]
+        return [*unstarted, *(task for stable, old in pairs if stable for task in old if task is not stable)]
 
     def _serves_stable_version(self, task: Task) -> bool:
         return task.spec_version == stable_spec_version(self._service) and self._is_serving(task)
@@ -237,8 +276,13 @@ class Rollout:
     def monitor_deadline(self) -> datetime | None:
         """When the monitor period of the tasks replaced so far expires, or None if it has expired."""
         monitor = timedelta_from_ns(self.config.monitor)
-        done = (slot.done_at for slot in self.slots if slot.done_at)
-        return max(filter(None, (pending_deadline(at, monitor, self._view.now) for at in done)), default=None)
+        done = [slot.done_at for slot in self.slots if slot.done_at]
+        if self._has_trial and done:
+            periods = [(min(done), TRIAL_PERIOD + HANDOVER_PERIOD), (max(done), HANDOVER_PERIOD)]
+        else:
+            periods = [(at, monitor) for at in done]
+        deadlines = (pending_deadline(start, length, self._view.now) for start, length in periods)
+        return max(filter(None, deadlines), default=None)
 
     def failure_over_threshold(self) -> Task | None:
         """Return the latest failed task if `max_failure_ratio` is exceeded. Tasks in `blocked_slots` count as failed."""
@@ -250,6 +294,7 @@ class Rollout:
     def _slot_progress(self, tasks: list[Task]) -> SlotUpdateProgress:
         alive = [task for task in tasks if should_task_run(task)]
         old = [task for task in alive if self._is_old(task)]
+        old.sort(key=lambda task: runs_fallback_version(self._service, task))
         since = min(self._started_at, self._canary_state.since) if self._canary_state else self._started_at
         recent = [t for t in tasks if t.created_at >= since and t.spec_version == self._service.spec_version]
         counted = (
@@ -289,18 +334,33 @@ class Rollout:
         )
 
     def _is_serving(self, task: Task) -> bool:
-        """Return whether the task is running and healthy enough for the update to proceed.
+        """Return whether the task is running and healthy enough for the update to proceed."""
+        return _is_running(task) and (task.status.healthy or (_is_unhealthy(task) and self._tolerates_unhealthy))
 
-        Outside a canary phase, an unhealthy task also qualifies if the failure action is "continue", or if `update_config` is unset
-        and the default order is stop-first, as in Docker Compose.
+    @cached_property
+    def _tolerates_unhealthy(self) -> bool:
+        """Whether an unhealthy task counts as serving.
+
+        By default it does if no healthy version is at stake, so that a service with a wrong health check can still be updated.
         """
-        spec = self._service.spec
-        like_compose = _is_unhealthy(task) and spec.update_config is None and update_order(spec) == STOP_FIRST
-        tolerant = self._canary_state is None and (like_compose or self.config.failure_action == "continue")
-        return _is_running(task) and (task.status.healthy or (tolerant and _is_unhealthy(task)))
+        spec, fallback = self._service.spec, self._service.fallback
+        if self._canary_state is not None:
+            return False
+        if self.config.failure_action == "continue":
+            return True
+        if spec.update_config is not None:
+            return False
+        if fallback is not None:
+            return not fallback.healthy
+        status = self._service.update_status
+        is_rollback = status is not None and status.state == "rollback_started"
+        return is_rollback or not (route_ports(spec) and update_order(spec) == START_FIRST)
 
     def _is_done(self, task: Task) -> bool:
-        return task.status.state is TaskState.COMPLETE and not may_restart(self._service, task)
+        """Return whether the task has done its work. In a trial, a server that exits has failed, whatever its exit code."""
+        if task.status.state is not TaskState.COMPLETE or may_restart(self._service, task):
+            return False
+        return not (self._has_trial and is_exposed(self._service.spec))
 
     def _is_old(self, task: Task) -> bool:
         service = self._service
@@ -318,6 +378,13 @@ def _last_stop_time(view: StoreView, tasks: Sequence[Task]) -> datetime | None:
     if not all(is_task_stopped(view, task) for task in retired):
         return None
     return max((task.status.timestamp for task in retired), default=EPOCH)
+
+
+def _is_preparing_replacement(slot_tasks: list[Task]) -> bool:
+    """Return whether a node is preparing the slot's next task, which holds resources in addition to its predecessor."""
+    *older, newest = slot_tasks
+    is_preparing = TaskState.ASSIGNED.order <= newest.status.state.order <= TaskState.READY.order
+    return is_preparing and is_task_start_held(newest) and any(map(should_task_run, older))
 
 
 def _is_running(task: Task) -> bool:

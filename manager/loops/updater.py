@@ -2,6 +2,8 @@
 
 Progress is derived from the tasks and `Service.update_status`, so a new leader can resume. A rollback is an update to the
 previous spec that uses the rollback configuration.
+
+A working task is never stopped before its replacement is prepared (manager/loops/handover.py) or, with start-first, serving.
 """
 
 from __future__ import annotations
@@ -13,19 +15,21 @@ from msgspec.structs import replace
 
 from common.compose.names import STACK_LABEL
 from common.errors import ShoalError
-from common.model import Service, Task, UpdateConfig, UpdateStatus
+from common.model import Service, Task, TaskState, UpdateConfig, UpdateStatus
 from common.text.update_failure import format_update_failure
 from manager.loops.base import Requeue, TaskCreatingLoop
 from manager.loops.canary import advance_canary
+from manager.loops.handover import can_prepare_replacement
 from manager.loops.ordered import replaceable_slots
 from manager.loops.restart_backoff import pending_deadline
-from manager.loops.rollout import MAX_START_FIRST_ATTEMPTS, Rollout, SlotUpdateProgress
+from manager.loops.rollout import MAX_OVERLAP_ATTEMPTS, Rollout, SlotUpdateProgress
 from manager.state.canary import (
     IN_PROGRESS_MESSAGE,
     awaits_approval,
     clear_approval_request,
     is_update_paused,
 )
+from manager.state.fallback import rolls_back_by_default
 from manager.state.slots import (
     MAX_TASKS_PER_RECONCILE,
     awaits_dependencies,
@@ -71,7 +75,9 @@ class RollingUpdateLoop(TaskCreatingLoop):
             return []
         rollout = Rollout(view, service, _effective_update_config(service))
         if not _is_update_active(service) and not awaits_approval(service):
-            return [_start_update(view, service)] if rollout.has_old_tasks else []
+            if rollout.has_old_tasks:
+                return [_start_update(view, service)]
+            return [PutObject(replace(service, fallback=None))] if service.fallback else []
         return [*self._advance(view, service, rollout)]
 
     def _advance(self, view: StoreView, service: Service, rollout: Rollout) -> Iterator[Change | Requeue]:
@@ -90,10 +96,14 @@ class RollingUpdateLoop(TaskCreatingLoop):
         ):
             yield change
             return
-        replaced = (*rollout.replaced_slots, *replaceable_slots(view, service, rollout.blocked_slots))
+        waiting = [*rollout.blocked_slots, *(() if rollout.trial_deadline else rollout.prepared_slots)]
+        replaced = (*rollout.replaced_slots, *replaceable_slots(view, service, waiting))
         obsolete = {task.id: task for task in (*rollout.superseded_tasks, *(t for slot in replaced for t in slot.old))}
         if obsolete:  # committed first, because the next batch may stop the same tasks
             yield from map(shut_down_task, [*obsolete.values()][:MAX_TASKS_PER_RECONCILE])
+            return
+        if rollout.trial_deadline:
+            yield Requeue(service.id, rollout.trial_deadline)
             return
         yield from self._start_next_batch(view, service, rollout)
         if rollout.is_complete and not (service.canary_state and rollout.slots):
@@ -106,13 +116,15 @@ class RollingUpdateLoop(TaskCreatingLoop):
         done = (slot.done_at for slot in rollout.slots if slot.done_at)
         cooldowns = [end for at in done if (end := pending_deadline(at, delay, view.now))]
         ready, retries = _slots_due_for_update(view, rollout, restart_delay(service))
-        free = (
-            rollout.config.parallelism - len(rollout.in_progress_slots) - len(cooldowns)
-            if rollout.config.parallelism
-            else len(ready)
-        )
-        idle = [slot for slot in ready if not slot.is_assigned]
-        serving = replaceable_slots(view, service, [slot for slot in ready if slot.is_assigned])
+        # A slot that is still prepared at this point waits for an unhealthy sibling, which must be replaced first.
+        busy = len(rollout.in_progress_slots) - len(rollout.prepared_slots) + len(cooldowns)
+        free = rollout.config.parallelism - busy if rollout.config.parallelism else len(ready)
+        if rollout.awaits_trial:
+            idle, others = [], ready
+        else:
+            idle = [slot for slot in ready if not slot.is_assigned]
+            others = [slot for slot in ready if slot.is_assigned]
+        serving = replaceable_slots(view, service, others)
         for slot in (*idle, *serving[: max(free, 0)])[:MAX_TASKS_PER_RECONCILE]:
             yield from self._replace_slot(view, service, slot)
         deadline = rollout.next_scheduling_deadline
@@ -121,15 +133,17 @@ class RollingUpdateLoop(TaskCreatingLoop):
             yield Requeue(service.id, min(wakeups))
 
     def _replace_slot(self, view: StoreView, service: Service, slot: SlotUpdateProgress) -> Iterator[Change]:
-        start_first = slot.failure_count < MAX_START_FIRST_ATTEMPTS and starts_replacement_first(
-            view, service, slot.serving_task, rollback=_is_rolling_back(service)
+        serving = slot.serving_task
+        may_overlap = slot.failure_count < MAX_OVERLAP_ATTEMPTS
+        start_first = may_overlap and starts_replacement_first(
+            view, service, serving, rollback=_is_rolling_back(service)
         )
-        serving = (
-            slot.serving_task
-            if start_first and slot.is_assigned and not is_on_lost_node(view, slot.serving_task)
-            else None
-        )
-        yield from (shut_down_task(task) for task in slot.old if task is not serving)
+        if start_first:
+            keeps_serving = slot.is_assigned and not is_on_lost_node(view, serving)
+        else:
+            keeps_serving = may_overlap and can_prepare_replacement(view, service, serving)
+        yield from (shut_down_task(task) for task in slot.old if task is not serving or not keeps_serving)
+
         node_id = "" if slot.number else slot.old[0].node_id
         if node_id and is_on_lost_node(view, slot.old[0]):
             return  # the node gets a new task when it returns
@@ -167,6 +181,8 @@ def _is_rolling_back(service: Service) -> bool:
 
 
 def _effective_update_config(service: Service) -> UpdateConfig:
+    if rolls_back_by_default(service):
+        return UpdateConfig(failure_action="rollback")
     config = (
         service.spec.rollback_config if _is_rolling_back(service) else service.spec.update_config
     ) or UpdateConfig()
@@ -189,12 +205,13 @@ def _complete_or_wait(view: StoreView, service: Service, rollout: Rollout) -> Ch
     status = replace(
         service.update_status, state=state, message=message + rollout.failure_summary, completed_at=view.now
     )
-    return PutObject(replace(service, update_status=status))  # a service without tasks keeps its canary state
+    # A service without tasks keeps its canary state.
+    return PutObject(replace(service, update_status=status, fallback=None))
 
 
 def _apply_failure_action(view: StoreView, service: Service, config: UpdateConfig, task: Task) -> Change | None:
     """Return the change that pauses or rolls back the update, or None if the failure action is "continue"."""
-    error = task.status.err or task.status.message
+    error = _describe_task_failure(task)
     rolling_back = _is_rolling_back(service)
     if config.failure_action == "continue":
         return None
@@ -208,6 +225,12 @@ def _apply_failure_action(view: StoreView, service: Service, config: UpdateConfi
     state, summary = ("rollback_paused", "rollback paused") if rolling_back else ("paused", "update paused")
     status = replace(service.update_status, state=state, message=format_update_failure(summary, task.id, error))
     return PutObject(replace(clear_approval_request(service), update_status=status))
+
+
+def _describe_task_failure(task: Task) -> str:
+    if task.status.state is TaskState.COMPLETE and not task.status.err:
+        return "the process exited with code 0 instead of running in the foreground"
+    return task.status.err or task.status.message
 
 
 def _describe_rejection(view: StoreView, service: Service, rejection: ShoalError) -> str:

@@ -51,8 +51,9 @@ def credentials_after_update(
     """
     current, plaintext = _load_credentials(vault, service.id, service.credentials, service.spec)
     previous, _ = _load_credentials(vault, service.id, service.previous_credentials, service.previous_spec)
-    # a canary spec is never a rollback target
-    rollback = previous if service.canary_state and not is_rollback else current
+    # a spec that has not proved itself is never a rollback target
+    is_unproven = service.canary_state is not None or service.fallback is not None
+    rollback = previous if is_unproven and not is_rollback else current
     if header:
         return current if header == plaintext else seal_service_credentials(vault, service.id, header), rollback
     return previous if is_rollback else current, rollback

@@ -108,6 +108,17 @@ def _target_ports(spec: ServiceSpec) -> TargetPorts:
     )
 
 
+def changes_target_port(old: ServiceSpec, new: ServiceSpec) -> bool:
+    """Return whether a route or an ingress port that both specs have leads to a different port of the tasks."""
+    before = _target_ports(old)
+    after = _target_ports(new)
+    for old_ports, new_ports in ((before.routes, after.routes), (before.published, after.published)):
+        for key in old_ports.keys() & new_ports.keys():
+            if old_ports[key] and new_ports[key] and old_ports[key] != new_ports[key]:
+                return True
+    return False
+
+
 def target_port_overrides(service: Service, version: int) -> TargetPorts | None:
     """Return the target ports in which tasks of `version` differ from the current spec, or None if there are none.
 
@@ -125,11 +136,18 @@ def target_port_overrides(service: Service, version: int) -> TargetPorts | None:
 
 
 def task_route_ports(service: Service, task: Task) -> tuple[int, ...]:
-    """Return the ports on which the task serves configured routes. Routes added after its version do not count."""
+    """Return the ports on which the task serves configured routes. Routes added after its version do not count.
+
+    During an update, a new task is also expected to open the published ports that the fallback version has open.
+    """
     ports, version = route_ports(service.spec), task.spec_version.index
     if ports and version in service.past_ports and _is_replaced_version(service, version):
         ports = {key: port for key, port in service.past_ports[version].routes.items() if key in ports}
-    return tuple(sorted({*ports.values()}))
+    awaited = set(ports.values())
+    if service.fallback and task.spec_version == service.spec_version:
+        published = _target_ports(service.spec).published
+        awaited.update(published[key] for key in service.fallback.open_ports if key in published)
+    return tuple(sorted(awaited))
 
 
 def _is_replaced_version(service: Service, version: int) -> bool:
@@ -246,6 +264,7 @@ def _normalize_template(spec: TaskSpec) -> TaskSpec:
 def prune_past_task_templates(service: Service, used: set[int]) -> Service:
     """Return `service` without the past templates that no task runs or will run."""
     used = used | ({service.canary_state.previous_spec_version} if service.canary_state else set())
+    used |= {service.fallback.spec_version} if service.fallback else set()
     templates = {version: spec for version, spec in service.past_templates.items() if version in used}
     ports = {version: ports for version, ports in service.past_ports.items() if version in templates}
     return replace(service, past_templates=templates, past_ports=ports)
@@ -258,10 +277,13 @@ def force_new_version(service: Service) -> Service:
     return replace(service, spec_version=Version(index=max(past) + 1), past_templates=past, canary_state=None)
 
 
-def apply_service_spec(service: Service, spec: ServiceSpec, *, in_place: bool = False) -> Service:
+def apply_service_spec(
+    service: Service, spec: ServiceSpec, *, in_place: bool = False, restored_version: int | None = None
+) -> Service:
     """Return `service` with `spec`.
 
-    The version changes only if new tasks are needed, and a restored template reuses its old version.
+    The version changes only if new tasks are needed, and a restored template reuses its old version. A caller that knows
+    the earlier version of `spec` passes it as `restored_version`, so that its tasks are kept even if the ports have changed.
 
     With `in_place`, a change to only secrets and configs updates the running tasks instead of replacing them.
     """
@@ -275,11 +297,13 @@ def apply_service_spec(service: Service, spec: ServiceSpec, *, in_place: bool = 
     same_ports = host_mode_ports(spec) == host_mode_ports(service.spec) and uses_ingress(spec) <= uses_ingress(
         service.spec
     )
-    if same and same_ports:
+    if same and same_ports and restored_version not in service.past_templates:
         return replace(service, spec=spec)
     past = {**service.past_templates, service.spec_version.index: service.spec.task_template}
     version = max(past) + 1
-    if same_ports:
+    if restored_version is not None and restored_version in past:
+        version = restored_version
+    elif same_ports:
         version = max(
             (index for index, old in past.items() if is_same_task_template(old, spec.task_template)), default=version
         )

@@ -1,7 +1,7 @@
 """Decides whether a task's replacement starts before the task stops, in updates, rollbacks, drains and rebalancing.
 
-A configured order always applies. Without one, a service with a route starts first if two of its tasks can run next to each other.
-All other services stop first, as in Swarm.
+A configured order always applies. Without one, a service with a route, or a `shoal up` service with a published port, starts first if
+two of its tasks can run next to each other. All other services stop first, as in Swarm.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import ContainerSpec, Service, ServiceSpec, Task, TaskSpec
 from common.model.service import Reservation
+from manager.state.slot_pins import has_pinned_ports
 from manager.state.specs import host_mode_ports, route_ports
 from manager.state.volumes import single_writer_volume
 from manager.store.base import StoreView
@@ -22,8 +23,14 @@ def update_order(spec: ServiceSpec, *, rollback: bool = False) -> str:
         return config.order or STOP_FIRST
     if spec.update_config and spec.update_config.order != START_FIRST:
         return STOP_FIRST  # a rollback does not overlap tasks that an update keeps apart
-    is_shoal_service = bool(spec.web) or COMPOSE_MODE_LABEL in spec.labels  # Docker's clients set neither
-    return START_FIRST if is_shoal_service and route_ports(spec) and _can_overlap_tasks(spec) else STOP_FIRST
+    is_exposed_project = COMPOSE_MODE_LABEL in spec.labels and is_exposed(spec)
+    has_own_route = bool(spec.web and route_ports(spec))  # Docker's clients set neither the label nor `web`
+    return START_FIRST if (is_exposed_project or has_own_route) and _can_overlap_tasks(spec) else STOP_FIRST
+
+
+def is_exposed(spec: ServiceSpec) -> bool:
+    """Return whether clients outside the cluster reach the service's tasks, through a route or a published port."""
+    return bool(spec.endpoint_spec and spec.endpoint_spec.ports) or bool(route_ports(spec))
 
 
 def default_failure_action(spec: ServiceSpec) -> str:
@@ -39,6 +46,7 @@ def starts_replacement_first(view: StoreView, service: Service, task: Task, *, r
         update_order(spec, rollback=rollback) == START_FIRST
         and (is_configured or task.status.stateless)  # only the worker knows the volumes that the image declares
         and not single_writer_volume(view, service)
+        and not has_pinned_ports(spec)  # the replacement needs the same port on the same node
     )
 
 

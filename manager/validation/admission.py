@@ -24,11 +24,12 @@ from manager.state.canary import (
     rollback_spec,
     with_canary_state,
 )
+from manager.state.fallback import needs_new_tasks_to_verify, with_fallback
 from manager.state.runs import reschedule_job, start_job_run
 from manager.state.scale import preserve_autoscaled_replicas, with_replica_count
 from manager.state.scoped_view import view_for_caller
 from manager.state.slots import current_generation, current_job_iteration, desired_replicas, is_job, should_task_run
-from manager.state.specs import apply_service_spec, is_same_task_template, uses_ingress
+from manager.state.specs import apply_service_spec, force_new_version, is_same_task_template, uses_ingress
 from manager.state.volumes import single_writer_volume
 from manager.store.base import StoreView
 from manager.validation.confinement import (
@@ -49,6 +50,7 @@ from manager.validation.references import (
 )
 from manager.validation.service import check_service_spec, is_same_service_mode
 from manager.validation.service_limits import check_service_limits, check_service_size
+from manager.validation.slot_pins import check_data_placement
 from manager.validation.traefik import PlannedMiddlewares, with_imported_middlewares
 from manager.validation.version_skew import check_service_features
 from manager.validation.volume_hooks import check_hooks_can_run
@@ -97,6 +99,9 @@ def _admit_spec(
         if is_same_task_template(spec.task_template, old.task_template):
             spec = replace(spec, confined=old.confined)
         authorize_spec(view, current, spec, identity)
+
+    # 6. Keep tasks with their data. This comes last, because its errors name the nodes of whatever the spec mounts.
+    check_data_placement(view, spec, current)
     return spec
 
 
@@ -115,11 +120,15 @@ def admit_service_update(
 ) -> Service:
     identity = caller.current_caller()
     spec = _admit_spec(view, requested, service, identity, planned)
-    updated = apply_service_spec(service, spec, in_place=_supports_in_place_update(view, service))
+    in_place = _supports_in_place_update(view, service)
+    updated = apply_service_spec(service, spec, in_place=in_place)
+    if updated.spec_version == service.spec_version and needs_new_tasks_to_verify(view, service, spec):
+        updated = apply_service_spec(force_new_version(service), spec, in_place=in_place)
     updated = replace(advance_job_iteration(view, service, updated), previous_spec=service.spec, update_status=None)
     if not service.canary_state or updated.spec_version != service.spec_version:  # scaling does not take over a canary
         updated = replace(updated, updated_by=identity.name if identity.role == DEPLOY else "")
-    return _wake_to_verify_update(view, service, with_canary_state(view, service, updated))
+    updated = with_canary_state(view, service, updated)
+    return _wake_to_verify_update(view, service, with_fallback(view, service, updated))
 
 
 def admit_replica_count(service: Service, count: int) -> Service:
@@ -217,12 +226,14 @@ def _restore_previous_spec(view: StoreView, service: Service, message: str, iden
         raise InvalidArgument(f"service {service.spec.name} does not have a previous spec", ("service", service.id))
     spec = _readmit_spec(view, target, service, identity)
     check_image_restorable(view, spec, service.spec)
-    restored = advance_job_iteration(view, service, apply_service_spec(service, spec))
+    version = service.fallback.spec_version if service.fallback else None
+    restored = advance_job_iteration(view, service, apply_service_spec(service, spec, restored_version=version))
     status = UpdateStatus(state="rollback_started", started_at=view.now, message=message)
     return replace(
         restored,
         unblocked_generation=current_generation(restored),  # a rollback does not wait for dependencies
         update_status=None if is_job(service) else status,
+        fallback=None,
     )
 
 

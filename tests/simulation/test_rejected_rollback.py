@@ -38,5 +38,5 @@ def test_rejected_rollback_pauses_the_update_and_keeps_healthy_tasks(stack: str,
     assert service.update_status is not None
     assert service.update_status.state == "paused"
     assert f"; cannot roll back: {reason}" in service.update_status.message
-    assert running_images(cluster) == ["web:1", "web:1"]
-    assert {task.id for task in cluster.running("web")} < healthy
+    assert running_images(cluster) == ["web:1"] * 3
+    assert {task.id for task in cluster.running("web")} == healthy

@@ -217,7 +217,7 @@ def test_cluster_setting_pins_all_services_to_their_volumes(cluster: Simulation)
     assert len(running_nodes(cluster)) == 1
 
 
-@pytest.mark.parametrize(("places_all_volumes", "running_count"), [(False, 2), (True, 0)])
+@pytest.mark.parametrize(("places_all_volumes", "running_count"), [(False, 2), (True, 1)])
 def test_enabling_volume_placement_forces_stop_first_updates(
     cluster: Simulation, places_all_volumes: bool, running_count: int
 ) -> None:

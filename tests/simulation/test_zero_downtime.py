@@ -86,7 +86,8 @@ LABEL_ROUTE = {"shoal.web": "shop.example.com:80"}
         (with_mount(Mount(type="bind", source="/app", target="/app", read_only=True)), "start-first"),
         (web_spec(web=[], labels=LABEL_ROUTE | {COMPOSE_MODE_LABEL: "true"}), "start-first"),
         (web_spec(web=[], labels=LABEL_ROUTE), "stop-first"),
-        (web_spec(web=[], labels={COMPOSE_MODE_LABEL: "true"}), "stop-first"),
+        (web_spec(web=[], labels={COMPOSE_MODE_LABEL: "true"}), "start-first"),
+        (web_spec(web=[], endpoint_spec=None, labels={COMPOSE_MODE_LABEL: "true"}), "stop-first"),
         (web_spec(update_config=UpdateConfig()), "stop-first"),
         (web_spec(one_by_one=True), "stop-first"),
         (with_mount(Mount(type="volume", source="data", target="/data")), "stop-first"),
@@ -122,6 +123,9 @@ def test_requests_are_held_while_a_task_with_an_image_volume_is_replaced() -> No
     sim = deploy(web_spec(), stateless=False)
     assert not endpoint(sim).awaits_replacement
     sim.update("web", web_spec("web:2"))
+    assert (served_ports(sim), endpoint(sim).awaits_replacement) == ([80], False)  # while the new task is prepared
+    sim.report(sim.tasks("web")[-1], TaskState.READY)
+    sim.settle()
     assert (served_ports(sim), endpoint(sim).awaits_replacement) == ([], True)
     sim.advance(10)
     assert (served_ports(sim), endpoint(sim).awaits_replacement) == ([80], False)
@@ -181,8 +185,8 @@ def test_requests_are_held_while_the_new_task_waits_for_the_resources_of_the_old
     sim = deploy(large_spec("web:1"))
     gaps = record_unheld_gaps(sim)
     sim.update("web", large_spec("web:2"))
-    assert sim.tasks("web")[-1].status.err
     sim.advance(10)
+    assert [task.spec_version.index for task in sim.running("web")] == [2]
     sim.add_node("second")
     sim.set_node("first", availability="drain")
     sim.advance(10)

@@ -9,12 +9,14 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from datetime import datetime
 
+from common.compose.names import COMPOSE_MODE_LABEL
 from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import ContainerStatus, NetworkAttachment, Task, TaskState, TaskStatus
 from common.model.task import RESTARTING_MESSAGE, UNHEALTHY_ERROR, PortStatus
 from common.protocol.wire import Assignments
 from worker.agent.actions import TaskAction, TaskActionKind
 from worker.agent.base import ContainerPhase, ObservedContainer
+from worker.agent.exit_message import describe_oom_kill
 from worker.agent.readiness import PortReadiness
 
 
@@ -44,9 +46,13 @@ class TrackedTask:
         observed, is_ready = self.observed, self.status.state is TaskState.RUNNING and self.status.healthy
         if is_ready or observed is None or observed.health or observed.phase is ContainerPhase.CREATED:
             return ()
+        return () if self.has_own_network_stack else self.route_ports
+
+    @property
+    def has_own_network_stack(self) -> bool:
+        """Return whether the task uses a sandboxing runtime such as gVisor, whose sockets the kernel does not list."""
         spec = self.task.spec.container_spec if self.task and self.task.spec else None
-        # A sandboxing runtime such as gVisor has its own network stack, whose sockets the kernel does not list.
-        return () if spec and spec.runtime not in ("", "runc", "crun") else self.route_ports
+        return spec is not None and spec.runtime not in ("", "runc", "crun")
 
     @property
     def health(self) -> str:
@@ -198,7 +204,7 @@ def _advance_exited(tracked: TrackedTask, now: datetime) -> TaskStatus:
         return build_task_status(tracked, TaskState.FAILED, "failed", now, tracked.observed.failure)
     if tracked.observed.exit_code == 0:
         return build_task_status(tracked, TaskState.COMPLETE, "finished", now)
-    return _exit_failure_status(tracked, now, "out of memory" if tracked.observed.oom_killed else "")
+    return _exit_failure_status(tracked, now, describe_oom_kill(tracked.task) if tracked.observed.oom_killed else "")
 
 
 def _exit_failure_status(tracked: TrackedTask, now: datetime, reason: str) -> TaskStatus:
@@ -256,10 +262,14 @@ def build_task_status(tracked: TrackedTask, state: TaskState, message: str, now:
         ),
         port_status=PortStatus(ports=list(observed.ports)) if observed.ports else None,
         web_port=observed.web_port,
-        stateless=observed.stateless and bool(tracked.task and tracked.task.route_ports),
+        stateless=observed.stateless and _may_start_first_by_default(tracked.task),
         healthy=tracked.health in ("", "healthy"),
         up_since=up_since,
     )
+
+
+def _may_start_first_by_default(task: Task | None) -> bool:
+    return task is not None and (bool(task.route_ports) or COMPOSE_MODE_LABEL in (task.service_annotations or {}))
 
 
 def _up_since(before: TaskStatus, state: TaskState, now: datetime) -> datetime | None:

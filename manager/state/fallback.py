@@ -1,0 +1,107 @@
+"""Remembers the last working version of a `shoal up` service until an update has succeeded.
+
+While `Service.fallback` is set, `previous_spec` is that version, however many deploys follow, so a rollback never restores a version
+that has failed. Admission sets the field. The updater clears it when the update completes, and a rollback clears it too.
+"""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.model import EPOCH, Node, Service, ServiceSpec, Task, TaskState, UpdateStatus
+from common.model.feature_gates import PREPARED_UPDATES
+from common.model.service import UpdateFallback
+from common.text.listening_ports import MAX_LISTED_PORTS
+from manager.state.canary import IN_PROGRESS_MESSAGE, is_update_paused
+from manager.state.health import STABLE_UPTIME
+from manager.state.slots import desired_replicas, is_job, should_task_run
+from manager.state.specs import changes_target_port, is_version_outdated
+from manager.store.base import StoreView
+from manager.store.indices import port_key
+
+PORT_REPORT_DELAY = timedelta(seconds=4)  # uptime after which a worker has reported a task's closed ports
+
+
+def with_fallback(view: StoreView, before: Service, after: Service) -> Service:
+    """Return the updated service `after` with the version that it falls back to, if there is one that works."""
+    if COMPOSE_MODE_LABEL not in after.spec.labels or is_job(after):
+        return replace(after, fallback=None)
+
+    if before.fallback and before.fallback.spec_version == after.spec_version.index:
+        return replace(after, fallback=None)
+    if before.fallback:
+        after = replace(after, previous_spec=before.previous_spec)
+    elif after.spec_version != before.spec_version and not before.canary_state:
+        after = replace(after, fallback=_describe_working_version(view, before))
+    return _with_update_status(view, before, after) if after.fallback else after
+
+
+def needs_new_tasks_to_verify(view: StoreView, service: Service, spec: ServiceSpec) -> bool:
+    """Return whether `spec` sends a working service's traffic to another port, which must be tried like any new version."""
+    if COMPOSE_MODE_LABEL not in spec.labels or is_job(service) or service.canary_state or service.fallback:
+        return False
+    return changes_target_port(service.spec, spec) and _describe_working_version(view, service) is not None
+
+
+def rolls_back_by_default(service: Service) -> bool:
+    """Return whether the service's update follows the defaults of `shoal up`: a trial of the new version, and a rollback if it fails."""
+    return service.fallback is not None and service.spec.update_config is None
+
+
+def runs_fallback_version(service: Service, task: Task) -> bool:
+    return service.fallback is not None and task.spec_version.index == service.fallback.spec_version
+
+
+def _with_update_status(view: StoreView, before: Service, after: Service) -> Service:
+    """Start the update now, so that clients never take the tasks of an earlier failed attempt for its result."""
+    assert after.fallback is not None
+    if after.update_status or not is_version_outdated(after, after.fallback.spec_version):
+        return after
+    status = before.update_status
+    if after.spec_version == before.spec_version:  # for example, scaling does not restart the update
+        return replace(after, update_status=status) if status and status.state == "updating" else after
+    status = UpdateStatus(state="updating", started_at=view.now, message=IN_PROGRESS_MESSAGE)
+    return replace(after, update_status=status)
+
+
+def _describe_working_version(view: StoreView, service: Service) -> UpdateFallback | None:
+    """Return the service's current version, or None if none of its tasks stays up."""
+    version = service.spec_version.index
+    status = service.update_status
+    is_being_restored = status is not None and status.state == "rollback_started"
+    is_asleep = service.spec.autoscale is not None and not desired_replicas(service.spec.mode)
+    if is_being_restored or (is_asleep and not is_update_paused(service)):
+        return UpdateFallback(spec_version=version)
+
+    tasks = [task for task in view.find(Task, "service", service.id) if _stays_up(view, service, task)]
+    if not tasks:
+        return None
+    is_healthy = any(not task.status.err for task in tasks)
+    oldest = min(tasks, key=lambda task: task.created_at)
+    return UpdateFallback(spec_version=version, healthy=is_healthy, open_ports=_open_ports(view, service, oldest))
+
+
+def _open_ports(view: StoreView, service: Service, task: Task) -> list[str]:
+    """Return the ingress ports on which the task is known to accept connections."""
+    node = view.get(Node, task.node_id)
+    if node is None or PREPARED_UPDATES not in node.description.features:
+        return []  # an older node reports no closed ports
+    if view.now - (task.status.up_since or view.now) < PORT_REPORT_DELAY:
+        return []
+
+    closed = task.status.closed_ports.ports if task.status.closed_ports else []
+    if len(closed) >= MAX_LISTED_PORTS:
+        return []  # the list may be truncated
+    ingress = (port for port in service.endpoint.ports if port.publish_mode == "ingress" and port.protocol == "tcp")
+    return [port_key(port) for port in ingress if port.target_port not in closed]
+
+
+def _stays_up(view: StoreView, service: Service, task: Task) -> bool:
+    if not should_task_run(task) or task.status.state is not TaskState.RUNNING:
+        return False
+    if task.spec_version != service.spec_version and is_version_outdated(service, task.spec_version.index):
+        return False
+    return task.consecutive_restarts <= 1 or view.now - (task.status.up_since or EPOCH) >= STABLE_UPTIME

@@ -1,0 +1,392 @@
+"""Tests that a bad release of a `shoal up` project, deployed with default settings, leaves the last good version serving."""
+
+from dataclasses import dataclass, field
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.errors import NotFound
+from common.model import Deployment, Node, PinnedImage, Service, Stack, Task, TaskState, TaskStatus
+from common.model.feature_gates import PREPARED_UPDATES
+from common.model.shared import Platform
+from common.model.stack import MAX_REVISIONS
+from common.model.task import UNHEALTHY_ERROR, ClosedPorts
+from manager.dispatcher.endpoints import build_service_endpoint
+from manager.stacks.revisions import default_rollback_revision
+from manager.state.revision_outcome import assess_revision
+from manager.state.slots import should_task_run
+from manager.state.specs import task_route_ports, task_spec
+from manager.store.base import Change, PutObject
+from tests.simulation.cluster import Simulation
+from tests.simulation.test_stacks import plan
+
+Definition = dict[str, Any]
+TICK = 0.25  # seconds
+
+
+@dataclass(frozen=True)
+class Release:
+    """A bad release: its changes to the compose file, and how its tasks fail.
+
+    A task that has been in state `fails_in` for `after` seconds moves to `result`, with `error`. RUNNING stands for unhealthy.
+    """
+
+    error: str
+    fails_in: TaskState | None = None
+    after: float = 0
+    result: TaskState = TaskState.FAILED
+    deploy: Definition = field(default_factory=dict)
+    architecture: str = ""
+
+    @property
+    def fails_before_start(self) -> bool:
+        return self.fails_in in (None, TaskState.PREPARING)
+
+
+RELEASES = {
+    "missing-image": Release("no such image", TaskState.PREPARING, result=TaskState.REJECTED),
+    "pull-limit": Release("429 Too Many Requests", TaskState.PREPARING, 20, TaskState.REJECTED),
+    "missing-command": Release("executable file not found", TaskState.PREPARING, 1, TaskState.REJECTED),
+    "constraint": Release("node.labels.disk==ssd", deploy={"placement": {"constraints": ["node.labels.disk==ssd"]}}),
+    "reservation": Release("insufficient memory", deploy={"resources": {"reservations": {"memory": "64g"}}}),
+    "platform": Release("unsupported platform", architecture="arm64"),
+    "start-error": Release("starting container failed", TaskState.STARTING),
+    "import-error": Release("non-zero exit (1)", TaskState.RUNNING),
+    "crash-after-listening": Release("non-zero exit (3)", TaskState.RUNNING, 2),
+    "out-of-memory": Release("out of memory", TaskState.RUNNING, 3.5),
+    "daemonizes": Release("exited with code 0", TaskState.RUNNING, 0.5, TaskState.COMPLETE),
+    "never-healthy": Release(UNHEALTHY_ERROR, TaskState.STARTING, 15, TaskState.RUNNING),
+    "turns-unhealthy": Release(UNHEALTHY_ERROR, TaskState.RUNNING, 3, TaskState.RUNNING),
+    "crash-before-healthy": Release("non-zero exit (2)", TaskState.STARTING, 10),
+}
+ROUTE = {"x-shoal": {"web": "shop.example.com:80"}}
+PORT = {"ports": ["8080:80"]}
+VOLUME = {"volumes": ["data:/data"]}
+SHAPES: dict[str, Definition] = {
+    "route": ROUTE | {"restart": "always"},
+    "port": PORT,
+    "route-volume": ROUTE | VOLUME | {"restart": "always"},
+    "port-volume": PORT | VOLUME,
+    "host-port": {"ports": [{"target": 80, "published": 8080, "mode": "host"}]},
+}
+
+
+class Site(Simulation):
+    """A cluster whose tasks behave as the release that their image names. It records the images that serve after each commit."""
+
+    def __init__(self, nodes: int = 2) -> None:
+        self.history: list[list[str]] = []
+        super().__init__()
+        for number in range(nodes):
+            self.add_node(f"node{number}")
+
+    def commit(self, *changes: Change) -> None:
+        super().commit(*changes)
+        self.history.append(self.serving())
+
+    def deploy(self, image: str, shape: Definition, seconds: float = 30, **deploy: Any) -> None:
+        self.deploy_services({"web": define_service(image, shape, **deploy)}, seconds)
+
+    def deploy_services(self, services: dict[str, Definition], seconds: float = 30, **sections: Any) -> None:
+        architectures = {key: release_of(service["image"]).architecture for key, service in services.items()}
+        images = {
+            key: PinnedImage(digest=f"sha256:{'0' * 64}", platforms=[Platform(architecture=architecture, os="linux")])
+            for key, architecture in architectures.items()
+            if architecture
+        }
+        contents = {f"secrets.{name}": b"value" for name in sections.get("secrets", ())}
+        project = {"services": services, "volumes": {"data": {}}, **sections}
+        self.history.clear()
+        if changes := plan(self, Deployment(project=project, images=images, contents=contents)).changes:
+            self.commit(*changes)
+        self.run(seconds)
+
+    def run(self, seconds: float) -> None:
+        for _ in range(int(seconds / TICK)):
+            self.advance(TICK)
+
+    def step(self, task: Task) -> bool:
+        current = self.view.get(Task, task.id)
+        if current is None or not should_task_run(current):
+            return super().step(task)
+        release = release_of(self.image(current))
+        if current.status.state is not release.fails_in or not current.status.healthy:
+            return super().step(task)
+        if (self.now - current.status.timestamp).total_seconds() < release.after:
+            return False
+        error = "" if release.result is TaskState.COMPLETE else release.error
+        status = replace(current.status, state=release.result, timestamp=self.now, err=error, healthy=False)
+        self.commit(PutObject(replace(current, status=status)))
+        return True
+
+    def image(self, task: Task) -> str:
+        return task_spec(self.view, task).container_spec.image.partition("@")[0].removesuffix(":latest")
+
+    def named(self, key: str = "web") -> Service:
+        (service,) = self.view.find(Service, "name", f"shop_{key}")
+        return service
+
+    def serving_tasks(self, key: str = "web") -> list[Task]:
+        services = self.view.find(Service, "name", f"shop_{key}")
+        return [task for service in services for task in self.running(service.id) if task.status.healthy]
+
+    def serving(self, key: str = "web") -> list[str]:
+        return [self.image(task) for task in self.serving_tasks(key)]
+
+    def update_state(self, key: str = "web") -> str:
+        status = self.named(key).update_status
+        return status.state if status else ""
+
+    @property
+    def stack(self) -> Stack:
+        (stack,) = self.view.all(Stack)
+        return stack
+
+    def outcomes(self) -> list[str]:
+        return [assess_revision(self.view, self.stack, revision).status for revision in self.stack.revisions]
+
+
+def release_of(image: str) -> Release:
+    return RELEASES.get(image, Release(""))
+
+
+def define_service(image: str, shape: Definition, **deploy: Any) -> Definition:
+    """Return the service as `shoal up` sends it."""
+    policy = {} if "restart" in shape else {"restart_policy": {"condition": "none"}}
+    deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}, **policy, **deploy, **release_of(image).deploy}
+    return {"image": image, **shape, "deploy": deploy}
+
+
+def start_site(shape: Definition, nodes: int = 2, **deploy: Any) -> Site:
+    site = Site(nodes)
+    site.deploy("good", shape, 6, **deploy)
+    assert site.serving()
+    return site
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("name", RELEASES)
+def test_last_good_version_serves_after_a_bad_release(name: str, shape: str, replicas: int) -> None:
+    site = start_site(SHAPES[shape], replicas=replicas)
+    original = site.serving_tasks()
+    site.deploy(name, SHAPES[shape], replicas=replicas)
+
+    assert site.serving() == ["good"] * replicas
+    assert site.update_state() == "rollback_completed"
+    assert RELEASES[name].error in site.named().update_status.message
+    assert site.outcomes() == ["succeeded", "failed"]
+    assert len([task for task in site.tasks(site.named().id) if site.image(task) == name]) <= 1
+
+    never_stops = RELEASES[name].fails_before_start or shape in ("route", "port")
+    assert min(images.count("good") for images in site.history) == (replicas if never_stops else replicas - 1)
+    assert (site.serving_tasks() == original) is never_stops
+
+
+@pytest.mark.parametrize("name", RELEASES)
+def test_bad_release_of_a_global_service_reaches_one_node(name: str) -> None:
+    site = start_site(SHAPES["host-port"], nodes=3, mode="global")
+    site.deploy(name, SHAPES["host-port"], mode="global")
+    assert (site.serving(), site.update_state()) == (["good"] * 3, "rollback_completed")
+    assert min(images.count("good") for images in site.history) == (3 if RELEASES[name].fails_before_start else 2)
+
+
+@pytest.mark.parametrize("replicas", [1, 3])
+@pytest.mark.parametrize("shape", SHAPES)
+def test_good_release_takes_one_monitor_period(shape: str, replicas: int) -> None:
+    site = start_site(SHAPES[shape], nodes=3, replicas=replicas)
+    site.deploy("better", SHAPES[shape], 4.5, replicas=replicas)
+    assert (site.serving(), site.update_state()) == (["better"] * replicas, "updating")
+    site.run(0.75)
+    assert (site.update_state(), site.named().fallback) == ("completed", None)
+    assert min(map(len, site.history)) == (replicas if shape in ("route", "port") else replicas - 1)
+
+
+STATIC_ADDRESS = {"networks": {"fixed": {"ipv4_address": "10.9.0.5"}}}
+FIXED_NETWORK = {"fixed": {"ipam": {"config": [{"subnet": "10.9.0.0/24"}]}}}
+
+
+@pytest.mark.parametrize(
+    ("shape", "deploy"),
+    [
+        (SHAPES["host-port"], {}),
+        (PORT, {"resources": {"reservations": {"cpus": "3"}}}),
+        (PORT, {"placement": {"max_replicas_per_node": 1}}),
+        (STATIC_ADDRESS, {}),
+    ],
+)
+def test_replacement_that_needs_the_old_tasks_resources_is_prepared_first(
+    shape: Definition, deploy: Definition
+) -> None:
+    site = Site(nodes=1)
+    for image in ("good", "pull-limit"):
+        site.deploy_services({"web": define_service(image, shape, **deploy)}, networks=FIXED_NETWORK)
+    assert all(images == ["good"] for images in site.history)
+    assert "429" in site.named().update_status.message
+
+    (old,) = site.serving_tasks()
+    site.deploy_services({"web": define_service("better", shape, **deploy)}, networks=FIXED_NETWORK)
+    assert (site.serving(), site.update_state()) == (["better"], "completed")
+    assert max(map(len, site.history)) == 1
+    if shape is STATIC_ADDRESS:
+        assert site.serving_tasks()[0].networks_attachments == old.networks_attachments
+
+
+def test_services_can_exchange_their_host_ports() -> None:
+    site = Site(nodes=1)
+    for ports in ((8080, 8081), (8081, 8080)):
+        shapes = ({"ports": [{"target": 80, "published": port, "mode": "host"}]} for port in ports)
+        site.deploy_services({key: define_service("good", shape) for key, shape in zip("ab", shapes, strict=True)})
+    assert [site.serving_tasks(key)[0].endpoint_ports[0].published_port for key in "ab"] == [8081, 8080]
+
+
+def test_old_task_survives_a_bad_release_that_also_changes_host_ports_and_drops_a_secret() -> None:
+    site = Site(nodes=1)
+    site.deploy_services(
+        {"web": define_service("good", SHAPES["host-port"] | {"secrets": ["key"]})}, secrets={"key": {}}
+    )
+    original = site.serving_tasks()
+    site.deploy("missing-image", {"ports": [{"target": 80, "published": 9090, "mode": "host"}]})
+    assert (site.serving_tasks(), site.update_state()) == (original, "rollback_completed")
+
+
+@pytest.mark.parametrize("shape", ["route", "port-volume"])
+@pytest.mark.parametrize("pause", [1, 2.25, 30])
+def test_last_good_version_serves_after_two_bad_releases(shape: str, pause: float) -> None:
+    site = start_site(SHAPES[shape])
+    site.deploy("crash-after-listening", SHAPES[shape], pause)
+    site.change_leader()
+    site.deploy("never-healthy", SHAPES[shape])
+    assert (site.serving(), site.update_state()) == (["good"], "rollback_completed")
+    assert shape != "route" or all("good" in images for images in site.history)
+    assert default_rollback_revision(site.stack) == 1
+
+
+@pytest.mark.parametrize("shape", ["route", "port-volume"])
+def test_broken_file_fails_every_time_and_the_good_file_succeeds(shape: str) -> None:
+    site = start_site(SHAPES[shape])
+    messages = set()
+    for _ in range(2):
+        site.deploy("import-error", SHAPES[shape])
+        assert site.outcomes() == ["succeeded", "failed"]
+        messages.add(site.named().update_status.message)
+    assert len(messages) == 2  # each names its own task
+
+    restored = site.serving_tasks()
+    site.deploy("good", SHAPES[shape])
+    assert (site.outcomes(), site.serving_tasks()) == (["succeeded", "failed", "succeeded"], restored)
+    with pytest.raises(NotFound, match="no earlier revision that succeeded and differs"):
+        default_rollback_revision(site.stack)
+
+
+def test_failed_deploys_never_push_the_last_good_revision_out_of_the_history() -> None:
+    site = start_site(PORT)
+    for number in range(MAX_REVISIONS + 1):
+        site.deploy("import-error", PORT | {"environment": {"TRY": str(number)}}, 1)
+    assert (len(site.stack.revisions), default_rollback_revision(site.stack)) == (MAX_REVISIONS, 1)
+
+
+def test_version_that_never_worked_is_not_restored() -> None:
+    site = Site()
+    site.deploy("import-error", SHAPES["route"])
+    site.deploy("crash-after-listening", SHAPES["route"])
+    assert site.update_state() == "paused"
+    site.deploy("good", SHAPES["route"])
+    assert (site.serving(), site.update_state()) == (["good"], "completed")
+
+
+def test_service_whose_health_check_always_failed_can_still_be_updated() -> None:
+    site = Site()
+    site.deploy("never-healthy", PORT, replicas=2)
+    site.deploy("never-healthy", PORT | {"environment": {"VERSION": "2"}}, 60, replicas=2)
+    assert site.update_state() == "completed"
+
+
+def test_old_task_that_crashes_during_the_trial_is_replaced_by_the_old_version() -> None:
+    site = start_site(SHAPES["route"], replicas=2)
+    site.deploy("never-healthy", SHAPES["route"], 1, replicas=2)
+    site.report(site.serving_tasks()[1], TaskState.FAILED)
+    site.run(1)
+    assert site.serving() == ["good", "good"]
+
+
+def test_explicit_update_config_wins() -> None:
+    site = start_site(PORT, update_config={"parallelism": 1})
+    site.deploy("import-error", PORT, update_config={"parallelism": 1})
+    assert (site.serving(), site.update_state()) == ([], "paused")
+
+
+def test_stack_without_compose_semantics_pauses_but_keeps_a_task_whose_replacement_is_rejected() -> None:
+    site = start_site(PORT, labels={})
+    site.deploy("missing-image", PORT, labels={})
+    assert (site.serving(), site.update_state()) == (["good"], "paused")
+    site.deploy("import-error", PORT, labels={})
+    assert (site.serving(), site.update_state()) == ([], "paused")
+
+
+def test_older_node_stops_first_and_restores_the_old_version() -> None:
+    site = start_site(SHAPES["port-volume"], nodes=1)
+    (node,) = site.view.all(Node)
+    features = [feature for feature in node.description.features if feature != PREPARED_UPDATES]
+    site.commit(PutObject(replace(node, description=replace(node.description, features=features))))
+    site.deploy("pull-limit", SHAPES["port-volume"])
+    assert ([] in site.history, site.serving()) == (True, ["good"])
+
+
+def test_dependents_of_a_failed_service_keep_their_version_and_other_services_do_not() -> None:
+    site = Site()
+    for api, others in (("good", "good"), ("crash-after-listening", "better")):
+        services = {
+            "api": define_service(api, {}),
+            "web": define_service(others, PORT | {"depends_on": ["api"]}),
+            "cache": define_service(others, {}),
+        }
+        site.deploy_services(services)
+    assert [site.serving(key) for key in ("api", "web", "cache")] == [["good"], ["good"], ["better"]]
+    assert all(images == ["good"] for images in site.history)
+    assert "dependency api was rolled back" in site.named().update_status.message
+
+
+def test_migration_is_never_rolled_back_or_rerun() -> None:
+    site = Site()
+    web = PORT | {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
+
+    def deploy(migration: str, number: int, image: str) -> list[str]:
+        migrate = define_service(migration, {"environment": {"NUMBER": str(number)}})
+        site.deploy_services({"migrate": migrate, "web": define_service(image, web)})
+        return [task.status.state.value for task in site.tasks(site.named("migrate").id)]
+
+    deploy("daemonizes", 1, "good")
+    original = site.serving_tasks()
+    assert deploy("import-error", 2, "better") == ["complete", "failed"]
+    assert deploy("daemonizes", 3, "import-error") == ["complete", "failed", "complete"]
+    assert (site.serving_tasks(), site.update_state()) == (original, "rollback_completed")
+
+
+@pytest.mark.parametrize(("closed", "awaited"), [(None, (80,)), (ClosedPorts(ports=[80]), ())])
+def test_new_task_must_open_the_published_ports_that_the_old_one_has_open(
+    closed: ClosedPorts | None, awaited: tuple[int, ...]
+) -> None:
+    site = start_site(PORT)
+    (old,) = site.serving_tasks()
+    site.commit(PutObject(replace(old, status=replace(old.status, closed_ports=closed))))
+    site.deploy("better", PORT, 1)
+    assert [task_route_ports(site.named(), task) for task in site.serving_tasks()] == [(), awaited]
+
+
+def test_wrong_route_port_is_tried_on_a_new_task_and_rolled_back() -> None:
+    site = start_site(SHAPES["route"])
+    (old,) = site.serving_tasks()
+    site.deploy("good", SHAPES["route"] | {"x-shoal": {"web": "shop.example.com:81"}}, 0)
+    site.settle()
+    new = site.tasks(site.named().id)[-1]
+    assert task_route_ports(site.named(), new) == (81,)
+    backends = build_service_endpoint(site.view, f"{old.service_id}/ingress").backends
+    assert [backend.target_ports.routes for backend in backends if backend.ready] == [{"shop.example.com": 80}]
+
+    status = TaskStatus(state=TaskState.RUNNING, timestamp=site.now, healthy=False, err=UNHEALTHY_ERROR)
+    site.commit(PutObject(replace(new, status=status)))
+    site.run(1)
+    assert (site.serving_tasks(), site.named().spec.web[0].port) == ([old], 80)
