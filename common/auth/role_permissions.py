@@ -27,9 +27,10 @@ configs                       change  shared  see  -    /configs
 volumes                       use     -       see  -    /volumes
 backups of volumes            -       -       -    -    /shoal/v1/volumes
 placement of volumes          see     -       see  -    /shoal/v1/cluster/volumes
+pins of tasks                 see     -       see  -    /shoal/v1/cluster/pins
 stacks and their revisions    change  -       see  -    /shoal/v1/cluster/stacks /shoal/v1/cluster/logs /dashboard/project
 references to resources       see     -       see  -    /shoal/v1/cluster/references
-cluster changes               see     -       see  -    /shoal/v1/cluster/watch
+cluster changes and status    see     -       see  -    /shoal/v1/cluster/watch /shoal/v1/cluster/status
 registry repositories         change  -       see  -    /v2 /distribution /shoal/v1/registry
 web routes, certificates      see     -       see  -    /shoal/v1/cluster/web /shoal/v1/web
 nodes                         see     see     see  -    /nodes /info
@@ -45,6 +46,7 @@ cluster state                 -       -       -    -    /shoal/v1/cluster/migrat
 disaster recovery             -       -       -    -    /shoal/v1/cluster/recover
 downgrade preparation         -       -       -    -    /shoal/v1/cluster/forget
 node administration           -       -       -    -    /shoal/v1/address /shoal/v1/doctor /shoal/v1/file-stamp /shoal/v1/usage
+image lookups between nodes   -       -       -    -    /shoal/v1/image-presence
 data held by a node           -       -       -    -    /shoal/v1/cluster/node-data /shoal/v1/node-data
 users                         -       -       -    -    /shoal/v1/cluster/users
 task rebalancing              -       -       -    -    /shoal/v1/cluster/balance

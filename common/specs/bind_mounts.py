@@ -56,4 +56,6 @@ def _host_path(mount: Mount) -> str:
 
 
 def _can_hold_data(path: str) -> bool:
-    return bool(path) and path not in _SYSTEM_ROOTS and not path.endswith(".sock") and not is_within(path, _SYSTEM_PATHS)
+    return (
+        bool(path) and path not in _SYSTEM_ROOTS and not path.endswith(".sock") and not is_within(path, _SYSTEM_PATHS)
+    )

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from aiohttp import web
 
 from common.api import http
-from common.model import Stack, VolumePlacement
-from common.model.feature_gates import CONTAINER_EXTENSIONS, RECEIVERS, USERS, VOLUME_PLACEMENTS, WEB
+from common.model import SlotPin, Stack, VolumePlacement
+from common.model.feature_gates import CONTAINER_EXTENSIONS, RECEIVERS, SLOT_PINS, USERS, VOLUME_PLACEMENTS, WEB
 from manager.api.base import Endpoints
 from manager.store.base import Change, DeleteObject, StoreView
 from manager.validation.version_skew import describe_unreadable_objects
@@ -21,7 +21,7 @@ class DowngradeApi(Endpoints):
         return [web.post(PATH, self.prepare_downgrade)]
 
     async def prepare_downgrade(self, _: web.Request) -> web.Response:
-        """Delete stack records and volume placements.
+        """Delete stack records, volume placements and slot pins.
 
         In the response, `Forgotten` describes what was deleted. `Left` describes the objects that the user must remove manually.
         """
@@ -31,6 +31,7 @@ class DowngradeApi(Endpoints):
 def _downgrade_changes(view: StoreView) -> tuple[Sequence[Change], dict[str, str]]:
     response = {
         "Forgotten": describe_unreadable_objects(view, (USERS, RECEIVERS, WEB)),
-        "Left": describe_unreadable_objects(view, (CONTAINER_EXTENSIONS[0], VOLUME_PLACEMENTS)),
+        "Left": describe_unreadable_objects(view, (CONTAINER_EXTENSIONS[0], VOLUME_PLACEMENTS, SLOT_PINS)),
     }
-    return [*map(DeleteObject, view.all(Stack)), *map(DeleteObject, view.all(VolumePlacement))], response
+    records = (*view.all(Stack), *view.all(VolumePlacement), *view.all(SlotPin))
+    return [*map(DeleteObject, records)], response

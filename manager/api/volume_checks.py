@@ -10,6 +10,7 @@ from common.protocol.checkup import ERROR, WARNING, DoctorFinding
 from manager.scheduling.scheduler.replicas import has_current_replica, replica_shortage_reason, replication_lag
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
 from manager.state.lookup import node_name, summarize_names
+from manager.state.pin_findings import data_location_findings
 from manager.state.volume_losses import describe_volume_loss, suggest_loss_remedy
 from manager.state.volumes import (
     find_stranded_volumes,
@@ -90,6 +91,11 @@ def check_sole_manager(view: StoreView) -> Iterator[DoctorFinding]:
             "possible, and tasks that write to that data are stopped on other nodes too"
         )
         yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=ADD_MANAGERS_HINT, node=node_name(manager))
+
+
+def check_data_locations(view: StoreView) -> Iterator[DoctorFinding]:
+    for service in view.all(Service):
+        yield from data_location_findings(view, service)
 
 
 def check_stranded_volumes(view: StoreView) -> Iterator[DoctorFinding]:

@@ -21,10 +21,12 @@ from common.text.sizes import format_size
 from manager.api.base import Endpoints
 from manager.loops.volume_moves import is_reinstating, request_volume_move
 from manager.scheduling.scheduler.filters import node_satisfies_placement
+from manager.scheduling.scheduler.pins import find_volume_anchor
 from manager.scheduling.scheduler.replicas import can_host_volumes, has_free_space, replica_shortage_reason, volume_size
 from manager.state.lookup import node_name, require_object
 from manager.state.references import ReferenceReason, find_references, referencing_services
 from manager.state.scoped_view import StackOwnership
+from manager.state.slot_pins import describe_pin_reasons, repin_command
 from manager.state.volume_losses import (
     describe_volume_loss,
     find_abandoned_data,
@@ -155,6 +157,13 @@ def check_can_move(view: StoreView, placement: VolumePlacement, node: Node, *, n
         needed, free = format_size(volume_size(placement), 3), format_size(node.description.free_space or 0, 3)
         raise Conflict(
             f"not enough free space on node {name}: the volume needs {needed}, about {free} is available", subject
+        )
+    if pin := find_volume_anchor(view, placement.spec.name, node.id):
+        raise Conflict(
+            f"service {pin.service_name} uses the volume, and also {describe_pin_reasons(view, pin)[0]} on node "
+            f"{pin.node_name}, which cannot be moved. Copy that data and run `{repin_command(view, pin.service_name, pin)}`, "
+            "which moves the volume too",
+            subject,
         )
     for service, _ in services_pinned_to_volume(view, placement.spec.name):
         if not node_satisfies_placement(node, service.spec.task_template):

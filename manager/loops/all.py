@@ -26,6 +26,7 @@ from manager.loops.roles import NodeRoleChangeLoop
 from manager.loops.root_rotation import RootCARotationLoop
 from manager.loops.scheduler import Scheduler
 from manager.loops.schedules import CronLoop
+from manager.loops.slot_pins import SlotPinLoop
 from manager.loops.stack_gc import StackGarbageCollector
 from manager.loops.traefik_middlewares import TraefikMiddlewareLoop
 from manager.loops.updater import RollingUpdateLoop
@@ -45,6 +46,7 @@ def create_control_loops(
     """Return one instance of each loop, in pipeline order. Key rotation is included only if there is a `vault`."""
     usage = NodeLoadCache()
     return [
+        SlotPinLoop(),
         VolumeLineageLoop(),
         VolumePlacementLoop(heartbeat_age),
         TraefikMiddlewareLoop(),

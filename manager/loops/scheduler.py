@@ -14,12 +14,13 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from common.model import EPOCH, Node, Service, Task, TaskSpec, TaskState, VolumePlacement
+from common.model import EPOCH, Cluster, Node, Service, SlotPin, Task, TaskSpec, TaskState, VolumePlacement
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from manager.loops.base import Requeue, TaskEvent
 from manager.scheduling.scheduler.chooser import NodeChooser
 from manager.scheduling.scheduler.filters import VolumeLocalityFilter, is_schedulable
 from manager.scheduling.scheduler.pending import PendingTasks, RecentTaskFailures
+from manager.scheduling.scheduler.pins import NO_AFFINITY, NodeAffinity, find_node_affinity, has_slot_affinity
 from manager.scheduling.scheduler.resources import claim_generic_resources
 from manager.scheduling.scheduler.takeover import find_takeover
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, holds_resources, task_reservation
@@ -45,7 +46,7 @@ class Scheduler:
 
     name = "scheduler"
     serial = True
-    kinds = (Node, TaskEvent.LIFECYCLE, TaskEvent.SCHEDULING, VolumePlacement)
+    kinds = (Node, TaskEvent.LIFECYCLE, TaskEvent.SCHEDULING, VolumePlacement, SlotPin, Cluster)
 
     def __init__(self, usage: NodeLoadCache | None = None) -> None:
         self._usage = usage or NodeLoadCache()
@@ -59,6 +60,8 @@ class Scheduler:
         if isinstance(change.object, Node):
             self._usage.invalidate(change.object.id)
             return ("pending",) if _node_changed(change) else ()
+        if isinstance(change.object, SlotPin | Cluster):  # the cluster lists the shared paths
+            return ("pending",) if self._pending else ()
         return ("pending",) if self._pending and _placement_changed(change) else ()
 
     def _track_task(self, task: Task, before: Task | None, after: Task | None) -> bool:
@@ -83,16 +86,18 @@ class Scheduler:
         result: list[Change | Requeue] = []
         loads, ready = self._node_loads(view) if self._pending else ([], [])
         primaries: dict[str, str] = {}  # volume name → primary node chosen in this pass
+        assigned: dict[str, str] = {}  # service ID → first node chosen in this pass
         # Whether all managers support volume placements. If not, node reports locate the data.
         can_record = cache(lambda: not find_outdated_manager(view, VOLUME_PLACEMENTS))
-        for tasks in _split_by_slot_volumes(view, self._pending.groups(view)):
+        for tasks in _split_by_slot(view, self._pending.groups(view)):
             ready.sort(key=attrgetter("tasks"))  # nearly sorted: only the previous group changed it
             for outcome in islice(
-                _schedule_group(view, loads, ready, tasks, self._failures, primaries, can_record),
+                _schedule_group(view, loads, ready, tasks, self._failures, primaries, assigned, can_record),
                 BATCH_SIZE - len(result),
             ):
                 if isinstance(outcome, Task) and outcome.status.state is TaskState.ASSIGNED:
                     self._usage.assume_task_assigned(outcome)
+                    assigned.setdefault(outcome.service_id, outcome.node_id)
                 result.append(outcome if isinstance(outcome, Requeue) else PutObject(outcome))
             if len(result) == BATCH_SIZE:
                 return [*result, Requeue("pending", view.now)]
@@ -106,15 +111,19 @@ class Scheduler:
         return self._cached_loads
 
 
-def _split_by_slot_volumes(view: StoreView, groups: Iterable[Iterator[Task]]) -> Iterator[Iterator[Task]]:
-    """Split groups with per-slot volumes into single tasks, because such tasks are not interchangeable."""
+def _split_by_slot(view: StoreView, groups: Iterable[Iterator[Task]]) -> Iterator[Iterator[Task]]:
+    """Split groups with per-slot volumes or pins into single tasks, because such tasks are not interchangeable."""
     for tasks in groups:
         first = next(tasks, None)
         if first is None:
             continue
         spec = task_spec(view, first)
         group = chain((first,), tasks)
-        yield from map(iter, zip(group)) if spec is not None and has_per_slot_volumes(spec) else (group,)
+        service = view.get(Service, first.service_id)
+        if (spec and has_per_slot_volumes(spec)) or (service and has_slot_affinity(view, service)):
+            yield from map(iter, zip(group))
+        else:
+            yield group
 
 
 def _schedule_group(
@@ -124,6 +133,7 @@ def _schedule_group(
     tasks: Iterator[Task],
     failures: RecentTaskFailures,
     primaries: dict[str, str],
+    chosen_nodes: Mapping[str, str],
     can_record: Callable[[], bool],
 ) -> Iterator[Task | VolumePlacement | Requeue]:
     """Schedule a group of identical tasks, and yield each task that gets a node or a new error.
@@ -139,11 +149,14 @@ def _schedule_group(
         loads, ready = ([load for load in subset if load.node.id == first.node_id] for subset in (loads, ready))
     locality = _volume_locality_filter(view, first, spec, primaries)
     reservation = task_reservation(spec)
-    chooser = NodeChooser(view, first, spec, loads, ready, locality, failures.faulty_nodes(first.service_id, view.now))
+    affinity = _node_affinity(view, first, spec, locality, chosen_nodes)
+    allowed = [load for load in ready if load.node.id == affinity.required.node_id] if affinity.required else ready
+    faulty_nodes = failures.faulty_nodes(first.service_id, view.now)
+    chooser = NodeChooser(view, first, spec, loads, ready, locality, faulty_nodes, affinity)
     requeue = False
     for task in chain((first,), tasks):
         load = available = chooser.choose_node(task)
-        if load is None and (takeover := find_takeover(view, task, spec, ready, locality)):
+        if load is None and (takeover := find_takeover(view, task, spec, allowed, locality)):
             load, available = takeover
         if load and available:
             assigned = _assign_task(view, task, spec, available)
@@ -176,6 +189,16 @@ def _volume_locality_filter(
         for name in names
     }
     return VolumeLocalityFilter(locations, partial(explain_volume_pinning, view))
+
+
+def _node_affinity(
+    view: StoreView, task: Task, spec: TaskSpec, locality: VolumeLocalityFilter, chosen_nodes: Mapping[str, str]
+) -> NodeAffinity:
+    service = view.get(Service, task.service_id)
+    if service is None:
+        return NO_AFFINITY
+    follows_volumes = any(locality.volume_nodes.values())
+    return find_node_affinity(view, service, task.slot, spec, follows_volumes=follows_volumes, assigned=chosen_nodes)
 
 
 def _differs_only_in_amounts(old: str, new: str) -> bool:

@@ -26,9 +26,9 @@ from msgspec.structs import replace
 from common.model import Node, Service, Task, VolumePlacement, VolumeState
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from manager.scheduling.scheduler.replicas import (
+    can_be_primary,
     can_host_volumes,
     has_current_replica,
-    satisfies_constraints,
     select_next_primary,
 )
 from manager.state.disruption import find_unhealthy_sibling_task
@@ -212,7 +212,7 @@ def must_evacuate_volume(view: StoreView, placement: VolumePlacement) -> bool:
         should_task_run(task) and task_mounts_volume(view, task, placement.spec.name)
         for task in view.find(Task, "node", node.id)
     )
-    return is_idle or node.spec.availability == "drain" or not satisfies_constraints(view, placement, node)
+    return is_idle or node.spec.availability == "drain" or not can_be_primary(view, placement, node)
 
 
 def _primary_supports_moves(view: StoreView, placement: VolumePlacement) -> bool:

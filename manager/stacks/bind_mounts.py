@@ -19,6 +19,7 @@ from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.stacks.plan import DeployRejected
 from manager.stacks.translate import PreparedDeployment, prepare_deployment
 from manager.state.lookup import node_name
+from manager.state.slot_pins import current_slot_pins
 from manager.store.base import StoreView
 
 
@@ -54,16 +55,18 @@ def _choose_pin(view: StoreView, key: str, service: Service, new: TaskSpec) -> t
     targets = [target for target in old_paths if target in new_paths]
     if old_pin is None or not targets:
         return None, ""
+    if _was_repinned(view, service, old_pin):
+        return None, ""
     changed = next((target for target in targets if old_paths[target] != new_paths[target]), "")
     if new_pin and new_pin.node_id == old_pin.node_id:
         return None, changed and f"{changed} now mounts {new_paths[changed]}; its data stays in {old_paths[changed]}"
     node, path = view.get(Node, old_pin.node_id), old_paths[changed or targets[0]]
     if node is None:
-        return None, f"starts without its data, which is in {path} on a node that was removed"
+        return None, f"its data is in {path} on a node that was removed"
     location = f"{path} on node {node_name(node)}"
     if not node_satisfies_placement(node, replace(new, placement=replace(new.placement or Placement(), pinned=None))):
         return None, f"its placement moves it away from its data, which stays in {location}"
-    how_to_move = f"copy the directory and run `shoal service rm {service.spec.name}` first"
+    how_to_move = f"copy the directory and run `shoal service repin {service.spec.name} NODE` first"
     if changed:
         message = (
             f"the service's data is in {location}, but this deploy would mount {new_paths[changed]} instead: deploy from "
@@ -71,6 +74,11 @@ def _choose_pin(view: StoreView, key: str, service: Service, new: TaskSpec) -> t
         )
         raise DeployRejected([ComposeError(f"services.{key}.volumes", message)])
     return old_pin, f"stays with its data in {location}. To move it, {how_to_move}"
+
+
+def _was_repinned(view: StoreView, service: Service, pin: NodePin) -> bool:
+    """Return whether a user has moved the service away from the node that its spec names."""
+    return any(slot.host_paths and slot.node_id != pin.node_id for slot in current_slot_pins(view, service))
 
 
 def _pin_of(template: TaskSpec) -> NodePin | None:

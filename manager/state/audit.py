@@ -21,6 +21,7 @@ from common.model import (
     RegistryTag,
     Secret,
     Service,
+    SlotPin,
     Stack,
     User,
     Volume,
@@ -43,6 +44,7 @@ _AUDITED_FIELDS: dict[type, tuple[str, ...]] = {  # user-controlled fields; the 
     Network: ("spec",),
     Volume: ("spec",),
     VolumePlacement: ("move_target", "revert_to", "losses"),
+    SlotPin: ("node_id",),
     Stack: ("revisions", "follow"),
     User: ("spec", "token", "certificate", "tokens"),
     Receiver: ("spec", "sealed"),
@@ -59,6 +61,7 @@ _AUDITED_FIELDS: dict[type, tuple[str, ...]] = {  # user-controlled fields; the 
         "registry",
         "web",
         "places_all_volumes",
+        "shared_paths",
         "backup_plan",
     ),
 }

@@ -2,24 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
-from common.model import BackupTarget, Node, Service, VolumePlacement
+from msgspec.structs import replace
+
+from common.model import BackupTarget, Node, Service, SlotPin, VolumePlacement
 from common.specs.bind_mounts import writable_host_paths
 from common.specs.volume_placement import has_volume_affinity
 from manager.state.lookup import node_name
 from manager.state.references import ReferenceReason, find_references, referencing_services
+from manager.state.slot_pins import all_pins, describe_pin_reasons, repin_command
 from manager.state.volume_losses import record_volume_loss
 from manager.state.volumes import find_volume_placement, has_replica
 from manager.store.base import Change, PutObject, StoreView
 
 
 def describe_data_lost_with_node(view: StoreView, node: Node) -> list[str]:
-    """Return one warning for each volume and bind mount whose latest data only this node has."""
+    """Return one warning for each volume and host path whose latest data only this node has."""
     return [
         *(_describe_primary(view, placement, node) for placement in primary_volumes(view, node)),
         *_describe_unplaced_volumes(view, node),
         *_describe_bind_mounts(view, node),
+        *_describe_pinned_data(view, node),
     ]
 
 
@@ -77,11 +81,28 @@ def _keeps_data_in(service: Service, volume: str) -> bool:
     return any(mount.external or has_volume_affinity(service.spec.mode, mount) for mount in mounts)
 
 
+def _describe_pinned_data(view: StoreView, node: Node) -> Iterable[str]:
+    warnings = []
+    for pin in all_pins(view):
+        data = ", ".join(describe_pin_reasons(view, replace(pin, has_ports=False)))
+        if pin.node_id != node.id or not data:
+            continue
+        if pin.service_name:
+            warnings.append(
+                f"service {pin.service_name} keeps its data in {data} on node {node_name(node)}, and does not start "
+                f"elsewhere until you run `{repin_command(view, pin.service_name, pin)}`"
+            )
+        else:
+            warnings.append(f"{data}, which a service wrote to earlier, is on node {node_name(node)}")
+    return dict.fromkeys(warnings)
+
+
 def _describe_bind_mounts(view: StoreView, node: Node) -> Iterator[str]:
     for service in view.all(Service):
         template = service.spec.task_template
         pin = template.placement and template.placement.pinned
-        if pin and pin.node_id == node.id and (paths := writable_host_paths(template)):
+        is_recorded = view.size(SlotPin, "service", service.spec.name)
+        if pin and pin.node_id == node.id and not is_recorded and (paths := writable_host_paths(template)):
             yield (
                 f"service {service.spec.name} keeps its data in {', '.join(paths.values())} on node "
                 f"{node_name(node)}, and cannot run on another node"

@@ -9,6 +9,7 @@ from common.model import Node, ServiceSpec
 from common.specs.docker_socket import is_docker_socket_mount
 from manager.scheduling.scheduler.placement import spread_preference_warnings
 from manager.scheduling.scheduler.volume_topology import replication_warnings
+from manager.state.slot_pins import has_pinned_ports
 from manager.state.slots import desired_replicas
 from manager.state.volumes import shared_volume_warnings
 from manager.store.base import StoreView
@@ -21,6 +22,7 @@ def spec_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     yield from spread_preference_warnings(spec.task_template)
     yield from ignored_setting_warnings(view, spec)
     yield from _restart_policy_warnings(spec)
+    yield from _update_order_warnings(spec)
     yield from replication_warnings(view, spec)
     yield from shared_volume_warnings(view, spec)
     yield from traefik_label_warnings(view, spec)
@@ -39,6 +41,12 @@ def _docker_socket_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]
             "the Docker socket lists only the containers of the task's own node: give this service and those that it "
             "watches the same constraint under deploy.placement, or use node.role==manager if it reads Swarm services"
         )
+
+
+def _update_order_warnings(spec: ServiceSpec) -> Iterator[str]:
+    orders = [config.order for config in (spec.update_config, spec.rollback_config) if config]
+    if "start-first" in orders and has_pinned_ports(spec):
+        yield "using stop-first, because a task and its replacement need the same port on the same node"
 
 
 def _restart_policy_warnings(spec: ServiceSpec) -> Iterator[str]:

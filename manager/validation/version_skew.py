@@ -15,6 +15,7 @@ from common.model import (
     Receiver,
     Service,
     ServiceSpec,
+    SlotPin,
     Stack,
     User,
     VolumePlacement,
@@ -32,6 +33,7 @@ from common.model.feature_gates import (
     REGISTRY_CREDENTIALS,
     ROUTE_OPTIONS,
     SCHEDULES,
+    SLOT_PINS,
     USERS,
     VOLUME_PLACEMENTS,
     WEB,
@@ -54,6 +56,7 @@ class FeatureGatedKind(NamedTuple):
 GATED_KINDS = (
     FeatureGatedKind(Stack, CONTAINER_EXTENSIONS[0], "stack revisions"),
     FeatureGatedKind(VolumePlacement, VOLUME_PLACEMENTS, "volume placements"),
+    FeatureGatedKind(SlotPin, SLOT_PINS, "pinned tasks"),
     FeatureGatedKind(User, USERS, "users"),
     FeatureGatedKind(Receiver, RECEIVERS, "notification receivers"),
     FeatureGatedKind(BackupTarget, BACKUP_TARGETS, "backup targets"),

@@ -102,6 +102,7 @@ class ManagerSession:
             )
             group.create_task(self.lease.run(), name="lease")
             group.create_task(agent.watch_containers(), name="watch containers")
+            group.create_task(run_with_restarts("watch ports", agent.watch_ports), name="watch ports")
             group.create_task(self.services.run(agent.networks_in_use), name="service networks")
             group.create_task(processor.run(), name="process assignments")
             group.create_task(run_with_restarts("sample usage", self.usage.run), name="sample usage")
@@ -265,11 +266,17 @@ class ManagerSession:
         """Acknowledge service endpoint updates to the manager as they are programmed."""
         self._drainer.begin_session(conn.send)
         async for sequence in processor.watch_applied_sequence():
-            await conn.send(wire.EndpointsApplied(sequence=sequence))
+            # A port conflict must reach the manager before a client sees the service's tasks running.
+            send = conn.send_with_description if self._networks.conflicting_ports else conn.send
+            await send(wire.EndpointsApplied(sequence=sequence))
 
     async def _send_statuses(self, conn: ManagerConnection) -> None:
         while True:
-            await conn.send(await self._outbox.take_batch())
+            batch = await self._outbox.take_batch()
+            if self.volumes.anonymous_volumes.refresh():  # a task may have created one
+                await conn.send_with_description(batch)
+            else:
+                await conn.send(batch)
 
 
 def _reraise_cancellation() -> None:

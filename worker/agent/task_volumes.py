@@ -22,6 +22,7 @@ from common.model import EPOCH, NodeDescription, Task, TaskState, VolumePlacemen
 from common.model.shared import Mount
 from common.protocol import wire
 from common.specs.volume_labels import SLOT_TEMPLATE, volume_placement_labels
+from worker.agent.anonymous_volume_report import AnonymousVolumeReporter
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.waiters import RecurringEvent
 from worker.storage.replication.free_space import FreeSpaceReporter, available_replica_space
@@ -62,6 +63,7 @@ class TaskVolumes:
         self._wake_waiters: RecurringEvent[None] = RecurringEvent()
         self._completed_handovers: dict[str, int] = {}  # `close_count` of each volume's last completed handover
         self._handover_errors: dict[str, str] = {}
+        self.anonymous_volumes = AnonymousVolumeReporter(volumes)
         self.free_space = FreeSpaceReporter(lambda: available_replica_space(volumes.replicas_dir.parent))
 
     def set_desired(self, assignments: wire.Assignments) -> wire.Assignments:
@@ -137,6 +139,7 @@ class TaskVolumes:
     # -- reporting
 
     def describe(self, node: NodeDescription) -> NodeDescription:
+        node = self.anonymous_volumes.describe(node)
         return replace(node, volume_copies=self._replicator.roles.inventory.report())
 
     async def stream_volume_states(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:

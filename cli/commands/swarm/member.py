@@ -200,6 +200,11 @@ def leave(session: CliSession, force: bool, yes: bool) -> None:
     type=grammar.ChoiceType(["pinned", "any"], VOLUME_POLICIES),
     help="Which services are scheduled on their volumes' primary node: pinned (all) or any (only those deployed with `shoal up`)",
 )
+@grammar.option(
+    "--shared-paths",
+    metavar="PATH,...",
+    help='Host directories that all nodes share, such as NFS mounts, and that therefore pin no task; "" for none',
+)
 @request_field_flag(
     "Rebalance",
     "--rebalance",
@@ -207,15 +212,19 @@ def leave(session: CliSession, force: bool, yes: bool) -> None:
 )
 @route_labels_option("--web-labels")
 @grammar.pass_session
-def update(session: CliSession, /, volumes: str | None, web_labels: str | None, **_: object) -> None:
+def update(
+    session: CliSession, /, volumes: str | None, shared_paths: str | None, web_labels: str | None, **_: object
+) -> None:
     changes, web = build_request_body(grammar.current_invocation()), route_labels_setting(web_labels)
     rebalance = changes.pop("Rebalance", None)
-    if not changes and not volumes and rebalance is None and not web:
+    if not changes and not volumes and shared_paths is None and rebalance is None and not web:
         raise grammar.UsageError("nothing to update: specify at least one option")
     if changes:
         update_swarm(session, changes)
     if volumes:
         session.client.post("/shoal/v1/cluster/volumes", {"Homes": volumes != "any"})
+    if shared_paths is not None:
+        session.client.post("/shoal/v1/cluster/pins", {"Paths": shared_paths})
     if rebalance is not None:
         session.client.post(BALANCE, {"Always": rebalance})
     if web:

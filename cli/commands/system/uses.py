@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
@@ -54,6 +55,8 @@ _COLUMNS: Columns = {
 }
 
 _REFERENCES_PATH = "/shoal/v1/cluster/references"
+_ANONYMOUS_VOLUME_NAME = re.compile(r"[0-9a-f]{64}")
+_SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
 _INCOMPLETE_SEARCH_NOTE = (
     "Note: standalone containers on other nodes are included only if those nodes run with --managers-reach all"
 )
@@ -104,6 +107,8 @@ def _find_consumers(client: DaemonClient, kind: str, name: str, node_name: str) 
     for reference in () if kind == "port" else _list_or_empty(client, _REFERENCES_PATH, kind=kind, name=name):
         if reference["Reason"] in ("rollback", "scale-up"):
             yield ResourceConsumer(used, reference["Kind"], reference["Name"], needed_for=reference["Reason"])
+    if kind == "volume" and (owner := _find_anonymous_volume_owner(client, name)):
+        yield ResourceConsumer(used, "service", owner)
     if _KINDS[kind].containers:
         query = {"all": True, "filters": {**filters, "is-task": ["false"]}}
         local = [{"Node": node_name, **container} for container in _list_or_empty(client, "/containers/json", **query)]
@@ -113,6 +118,17 @@ def _find_consumers(client: DaemonClient, kind: str, name: str, node_name: str) 
         }
         for container in by_id.values():
             yield ResourceConsumer(used, "container", container["Names"][0].removeprefix("/"), container["Node"])
+
+
+def _find_anonymous_volume_owner(client: DaemonClient, name: str) -> str:
+    """Return the name of the service whose task has this anonymous volume, or "". No spec names such a volume."""
+    if not _ANONYMOUS_VOLUME_NAME.fullmatch(name):
+        return ""
+    query = {"all": True, "filters": {"volume": [name], "is-task": ["true"]}}
+    for path in ("/containers/json", "/shoal/v1/containers"):
+        for container in _list_or_empty(client, path, **query):
+            return str(container["Labels"].get(_SERVICE_NAME_LABEL, ""))
+    return ""
 
 
 def _list_or_empty(client: DaemonClient, path: str, **query: Any) -> list[dict[str, Any]]:

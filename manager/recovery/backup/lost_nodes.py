@@ -6,7 +6,7 @@ the restored images. Services whose data was not restored are stopped, so that t
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -26,6 +26,8 @@ from common.model.registry import repository_object_id
 from common.protocol.cluster_backup import RecoveredData
 from manager.auth.ca.removal import node_removal_changes
 from manager.state.backup_targets import find_backup_target, seal_backup_target
+from manager.state.repin import move_pin
+from manager.state.slot_pins import all_pins, describe_pin_reasons
 from manager.state.vault import Vault
 from manager.state.volume_lineage import choose_volume_data
 from manager.state.volume_losses import record_volume_loss
@@ -52,6 +54,7 @@ def replace_lost_nodes(view: StoreView, vault: Vault, node_id: str, recovered: R
             yield PutObject(replace(service, unblocked_generation=(0, 0)))
     for placement in view.all(VolumePlacement):
         yield PutObject(_reassign_volume(view, placement, node_id, recovered))
+    yield from _reassign_pins(view, node_id)
     yield from _reassign_registry_content(view, node_id, recovered.blobs)
 
 
@@ -79,6 +82,14 @@ def _inherit_labels(view: StoreView, node_id: str, lost: Sequence[Node], hostnam
     node, namesakes = view.get(Node, node_id), (node for node in lost if node.description.hostname == hostname)
     if node and (predecessor := max(namesakes, key=lambda node: node.created_at, default=None)):
         yield PutObject(replace(node, spec=replace(node.spec, labels=predecessor.spec.labels)))
+
+
+def _reassign_pins(view: StoreView, node_id: str) -> Iterable[Change]:
+    """Pin everything to the node. Services with host paths are stopped until the user has restored those paths."""
+    node = view.get(Node, node_id)
+    assert node is not None
+    pins = (pin for pin in all_pins(view) if pin.node_id != node_id and (pin.id or describe_pin_reasons(view, pin)))
+    return {change.object.id: change for pin in pins for change in move_pin(view, pin, node)}.values()
 
 
 def _reassign_volume(

@@ -20,6 +20,7 @@ from common.model.service import Reservation
 from common.model.shared import Mount
 from common.specs.volume_placement import is_shared_storage
 from manager.scheduling.scheduler.filters import DiskPressureFilter, is_schedulable, node_filters_for_task
+from manager.scheduling.scheduler.pins import find_node_affinity
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.scheduling.scheduler.usage import NodeLoad, task_reservation
 from manager.state.slots import awaits_dependencies, desired_replicas, service_mode_name
@@ -171,11 +172,16 @@ def _plan_service_moves(
     view: StoreView, service: Service, simulation: SimulatedNodeLoads, moved: Collection[str], even_totals: bool
 ) -> Iterator[TaskMove]:
     movable = (task for task in view.find(Task, "service", service.id) if _is_movable(service, task))
-    tasks = {task.id: task for task in movable if task.id not in moved}
+    tasks = {task.id: task for task in movable if task.id not in moved and not _is_pinned(view, service, task)}
     while move := _best_move(service, simulation, tasks.values(), even_totals):
         simulation.move(move.task, simulation.loads[move.node_id], task_reservation(service.spec.task_template))
         del tasks[move.task.id]
         yield move
+
+
+def _is_pinned(view: StoreView, service: Service, task: Task) -> bool:
+    """Return whether the task has data that its spec does not show, such as a volume that its image declares."""
+    return find_node_affinity(view, service, task.slot, service.spec.task_template).required is not None
 
 
 def _is_movable(service: Service, task: Task) -> bool:

@@ -2,10 +2,10 @@
 
 The first rule that yields a node applies:
 
-1. The node that has the task's data, if the task is not pinned to it anyway.
+1. The node that has the task's data, if the task is not pinned to it anyway, or else the best node that it prefers.
 2. The best node in the spread tree that has idle GPUs, if the task requests a number of GPUs.
 3. The best node in the spread tree.
-4. A node under disk pressure that has the task's volumes or ran its predecessor.
+4. A node under disk pressure that has the task's data or ran its predecessor.
 """
 
 from __future__ import annotations
@@ -19,10 +19,12 @@ from manager.scheduling.scheduler.devices import has_idle_gpus, requests_gpu_cou
 from manager.scheduling.scheduler.filters import (
     DiskPressureFilter,
     NodeFilterPipeline,
+    PinnedNodeFilter,
     VolumeLocalityFilter,
     is_schedulable,
     node_filters_for_task,
 )
+from manager.scheduling.scheduler.pins import NO_AFFINITY, NodeAffinity
 from manager.scheduling.scheduler.placement import SpreadTreeBranch, SpreadTreeLeaf, build_spread_tree, spread_labels
 from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.volumes import local_volume_names, previous_task_node, previous_volume_location
@@ -41,10 +43,13 @@ class NodeChooser:
         ready: Sequence[NodeLoad],
         locality: VolumeLocalityFilter,
         faulty_nodes: frozenset[str],
+        affinity: NodeAffinity = NO_AFFINITY,
     ) -> None:
         self._view, self._service_id, self._spec = view, first.service_id, spec
         self._ready, self._locality, self._faulty_nodes = ready, locality, faulty_nodes
-        self._filters = (*node_filters_for_task(first, spec), *([locality] if locality.volume_nodes else ()))
+        self._affinity = affinity
+        pinned = [PinnedNodeFilter(affinity.required)] if affinity.required else []
+        self._filters = (*pinned, *node_filters_for_task(first, spec), *([locality] if locality.volume_nodes else ()))
         self._pressure = DiskPressureFilter()
         self._pipeline = NodeFilterPipeline((*self._filters, self._pressure), filterfalse(is_schedulable, loads))
         has_local_data = bool(local_volume_names(first, spec) or writable_host_paths(spec))
@@ -60,7 +65,9 @@ class NodeChooser:
 
     def choose_node(self, task: Task) -> NodeLoad | None:
         """Return the node for the task. Add the task to its load and call `record_placement` before choosing again."""
-        preferred = self._find_node_with_data(task) if self._prefers_data else None
+        preferred = self._find_preferred_node() if self._affinity.preferred else None
+        if preferred is None and self._prefers_data:
+            preferred = self._find_node_with_data(task)
         if preferred is None and self._prefers_idle_gpus:
             preferred = self._find_node_with_idle_gpus()
         best = None if preferred else self._tree.best_node(self._pipeline.fits)
@@ -79,6 +86,10 @@ class NodeChooser:
     def _passes_filters(self, load: NodeLoad) -> bool:
         """Return whether the node is suitable apart from disk pressure. Rejections do not count toward `rejection_reason`."""
         return all(filter.accepts_node(load) for filter in self._filters)
+
+    def _find_preferred_node(self) -> NodeLoad | None:
+        ids = self._affinity.preferred - self._faulty_nodes
+        return self._build_tree([load for load in self._ready if load.node.id in ids]).best_node(self._passes_filters)
 
     def _find_node_with_data(self, task: Task) -> NodeLoad | None:
         """Return the preferred node for a task that can start without its data.
@@ -112,7 +123,7 @@ class NodeChooser:
         return self._build_tree(idle).best_node(self._passes_filters)
 
     def _find_own_node_under_pressure(self, task: Task) -> NodeLoad | None:
-        """Return a node under disk pressure that has the task's volumes or ran its predecessor.
+        """Return a node under disk pressure that has the task's data or ran its predecessor.
 
         It takes the task if no other node can, because a restart or an update would otherwise turn low disk space into an outage.
         """
@@ -120,4 +131,6 @@ class NodeChooser:
             return None
         previous = previous_task_node(self._view, task)
         ids = {*chain.from_iterable(self._locality.volume_nodes.values()), previous.id if previous else ""}
+        if self._affinity.required:
+            ids.add(self._affinity.required.node_id)
         return next(filter(self._passes_filters, (rejected[id] for id in sorted(ids) if id in rejected)), None)

@@ -13,6 +13,7 @@ from common.model import EPOCH, Node, VolumePlacement, VolumeState
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.text.sizes import format_size
 from manager.scheduling.scheduler.filters import node_satisfies_placement
+from manager.scheduling.scheduler.pins import find_volume_anchor
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.scheduling.scheduler.volume_topology import find_sole_manager
 from manager.state.lookup import node_name, summarize_names
@@ -38,6 +39,11 @@ def satisfies_constraints(view: StoreView, placement: VolumePlacement, node: Nod
         node_satisfies_placement(node, service.spec.task_template)
         for service, _ in services_pinned_to_volume(view, placement.spec.name)
     )
+
+
+def can_be_primary(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
+    """Return whether all services that use the volume could follow it to the node. A replica needs only their constraints."""
+    return satisfies_constraints(view, placement, node) and not find_volume_anchor(view, placement.spec.name, node.id)
 
 
 def has_free_space(placement: VolumePlacement, node: Node) -> bool:
@@ -139,7 +145,7 @@ def select_next_primary(view: StoreView, group: Sequence[VolumePlacement], exclu
         *_rank_candidates(view, group[0], (), preferred),
     ):
         if node.id not in excluded and all(
-            satisfies_constraints(view, p, node) and (p.primary == node.id or has_free_space(p, node)) for p in group
+            can_be_primary(view, p, node) and (p.primary == node.id or has_free_space(p, node)) for p in group
         ):
             return node.id
     return ""
@@ -149,7 +155,7 @@ def failover_candidates(view: StoreView, placement: VolumePlacement) -> Iterator
     """Yield the eligible nodes that have a replica, newest data first."""
     replicas = find_replica_states(view, placement)
     for id in sorted(replicas, key=lambda id: (replicas[id].epoch, replicas[id].taken_at, id), reverse=True):
-        if (node := view.get(Node, id)) is not None and satisfies_constraints(view, placement, node):
+        if (node := view.get(Node, id)) is not None and can_be_primary(view, placement, node):
             yield node
 
 

@@ -1,0 +1,52 @@
+"""Implements `shoal service pins` and `shoal service repin`."""
+
+from __future__ import annotations
+
+from cli.api.urls import object_path
+from cli.escape import escape_control_chars
+from cli.flags import grammar
+from cli.flags.grammar import command
+from cli.flags.shared import list_format_option, name_argument
+from cli.session import CliSession
+from cli.show.listing import Columns, print_list
+from cli.stack.pins import PINS_PATH
+
+_COLUMNS: Columns = {
+    "Name": ("NAME", lambda pin: f"{pin['Service']}.{pin['Slot']}" if pin["Service"] else "-"),
+    "Node": ("NODE", lambda pin: pin["Node"]),
+    "NodeState": ("NODE STATE", lambda pin: pin["NodeState"]),
+    "Reasons": ("PINNED BY", lambda pin: ", ".join(pin["Reasons"])),
+}
+
+
+@command(examples=["shoal service pins"])
+@list_format_option
+@grammar.pass_session
+def pins(session: CliSession, form: str) -> None:
+    """Pins are kept after `shoal down`, so the list includes services that no longer exist."""
+    listing = session.client.get(PINS_PATH)
+    print_list(listing["Pins"], _COLUMNS, [*_COLUMNS], form=form, quiet="")
+    if listing["SharedPaths"]:
+        grammar.echo(f"Shared by all nodes: {escape_control_chars(', '.join(listing['SharedPaths']))}", err=True)
+
+
+@command(
+    usage="SERVICE NODE",
+    examples=["shoal service repin shop_db node2", "shoal service repin --from node1 shop_web node3"],
+)
+@grammar.option(
+    "--from", "source", metavar="NODE", default="", help="Repin only the tasks that are pinned to this node"
+)
+@name_argument("SERVICE")
+@grammar.argument("node", metavar="NODE")
+@grammar.pass_session
+def repin(session: CliSession, name: str, node: str, source: str) -> None:
+    """The service restarts on NODE, together with the services that share its host paths. Nothing is copied or deleted.
+
+    To keep the data, stop the service and copy its host paths to NODE first. Anonymous volumes start empty.
+    """
+    result = session.client.post(object_path(PINS_PATH, name), {"Node": node, "Source": source})
+    for warning in result["Warnings"]:
+        grammar.echo(f"WARNING: {escape_control_chars(warning)}", err=True)
+    moved = ", ".join(result["Services"])
+    print(escape_control_chars(f"Pinned to {node}: {moved}" if moved else f"{name} is already pinned to {node}"))

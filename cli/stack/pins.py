@@ -1,0 +1,47 @@
+"""Reports on which nodes a deployed stack publishes its node-local ports, and warns about data in unexpected places."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from cli.api.client import DaemonClient
+from cli.api.errors import ApiError
+from cli.api.urls import object_path
+from cli.escape import escape_control_chars
+from cli.flags import grammar
+from cli.show.ports import join_host_port
+
+PINS_PATH = "/shoal/v1/cluster/pins"
+_MAX_LISTED_NODES = 5
+
+
+def print_data_warnings(client: DaemonClient, stack: str) -> None:
+    """Print the warnings that need running tasks, because only their nodes know which volumes the images declare."""
+    try:
+        warnings = client.get(PINS_PATH, stack=stack)["Warnings"]
+    except ApiError as error:
+        if error.status not in (403, 404):  # older releases lack this endpoint
+            raise
+        return
+    for warning in warnings:
+        grammar.echo(f"WARNING: {escape_control_chars(warning)}", err=True)
+
+
+def node_port_addresses(client: DaemonClient, service: dict[str, Any], port: dict[str, Any]) -> Iterator[str]:
+    """Yield the address of a host-mode port on each node with a task, as in "127.0.0.1:3000 on node2"."""
+    tasks = client.get("/tasks", filters={"service": [service["ID"]], "desired-state": ["running"]})
+    node_ids = sorted({task["NodeID"] for task in tasks if task.get("NodeID")})
+    number = port["PublishedPort"]
+    if not node_ids or len(node_ids) > _MAX_LISTED_NODES:
+        yield f"port {number}/{port['Protocol']} on each node that runs a task"
+        return
+
+    suffix = "" if port["Protocol"] == "tcp" else f"/{port['Protocol']}"
+    for node in (client.get(object_path("nodes", id)) for id in node_ids):
+        address = port.get("HostIP", "")
+        if address in ("", "0.0.0.0", "::"):
+            address = node["Status"].get("Addr") or node["Description"]["Hostname"]
+        yield escape_control_chars(
+            f"{join_host_port(address, str(number))}{suffix} on {node['Description']['Hostname']}"
+        )

@@ -1,0 +1,131 @@
+"""Stores the pins of `shoal up` services (manager/state/slot_pins.py), so that they outlive their tasks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from msgspec.structs import replace
+
+from common.model import Cluster, Node, Service, SlotPin, Task
+from common.model.feature_gates import SLOT_PINS
+from common.one_off import ONE_OFF_LABEL
+from manager.loops.base import Requeue, TaskEvent
+from manager.loops.volume_failover import UPGRADE_POLL_INTERVAL
+from manager.state.pin_groups import find_path_pins
+from manager.state.slot_pins import (
+    current_slot_pin,
+    has_task_started,
+    is_pinnable,
+    known_slots,
+    new_path_record,
+    pin_id,
+    without_shared_paths,
+)
+from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
+from manager.validation.version_skew import find_outdated_manager
+
+
+class SlotPinLoop:
+    """Keys are "slot:<service id>.<slot>", "service:<id>" and "removed:<service name>"."""
+
+    name = "pins"
+    serial = False
+    kinds = (Service, Node, Cluster, TaskEvent.LIFECYCLE, TaskEvent.PROGRESS)
+
+    def __init__(self) -> None:
+        self._service_ids: set[str] = set()  # of the pinnable services, so that other tasks cost no key
+
+    def keys(self, change: ObjectChange) -> Iterable[str]:
+        match change.object:
+            case Task() as task if task.service_id in self._service_ids and _has_progressed(*change.as_tasks()):
+                return (f"slot:{task.service_id}.{task.slot}",)
+            case Service() as service:
+                return self._track_service(service, change)
+            case Node():
+                changed = _reported_volume_slots(change.before) ^ _reported_volume_slots(change.after)
+                return sorted({f"slot:{service_id}.{slot}" for service_id, slot, _ in changed})
+            case Cluster() as cluster if isinstance(change.before, Cluster):
+                if change.before.shared_paths != cluster.shared_paths:
+                    return [f"service:{id}" for id in sorted(self._service_ids)]
+        return ()
+
+    def _track_service(self, service: Service, change: ObjectChange) -> Iterable[str]:
+        self._service_ids.discard(service.id)
+        if not is_pinnable(service.spec):
+            return ()
+        if change.after is None:
+            return (f"removed:{service.spec.name}",)
+        self._service_ids.add(service.id)
+        is_unchanged = isinstance(change.before, Service) and change.before.spec == service.spec
+        return () if is_unchanged else (f"service:{service.id}",)
+
+    def start(self, view: StoreView) -> Iterable[str]:
+        self._service_ids = {service.id for service in view.all(Service) if is_pinnable(service.spec)}
+        removed = [name for name in view.sizes(SlotPin, "service") if not view.size(Service, "name", name)]
+        return (*(f"service:{id}" for id in sorted(self._service_ids)), *(f"removed:{name}" for name in removed))
+
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
+        kind, _, subject = key.partition(":")
+        if kind == "removed":
+            return [*_delete_obsolete_pins(view, subject)]
+
+        service_id, _, slot = subject.partition(".")
+        service = view.get(Service, service_id)
+        if service is None or not is_pinnable(service.spec):
+            return []
+        slots = [int(slot)] if slot else known_slots(view, service)
+        # Several slots may record the same path.
+        changes = {change.object.id: change for each in slots for change in _store_pin(view, service, each)}
+        if changes and find_outdated_manager(view, SLOT_PINS):
+            return [Requeue(f"service:{service.id}", view.now + UPGRADE_POLL_INTERVAL)]
+        return [*changes.values()]
+
+
+def _store_pin(view: StoreView, service: Service, slot: int) -> Iterator[Change]:
+    pin = current_slot_pin(view, service, slot)
+    if pin is None:
+        return
+    if ONE_OFF_LABEL in service.spec.labels:
+        yield from _record_paths(view, pin, pin.host_paths, excluded="")
+        return
+
+    stored = view.get(SlotPin, pin.id)
+    if stored is None:
+        if pin.host_paths or pin.volume_paths or pin.has_ports:
+            yield PutObject(replace(pin, id=pin_id(pin.spec.name)))
+    elif pin != stored:
+        yield PutObject(pin)
+        kept = pin.host_paths if pin.node_id == stored.node_id else ()
+        dropped = [path for path in stored.host_paths if path not in kept]
+        yield from _record_paths(view, stored, dropped, excluded=stored.id)  # a rollback may mount them again
+
+
+def _record_paths(view: StoreView, pin: SlotPin, paths: Iterable[str], excluded: str) -> Iterator[Change]:
+    """Record that the paths are on the pin's node, unless a record other than `excluded` already does."""
+    for path in without_shared_paths(view, paths):
+        others = (other for other in find_path_pins(view, (path,)) if other.id != excluded)
+        if "{{" in path or any(other.node_id == pin.node_id and path in other.host_paths for other in others):
+            continue
+        yield PutObject(new_path_record(pin, path))
+
+
+def _delete_obsolete_pins(view: StoreView, service_name: str) -> Iterator[Change]:
+    """Delete the pins of a removed service that only stood for its anonymous volumes, which no later service inherits."""
+    if view.size(Service, "name", service_name):
+        return
+    for pin in view.find(SlotPin, "service", service_name):
+        if not pin.host_paths and not pin.has_ports:
+            yield DeleteObject(pin)
+
+
+def _has_progressed(before: Task | None, after: Task | None) -> bool:
+    """Return whether the task has just started, or has just come up."""
+    if after is None or not has_task_started(after):
+        return False
+    return before is None or not has_task_started(before) or before.status.up_since != after.status.up_since
+
+
+def _reported_volume_slots(node: object) -> set[tuple[str, int, str]]:
+    """Return (service ID, slot, path) for each anonymous volume with data on the node."""
+    volumes = node.description.anonymous_volumes if isinstance(node, Node) else None
+    return {(volume.service_id, volume.slot, volume.path) for volume in volumes or () if volume.has_data}

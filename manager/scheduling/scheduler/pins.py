@@ -1,0 +1,205 @@
+"""Decides to which node a task of a `shoal up` service is pinned. The first rule that applies wins:
+
+1. The node on which its slot has written to a host path or an anonymous volume.
+2. The node of its named volumes, which `VolumeLocalityFilter` enforces. They can move and fail over, and the task follows them.
+3. The node of the services with which it shares a host path, unless its placement excludes that node.
+4. The node on which its slot has published a node-local port, unless that node was removed or its placement excludes it.
+
+A task that is not pinned prefers the node with its empty anonymous volumes, or else one that suits its whole group.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from common.compose.names import STACK_LABEL
+from common.compose.service_names import compose_service_key
+from common.model import Node, Service, SlotPin, SlotPinSpec, Task, TaskSpec
+from common.model.service import NodePin
+from common.specs.bind_mounts import mounted_host_paths
+from common.specs.volume_labels import SLOT_TEMPLATE
+from manager.scheduling.scheduler.filters import node_satisfies_placement
+from manager.state.lookup import node_name
+from manager.state.pin_groups import PinGroup, find_path_pins, find_pin_group
+from manager.state.slot_pins import (
+    current_slot_pin,
+    current_slot_pins,
+    describe_pinned_data,
+    describe_pinned_node,
+    find_node_with_anonymous_volumes,
+    is_pinnable,
+    mounted_local_paths,
+    node_local_ports,
+    repin_command,
+)
+from manager.state.slots import should_task_run
+from manager.state.volumes import find_volume_placement, services_pinned_to_volume
+from manager.store.base import StoreView
+
+
+class NodeAffinity(NamedTuple):
+    """Holds the node that a task requires, if any, and the IDs of the nodes that it prefers."""
+
+    required: NodePin | None = None
+    preferred: frozenset[str] = frozenset()
+
+
+NO_AFFINITY = NodeAffinity()
+
+
+def has_slot_affinity(view: StoreView, service: Service) -> bool:
+    """Return whether the service's slots can have different affinities, so that its tasks are not interchangeable."""
+    if not is_pinnable(service.spec):
+        return False
+    container = service.spec.task_template.container_spec
+    return bool(
+        mounted_host_paths(service.spec.task_template)
+        or node_local_ports(service.spec)
+        or any(mount.anonymous for mount in (container.mounts if container else ()))
+        or view.size(SlotPin, "service", service.spec.name)
+        or view.size(Node, "anonymous_volume", service.spec.name)
+    )
+
+
+def find_node_affinity(
+    view: StoreView,
+    service: Service,
+    slot: int,
+    template: TaskSpec,
+    *,
+    follows_volumes: bool = False,
+    assigned: Mapping[str, str] | None = None,
+) -> NodeAffinity:
+    """Return the affinity of the slot's next task.
+
+    `follows_volumes` means that one of its named volumes already has a node. `assigned` maps service IDs to the nodes that were
+    chosen for them earlier in this scheduling pass.
+    """
+    if not is_pinnable(service.spec):
+        return NO_AFFINITY
+
+    pin = current_slot_pin(view, service, slot) if has_slot_affinity(view, service) else None
+    if pin and (data := describe_pinned_data(view, pin, template)):
+        return _require_data(view, service, pin, data)
+    if follows_volumes:
+        return NO_AFFINITY
+
+    group = find_pin_group(view, service)
+    if shared := _find_group_pin(view, group, template, assigned or {}):
+        path = next(iter((*mounted_local_paths(view, template), *group.written_paths)))
+        return _require_data(view, service, shared, f"host path {path}")
+    if pin and _keeps_ports(view, service, pin, template):
+        return _require_ports(view, service, pin)
+
+    if group.written_paths and len(group.services) > 1:
+        return NodeAffinity(preferred=_nodes_for_whole_group(view, group))
+    volume_node = find_node_with_anonymous_volumes(view, service.spec.name, slot)
+    if pin and (pin.id or volume_node):
+        return NodeAffinity(preferred=frozenset((pin.node_id,)))
+    return NO_AFFINITY
+
+
+def find_volume_anchor(view: StoreView, volume: str, node_id: str) -> SlotPin | None:
+    """Return a pin that keeps a user of the volume on a node other than `node_id`, which therefore cannot be its primary."""
+    for service, mount in services_pinned_to_volume(view, volume):
+        for stored in view.find(SlotPin, "service", service.spec.name):
+            if stored.node_id == node_id or SLOT_TEMPLATE.sub(str(stored.slot), mount.source) != volume:
+                continue
+            pin = current_slot_pin(view, service, stored.slot)
+            if pin and describe_pinned_data(view, pin, service.spec.task_template):
+                return pin
+    return None
+
+
+def _require_data(view: StoreView, service: Service, pin: SlotPin, data: str) -> NodeAffinity:
+    command = repin_command(view, service.spec.name, pin)
+    reason = f"{data} is on {describe_pinned_node(view, pin)}: to continue elsewhere without that data, run `{command}`"
+    return NodeAffinity(NodePin(node_id=pin.node_id, reason=reason))
+
+
+def _require_ports(view: StoreView, service: Service, pin: SlotPin) -> NodeAffinity:
+    port = node_local_ports(service.spec)[0]
+    command = repin_command(view, service.spec.name, pin)
+    reason = (
+        f"port {port.published_port}/{port.protocol} is published on {describe_pinned_node(view, pin)}: "
+        f"to publish it elsewhere, run `{command}`"
+    )
+    return NodeAffinity(NodePin(node_id=pin.node_id, reason=reason))
+
+
+def _keeps_ports(view: StoreView, service: Service, pin: SlotPin, template: TaskSpec) -> bool:
+    node = view.get(Node, pin.node_id)
+    if not pin.has_ports or not node_local_ports(service.spec) or node is None:
+        return False
+    is_taken_over = any(
+        task.service_id == service.id and task.slot != pin.slot and should_task_run(task)
+        for task in view.find(Task, "node", node.id)
+    )
+    return not is_taken_over and node_satisfies_placement(node, template)
+
+
+def _find_group_pin(
+    view: StoreView, group: PinGroup, template: TaskSpec, assigned: Mapping[str, str]
+) -> SlotPin | None:
+    """Return the best location of the group's data that the task's placement allows."""
+    service = group.services[0]
+    spreads_replicas = bool(node_local_ports(service.spec) or (template.placement and template.placement.max_replicas))
+    for pin in _group_locations(view, group, assigned):
+        if spreads_replicas and pin.service_name == service.spec.name:
+            continue  # the file requires a node for each replica
+        node = view.get(Node, pin.node_id)
+        if node is None or node_satisfies_placement(node, template):
+            return pin
+    return None
+
+
+def _group_locations(view: StoreView, group: PinGroup, assigned: Mapping[str, str]) -> Iterator[SlotPin]:
+    """Yield the places where the group has data or is about to start, best first."""
+    service = group.services[0]
+    own_pins = find_path_pins(view, mounted_local_paths(view, service.spec.task_template))
+    yield from sorted(own_pins, key=lambda pin: _rank_pin(view, service, pin))
+
+    paths = [path for path in group.written_paths if "{{" not in path]
+    if not paths:
+        return
+    yield from find_path_pins(view, paths)
+    for member in group.services:
+        if member.id in assigned:
+            yield from _location(view, member.spec.name, assigned[member.id])
+    for member in group.services:
+        template = member.spec.task_template
+        yield from (pin for pin in current_slot_pins(view, member) if describe_pinned_data(view, pin, template))
+    for name in group.volumes:
+        if placement := find_volume_placement(view, name):
+            yield from _location(view, "", placement.primary)
+    for member in group.services:
+        for task in filter(should_task_run, view.find(Task, "service", member.id)):
+            yield from _location(view, member.spec.name, task.node_id)
+
+
+def _rank_pin(view: StoreView, service: Service, pin: SlotPin) -> tuple[bool, bool, bool, bool]:
+    """Prefer the pins of the service itself, or of the one whose command it runs, then those in use, then those of its stack."""
+    owner = view.get(Service, pin.service_id)
+    is_same_stack = pin.stack == service.spec.labels.get(STACK_LABEL, "")
+    is_same_key = owner is not None and _compose_key(owner) == _compose_key(service)
+    return not (is_same_stack and is_same_key), owner is None, not pin.service_name, not is_same_stack
+
+
+def _compose_key(service: Service) -> str:
+    return compose_service_key(service.spec.name, service.spec.labels)
+
+
+def _location(view: StoreView, service_name: str, node_id: str) -> Iterator[SlotPin]:
+    """Yield a pin that only names a node, unless there is no such node."""
+    if node := view.get(Node, node_id):
+        yield SlotPin(id="", spec=SlotPinSpec(), service_name=service_name, node_id=node.id, node_name=node_name(node))
+
+
+def _nodes_for_whole_group(view: StoreView, group: PinGroup) -> frozenset[str]:
+    templates = [member.spec.task_template for member in group.services]
+    return frozenset(
+        node.id
+        for node in view.all(Node)
+        if not node.description.disk_pressure and all(node_satisfies_placement(node, spec) for spec in templates)
+    )

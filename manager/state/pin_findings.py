@@ -1,0 +1,77 @@
+"""Finds running `shoal up` services whose data is not where their compose file suggests."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from common.model import Node, Service, Task
+from common.protocol.checkup import WARNING, DoctorFinding
+from common.specs.bind_mounts import is_within
+from common.specs.volume_labels import SLOT_TEMPLATE
+from manager.state.pin_groups import services_sharing_path
+from manager.state.slot_pins import current_slot_pins, inherited_volumes, is_pinnable, written_local_paths
+from manager.state.slots import should_task_run
+from manager.state.volumes import describe_nodes, find_volume_placement
+from manager.store.base import StoreView
+
+
+def data_location_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:
+    if is_pinnable(service.spec) and not service.pending_delete:
+        yield from dict.fromkeys(_hidden_data_findings(view, service))
+        yield from _split_path_findings(view, service)
+
+
+def _hidden_data_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:
+    """Report anonymous volumes below a protected mount. A file that declares one there excludes that path deliberately."""
+    container = service.spec.task_template.container_spec
+    if container is None or not view.size(Node, "anonymous_volume", service.spec.name):
+        return
+    declared = {mount.target.rstrip("/") for mount in container.mounts if mount.anonymous}
+    for pin in current_slot_pins(view, service):
+        node = view.get(Node, pin.node_id)
+        for volume in inherited_volumes(service, pin.slot, node) if node else ():
+            outer_mounts = [mount for mount in container.mounts if is_within(volume.path, (mount.target,))]
+            if volume.path in declared or not outer_mounts:
+                continue
+            mount = max(outer_mounts, key=lambda mount: len(mount.target))
+            name = SLOT_TEMPLATE.sub(str(pin.slot), mount.source)
+            if protection := _describe_protection(view, name):
+                text = (
+                    f"service {service.spec.name} writes {volume.path} to an anonymous volume, because its image declares that "
+                    f"path as a VOLUME: the {protection} of volume {name} at {mount.target} do not contain this data"
+                )
+                hint = f"mount the volume at {volume.path}, after copying any existing data out with `shoal cp`"
+                yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)
+
+
+def _describe_protection(view: StoreView, volume: str) -> str:
+    placement = find_volume_placement(view, volume)
+    if placement is None:
+        return ""
+    kinds = {"replicas": bool(placement.spec.copies), "backups": placement.spec.backup is not None}
+    return " and ".join(kind for kind, is_enabled in kinds.items() if is_enabled)
+
+
+def _split_path_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:
+    """Report a host path whose users run on several nodes, unless their placement settings ask for that."""
+    if _has_explicit_placement(service):
+        return
+    for path in written_local_paths(view, service.spec.task_template):
+        users = [user for user in services_sharing_path(view, path) if not _has_explicit_placement(user)]
+        tasks = [task for user in users for task in view.find(Task, "service", user.id) if should_task_run(task)]
+        node_ids = {task.node_id for task in tasks} - {""}
+        if len(node_ids) > 1:
+            text = (
+                f"service {service.spec.name} writes to host path {path}, but the tasks that mount it run on "
+                f"{describe_nodes(view, node_ids)}, which have separate files"
+            )
+            hint = (
+                f"bring them together with `shoal service repin`, or run `shoal swarm update --shared-paths {path}` "
+                "if all nodes share the path"
+            )
+            yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)
+
+
+def _has_explicit_placement(service: Service) -> bool:
+    placement = service.spec.task_template.placement
+    return placement is not None and bool(placement.constraints or placement.max_replicas)

@@ -1,0 +1,78 @@
+"""Finds the `shoal up` services that must share a node because of a host path.
+
+Two services are linked if one writes to a host path that the other mounts, or if both mount a volume that has a primary node.
+Links are transitive: a service that mounts two paths can only run if the other users of both are on one node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from common.model import Service, SlotPin
+from common.specs.volume_placement import has_volume_affinity
+from manager.state.slot_pins import is_pinnable, mounted_local_paths, paths_overlap, written_local_paths
+from manager.store.base import StoreView
+from manager.store.host_path_keys import ANY_PATH_KEY, overlap_keys
+
+
+class PinGroup(NamedTuple):
+    """Holds linked services, nearest first, with their volumes and the host paths that they write to."""
+
+    services: list[Service]
+    written_paths: list[str]
+    volumes: list[str]
+
+
+def find_pin_group(view: StoreView, service: Service) -> PinGroup:
+    """Return the group of `service`, which is its first member."""
+    members = {service.id: service}
+    queue = [service]
+    visited_paths: dict[tuple[str, bool], None] = {}
+    volumes: dict[str, None] = {}
+    follows_volumes = bool(view.size(Service, "host_path", ANY_PATH_KEY))
+
+    for member in queue:  # grows during the loop
+        linked: list[Service] = []
+        written = written_local_paths(view, member.spec.task_template)
+        for path in mounted_local_paths(view, member.spec.task_template):
+            if (path, path in written) not in visited_paths:
+                visited_paths[path, path in written] = None
+                linked += services_sharing_path(view, path, only_writers=path not in written)
+        for name in placed_volume_names(member) if follows_volumes else ():
+            if name not in volumes:
+                volumes[name] = None
+                linked += [other for other in view.find(Service, "volume", name) if _is_member(other)]
+        for other in linked:
+            if other.id not in members:
+                members[other.id] = other
+                queue.append(other)
+
+    return PinGroup(queue, [path for path, is_written in visited_paths if is_written], [*volumes])
+
+
+def services_sharing_path(view: StoreView, path: str, *, only_writers: bool = False) -> Iterator[Service]:
+    """Yield the services that mount the path, a directory above it or a path below it."""
+    services = {service.id: service for key in overlap_keys(path) for service in view.find(Service, "host_path", key)}
+    for service in filter(_is_member, services.values()):
+        template = service.spec.task_template
+        paths = written_local_paths(view, template) if only_writers else mounted_local_paths(view, template)
+        if paths_overlap(path, paths):
+            yield service
+
+
+def find_path_pins(view: StoreView, paths: Iterable[str]) -> list[SlotPin]:
+    """Return the stored pins with a host path that overlaps one of `paths`, including those of removed services."""
+    keys = (key for path in paths for key in overlap_keys(path))
+    return [*{pin.id: pin for key in keys for pin in view.find(SlotPin, "host_path", key)}.values()]
+
+
+def placed_volume_names(service: Service) -> list[str]:
+    """Return the volumes that all tasks of the service use on one primary node."""
+    container = service.spec.task_template.container_spec
+    mounts = container.mounts if container else ()
+    return [m.source for m in mounts if has_volume_affinity(service.spec.mode, m) and "{{" not in m.source]
+
+
+def _is_member(service: Service) -> bool:
+    return is_pinnable(service.spec) and not service.pending_delete

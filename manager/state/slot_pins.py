@@ -1,0 +1,245 @@
+"""Determines what ties a slot of a `shoal up` service to its node: host paths, anonymous volumes and node-local ports.
+
+`current_slot_pin` combines the stored record with the slot's tasks and the nodes' reports, so it is correct even before
+manager/loops/slot_pins.py has stored the result. A pin begins when a task starts, because a task that its node rejects has written
+nothing. Named volumes have their own record (manager/state/volumes.py).
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL, VOLUMES_RENEWED_LABEL
+from common.model import (
+    Cluster,
+    Node,
+    PortConfig,
+    Service,
+    ServiceSpec,
+    SlotPin,
+    SlotPinSpec,
+    Task,
+    TaskSpec,
+    TaskState,
+)
+from common.model.shared import Mount
+from common.model.slot_pin import AnonymousVolume, slot_pin_name
+from common.one_off import ONE_OFF_LABEL
+from common.specs.bind_mounts import is_within, mounted_host_paths, writable_host_paths
+from manager.state.lookup import node_name
+from manager.state.specs import host_mode_ports, task_spec
+from manager.store.base import StoreView
+
+_STARTED_STATES = (TaskState.STARTING, TaskState.RUNNING, TaskState.COMPLETE, TaskState.FAILED)
+_ID_LENGTH = 25
+
+
+def is_pinnable(spec: ServiceSpec) -> bool:
+    """Return whether the service's tasks stay with their data. Global services have separate data on every node."""
+    return COMPOSE_MODE_LABEL in spec.labels and not (spec.mode.global_ or spec.mode.global_job)
+
+
+def has_task_started(task: Task) -> bool:
+    return bool(task.node_id) and (task.status.state in _STARTED_STATES or task.status.up_since is not None)
+
+
+def node_local_ports(spec: ServiceSpec) -> list[PortConfig]:
+    """Return the ports that clients can only reach at a fixed address of the task's node."""
+    return [port for port in host_mode_ports(spec) if port.published_port]
+
+
+def has_pinned_ports(spec: ServiceSpec) -> bool:
+    return is_pinnable(spec) and bool(node_local_ports(spec))
+
+
+def without_shared_paths(view: StoreView, paths: Iterable[str]) -> list[str]:
+    shared = [path for cluster in view.all(Cluster) for path in cluster.shared_paths]
+    return [path for path in dict.fromkeys(paths) if not is_within(path, shared)]
+
+
+def written_local_paths(view: StoreView, template: TaskSpec) -> list[str]:
+    """Return the host paths in which a task keeps data that only its own node has."""
+    return without_shared_paths(view, writable_host_paths(template).values())
+
+
+def mounted_local_paths(view: StoreView, template: TaskSpec) -> list[str]:
+    return without_shared_paths(view, mounted_host_paths(template))
+
+
+def paths_overlap(path: str, others: Iterable[str]) -> bool:
+    return any(is_within(path, (other,)) or is_within(other, (path,)) for other in others)
+
+
+def pin_id(name: str) -> str:
+    """Derive a record's ID from its name, so that two writers that create it concurrently conflict."""
+    return hashlib.sha256(name.lower().encode()).hexdigest()[:_ID_LENGTH]
+
+
+def new_path_record(pin: SlotPin, path: str) -> SlotPin:
+    """Return a record that locates `path` on the pin's node, and belongs to no slot."""
+    id = pin_id(f"{pin.node_id}:{path.encode().hex()}")
+    return SlotPin(
+        id=id,
+        spec=SlotPinSpec(name=id),
+        stack=pin.stack,
+        node_id=pin.node_id,
+        node_name=pin.node_name,
+        host_paths=[path],
+    )
+
+
+def find_stored_pin(view: StoreView, service_name: str, slot: int) -> SlotPin | None:
+    return next(iter(view.find(SlotPin, "name", slot_pin_name(service_name, slot))), None)
+
+
+def current_slot_pins(view: StoreView, service: Service) -> list[SlotPin]:
+    """Return the pins of all slots that the service has or had, in order."""
+    pins = (current_slot_pin(view, service, slot) for slot in known_slots(view, service))
+    return [pin for pin in pins if pin is not None]
+
+
+def all_pins(view: StoreView) -> list[SlotPin]:
+    """Return the current pins of all services, and the stored ones of removed services."""
+    current = (pin for service in view.all(Service) for pin in current_slot_pins(view, service))
+    return [*{pin.spec.name: pin for pin in (*view.all(SlotPin), *current)}.values()]
+
+
+def known_slots(view: StoreView, service: Service) -> list[int]:
+    if not is_pinnable(service.spec):
+        return []
+    slots = {task.slot for task in view.find(Task, "service", service.id)}
+    slots.update(pin.slot for pin in view.find(SlotPin, "service", service.spec.name))
+    for node in view.find(Node, "anonymous_volume", service.spec.name):
+        slots.update(volume.slot for volume in _reported_volumes(node) if volume.service_id == service.id)
+    return sorted(slots)
+
+
+def current_slot_pin(view: StoreView, service: Service, slot: int) -> SlotPin | None:
+    """Return the slot's node and what it keeps there, which may be nothing. Return None if the slot has never started.
+
+    The result has no ID unless the slot has a stored record.
+    """
+    stored = find_stored_pin(view, service.spec.name, slot)
+    task = _last_started_task(view, service, slot, stored)
+    if task is not None:
+        node_id = task.node_id
+    elif stored is not None:
+        node_id = stored.node_id
+    else:
+        node_id = find_node_with_anonymous_volumes(view, service.spec.name, slot)
+    if not node_id:
+        return None
+
+    pin = stored or _new_pin(service, slot)
+    if pin.node_id != node_id:
+        pin = replace(pin, node_id=node_id, node_name=node_id, host_paths=[], volume_paths=[], has_ports=False)
+    if pin.service_id != service.id:
+        pin = replace(pin, service_id=service.id, volume_paths=[])
+    if task is not None:
+        pin = _with_task_usage(view, pin, service, task)
+    if node := view.get(Node, node_id):
+        pin = replace(pin, node_name=node_name(node), volume_paths=_volumes_with_data(service, slot, node))
+    return pin
+
+
+def describe_pinned_data(view: StoreView, pin: SlotPin, template: TaskSpec) -> str:
+    """Name the data on the pin's node that a task of `template` would mount, such as "host path /srv/db", or return ""."""
+    recorded = without_shared_paths(view, pin.host_paths)
+    for path in mounted_local_paths(view, template) if recorded else ():
+        if paths_overlap(path, recorded):
+            return f"host path {path}"
+    return f"anonymous volume {pin.volume_paths[0]}" if pin.volume_paths else ""
+
+
+def describe_pin_reasons(view: StoreView, pin: SlotPin) -> list[str]:
+    """List everything that the slot keeps on its node."""
+    reasons = [f"host path {path}" for path in without_shared_paths(view, pin.host_paths)]
+    reasons += [f"anonymous volume {path}" for path in pin.volume_paths]
+    return [*reasons, "node-local port"] if pin.has_ports else reasons
+
+
+def describe_pinned_node(view: StoreView, pin: SlotPin) -> str:
+    """Describe the node and why it accepts no task, as in "node db1, which is down"."""
+    node = view.get(Node, pin.node_id)
+    if node is None:
+        return f"node {pin.node_name}, which was removed"
+    if node.status.state != "ready":
+        return f"node {node_name(node)}, which is {node.status.state}"
+    if node.spec.availability != "active":
+        return f"node {node_name(node)}, which is {'drained' if node.spec.availability == 'drain' else 'paused'}"
+    return f"node {node_name(node)}"
+
+
+def repin_command(view: StoreView, service_name: str, pin: SlotPin) -> str:
+    """Return the command that releases the service from the pin's node."""
+    others = {other.node_id for other in view.find(SlotPin, "service", service_name)} - {pin.node_id}
+    source = f"--from {pin.node_name} " if others else ""
+    return f"shoal service repin {source}{service_name} NODE"
+
+
+def find_node_with_anonymous_volumes(view: StoreView, service_name: str, slot: int) -> str:
+    """Return the ID of the node with the slot's most valuable anonymous volume, or "". The service may have been removed since."""
+    candidates = [
+        (view.get(Service, volume.service_id) is not None, volume.has_data, volume.spec_version, node.id)
+        for node in view.find(Node, "anonymous_volume", service_name)
+        for volume in _reported_volumes(node)
+        if volume.service_name == service_name and volume.slot == slot
+    ]
+    return max(candidates)[-1] if candidates else ""
+
+
+def inherited_volumes(service: Service, slot: int, node: Node) -> list[AnonymousVolume]:
+    """Return the anonymous volumes that the slot's next task on the node would mount."""
+    renewed = service.spec.labels.get(VOLUMES_RENEWED_LABEL, "")
+    first_version = int(renewed) if renewed.isdecimal() else 0
+    replaced = {mount.target.rstrip("/") for mount in _mounts(service) if not mount.anonymous}
+    return [
+        volume
+        for volume in _reported_volumes(node)
+        if volume.service_id == service.id and volume.slot == slot
+        if volume.spec_version >= first_version and volume.path not in replaced
+    ]
+
+
+def _volumes_with_data(service: Service, slot: int, node: Node) -> list[str]:
+    if ONE_OFF_LABEL in service.spec.labels or service.spec.schedule:
+        return []  # no later task inherits them
+    if node.description.anonymous_volumes is None:  # an earlier release does not report them
+        return sorted(mount.target for mount in _mounts(service) if mount.anonymous)
+    return sorted({volume.path for volume in inherited_volumes(service, slot, node) if volume.has_data})
+
+
+def _last_started_task(view: StoreView, service: Service, slot: int, stored: SlotPin | None) -> Task | None:
+    tasks = [task for task in view.find(Task, "slot", f"{service.id}.{slot}") if has_task_started(task)]
+    if stored is not None:
+        tasks = [task for task in tasks if task.node_id == stored.node_id or task.created_at > stored.repinned_at]
+    return max(tasks, key=lambda task: task.created_at, default=None)
+
+
+def _new_pin(service: Service, slot: int) -> SlotPin:
+    return SlotPin(
+        id="",
+        spec=SlotPinSpec(name=slot_pin_name(service.spec.name, slot)),
+        service_name=service.spec.name,
+        slot=slot,
+        stack=service.spec.labels.get(STACK_LABEL, ""),
+    )
+
+
+def _with_task_usage(view: StoreView, pin: SlotPin, service: Service, task: Task) -> SlotPin:
+    template = task_spec(view, task) or service.spec.task_template
+    has_served = pin.has_ports or task.status.up_since is not None  # until then, the port may be taken on this node
+    has_ports = has_served and bool(node_local_ports(service.spec))
+    return replace(pin, host_paths=written_local_paths(view, template), has_ports=has_ports)
+
+
+def _reported_volumes(node: Node) -> Iterable[AnonymousVolume]:
+    return node.description.anonymous_volumes or ()
+
+
+def _mounts(service: Service) -> Iterable[Mount]:
+    container = service.spec.task_template.container_spec
+    return container.mounts if container else ()

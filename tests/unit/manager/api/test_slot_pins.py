@@ -1,0 +1,182 @@
+"""Tests the commands, refusals and warnings around services that are pinned to a node."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.model import Node, NodeDescription, Service, SlotPin, Task, TaskState
+from common.model.feature_gates import SUPPORTED_FEATURES
+from common.model.node import NodeStatus
+from common.model.slot_pin import AnonymousVolume
+from common.protocol.node_data import NODE_DATA_PATH
+from common.protocol.slot_pins import PINS_PATH
+from manager.api.volume_checks import check_data_locations
+from manager.api.volumes import PATH as VOLUMES_PATH
+from manager.store.base import PutObject
+from tests.unit.manager.api.api import Api
+from tests.unit.manager.api.test_references import SHOP, deploy
+
+
+@pytest.fixture(autouse=True)
+async def workers(manager: Api) -> None:
+    for name in ("w1", "w2"):
+        description = NodeDescription(hostname=name, features=SUPPORTED_FEATURES)
+        await manager.store.commit(
+            [PutObject(Node(id=name, description=description, status=NodeStatus(state="ready")))]
+        )
+
+
+def service(*volumes: str, on: str = "", **extra: Any) -> dict[str, Any]:
+    placement = {"constraints": [f"node.hostname=={on}"]} if on else {}
+    return {"volumes": volumes, "deploy": {"labels": {COMPOSE_MODE_LABEL: "true"}, "placement": placement}, **extra}
+
+
+def project(services: dict[str, Any], **sections: Any) -> dict[str, Any]:
+    return {"Project": {"services": {key: {"image": "busybox", **spec} for key, spec in services.items()}, **sections}}
+
+
+async def start_tasks(manager: Api) -> None:
+    await manager.settle()
+    view = manager.store.view()
+    for task in view.find(Task, "state", TaskState.ASSIGNED):
+        status = replace(task.status, state=TaskState.RUNNING, up_since=view.now)
+        await manager.store.commit([PutObject(replace(task, status=status))])
+    await manager.settle()
+
+
+async def listed_pins(manager: Api) -> list[tuple[str, str, list[str]]]:
+    return [(pin["Service"], pin["Node"], pin["Reasons"]) for pin in (await manager.get(PINS_PATH))["Pins"]]
+
+
+async def test_constraint_that_excludes_the_data_is_rejected_until_the_service_is_repinned(manager: Api) -> None:
+    await deploy(manager, {"db": service("/srv/db:/data", on="w1")})
+    await start_tasks(manager)
+    moved = {"db": service("/srv/db:/data", on="w2")}
+    for _ in ("while it runs", "after down"):
+        _, message = await manager.expect_error("POST", SHOP, project(moved))
+        assert "host path /srv/db of service shop_db is on node w1" in message
+        assert "`shoal service repin shop_db NODE`" in message
+        await manager.call("DELETE", SHOP, volumes="1")
+
+    result = await manager.post(f"{PINS_PATH}/shop_db", {"Node": "w2"})
+    assert result == {"Services": ["shop_db"], "Warnings": ["host path /srv/db stays on node w1: nothing is copied"]}
+    await deploy(manager, moved)
+    assert await listed_pins(manager) == [("shop_db", "w2", ["host path /srv/db"])]
+
+
+async def test_down_keeps_the_pin_of_a_port_unless_it_removes_volumes(manager: Api) -> None:
+    services = {"web": service(on="w1", ports=["127.0.0.1:3000:80"])}
+    for volumes, pins in (("0", [("shop_web", "w1", ["node-local port"])]), ("1", [])):
+        await deploy(manager, services)
+        await start_tasks(manager)
+        await manager.call("DELETE", SHOP, volumes=volumes)
+        assert await listed_pins(manager) == pins
+
+
+async def test_mounting_data_of_two_nodes_is_rejected(manager: Api) -> None:
+    services = {"a": service("/srv/a:/a", on="w1"), "b": service("/srv/b:/b", on="w2")}
+    await deploy(manager, services)
+    await start_tasks(manager)
+    _, message = await manager.expect_error("POST", SHOP, project(services | {"c": service("/srv/a:/a", "/srv/b:/b")}))
+    assert "host path /srv/b is on node w2, but the other data of service shop_c is on node w1" in message
+
+    await manager.call("POST", PINS_PATH, {"Paths": "/srv/b/, /mnt"})
+    await deploy(manager, services | {"c": service("/srv/a:/a", "/srv/b:/b")})
+    assert (await manager.get(PINS_PATH))["SharedPaths"] == ["/mnt", "/srv/b"]
+
+
+@pytest.mark.parametrize("paths", ["srv", "/", "/a,b", "/a\x1b", "/a" * 3000])
+async def test_invalid_shared_paths_are_rejected(manager: Api, paths: str) -> None:
+    assert (await manager.expect_error("POST", PINS_PATH, {"Paths": paths}))[0] == 400
+
+
+@pytest.mark.parametrize(
+    ("name", "body", "status", "text"),
+    [
+        ("shop_none", {"Node": "w2"}, 404, "service shop_none not found"),
+        ("shop_db", {"Node": "w9"}, 404, "node w9 not found"),
+        ("shop_db", {"Node": "node0"}, 409, "choose another node"),
+        ("shop_db", {"Node": "w2", "Source": "w2"}, 400, "is pinned to w1"),
+        ("shop_web", {"Node": "w2"}, 409, "is not pinned"),
+    ],
+)
+async def test_invalid_repin_changes_nothing(manager: Api, name: str, body: Any, status: int, text: str) -> None:
+    await deploy(manager, {"db": service("/srv/db:/data", on="w1"), "web": service()})
+    await start_tasks(manager)
+    code, message = await manager.expect_error("POST", f"{PINS_PATH}/{name}", body)
+    assert (code, text in message) == (status, True), message
+    assert [pin.node_id for pin in manager.store.view().all(SlotPin)] == ["w1"]
+
+
+async def test_node_removal_and_volume_move_name_the_pinned_data(manager: Api) -> None:
+    await deploy(manager, {"db": service("/srv/db:/data", "rows:/rows")}, volumes={"rows": {}})
+    await start_tasks(manager)
+    ((_, home, _),) = await listed_pins(manager)
+    warning = (await manager.get(f"{NODE_DATA_PATH}/{home}"))["Warnings"][-1]
+    assert warning.startswith(f"service shop_db keeps its data in host path /srv/db on node {home}")
+
+    other = "w1" if home == "w2" else "w2"
+    status, message = await manager.expect_error("POST", f"{VOLUMES_PATH}/shop_rows/move", {"Node": other})
+    assert (status, "and also host path /srv/db" in message) == (409, True)
+
+
+async def test_one_off_command_runs_with_the_host_path(manager: Api) -> None:
+    services = {"db": service("/srv/db:/data")}
+    await deploy(manager, services)
+    await start_tasks(manager)
+    await manager.post(f"{SHOP}/run", {**project(services), "Only": ["db"]})
+    await start_tasks(manager)
+    tasks = [*manager.store.view().all(Task)]
+    assert (len(tasks), len({task.node_id for task in tasks})) == (2, 1)
+    assert manager.store.view().count(SlotPin) == 1
+
+
+async def test_one_off_command_does_not_move_a_volume_that_is_in_use(manager: Api) -> None:
+    volumes: dict[str, Any] = {"a": {}, "b": {}}
+    await deploy(manager, {"a": service("a:/a"), "b": service("b:/b")}, volumes=volumes)
+    await start_tasks(manager)
+    request = {**project({"backup": service("a:/a:ro", "b:/b:ro")}, volumes=volumes), "Only": ["backup"]}
+    _, message = await manager.expect_error("POST", f"{SHOP}/run", request)
+    assert "which a running service uses" in message
+    assert "`shoal volume move shop_a w" in message
+    assert manager.store.view().count(Service) == 2
+
+
+@pytest.mark.parametrize(
+    ("options", "mounts", "is_reported"),
+    [
+        ({"copies": 1}, ["rows:/pg"], True),
+        ({}, ["rows:/pg"], False),
+        ({"copies": 1}, ["rows:/pg/da"], False),
+        ({"copies": 1}, ["rows:/pg/data"], False),
+        ({"copies": 1}, ["rows:/pg", "/pg/data"], False),
+    ],
+)
+async def test_image_volume_below_a_replicated_mount_is_reported(
+    manager: Api, options: dict[str, int], mounts: list[str], is_reported: bool
+) -> None:
+    await deploy(manager, {"db": service(*mounts, on="w1")}, volumes={"rows": {"x-shoal": options}})
+    await start_tasks(manager)
+    view = manager.store.view()
+    (db,) = view.all(Service)
+    (node,) = view.find(Node, "hostname", "w1")
+    volume = AnonymousVolume(db.id, "shop_db", 1, 1, "/pg/data", has_data=False)
+    await manager.store.commit(
+        [PutObject(replace(node, description=replace(node.description, anonymous_volumes=[volume])))]
+    )
+
+    findings = [finding.text for finding in check_data_locations(manager.store.view())]
+    warnings = (await manager.get(PINS_PATH, stack="shop"))["Warnings"]
+    assert len(findings) == len(warnings) == is_reported
+    assert all("writes /pg/data to an anonymous volume" in text for text in (*findings, *warnings))
+
+
+async def test_plan_names_the_stack_that_already_mounts_a_volume(manager: Api) -> None:
+    services, volumes = {"app": service("data:/data")}, {"data": {"name": "uploads"}}
+    for _ in range(2):
+        assert await deploy(manager, services, "live", volumes=volumes) == []
+    plan = await manager.post(SHOP, project(services, volumes=volumes), **{"dry-run": "1"})
+    (note,) = plan["Notes"]
+    assert note.startswith("service app writes to volume uploads, which stack live uses too")

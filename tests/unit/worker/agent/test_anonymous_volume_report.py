@@ -1,0 +1,62 @@
+"""Tests what a node reports about the anonymous volumes of its tasks."""
+
+from types import SimpleNamespace
+from typing import Any
+
+import msgspec
+
+from common.model import NodeDescription
+from worker.agent.anonymous_volume_report import MAX_REPORT_SIZE, AnonymousVolumeReporter
+from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
+from worker.engine.container.container import SERVICE_NAME_LABEL
+from worker.engine.spec.mounts import MOUNT_PATH_LABEL
+
+
+class FakeVolumes:
+    def __init__(self) -> None:
+        self.volumes: tuple[Any, ...] = ()
+        self.populated: set[str] = set()
+
+    def add(self, name: str, slot: str | None) -> None:
+        labels = {SLOT_LABEL: f"id.{slot}", VERSION_LABEL: "3", SERVICE_NAME_LABEL: "db", MOUNT_PATH_LABEL: "/data"}
+        self.volumes += (SimpleNamespace(name=name, created_at=name, labels=labels if slot else None),)
+
+    def list(self) -> tuple[Any, ...]:
+        return self.volumes
+
+    def is_empty(self, name: str) -> bool:
+        return name not in self.populated
+
+
+def report(volumes: Any) -> Any:
+    return AnonymousVolumeReporter(volumes).describe(NodeDescription()).anonymous_volumes
+
+
+def test_only_volumes_of_numbered_slots_are_reported() -> None:
+    volumes = FakeVolumes()
+    for name, slot in (("a", "1"), ("b", "2"), ("named", None), ("global", "node1"), ("forged", "9" * 30)):
+        volumes.add(name, slot)
+    volumes.populated.add("a")
+    assert msgspec.to_builtins(report(volumes)) == [
+        ["id", "db", 1, 3, "/data", True],
+        ["id", "db", 2, 3, "/data", False],
+    ]
+
+
+def test_volumes_with_data_are_kept_in_a_full_report() -> None:
+    volumes = FakeVolumes()
+    for number in range(1, 3000):
+        volumes.add(f"{number:04}", str(number))
+    volumes.populated.add("0001")
+    reported = report(volumes)
+    assert (reported[0].slot, reported[0].has_data) == (1, True)
+    assert len(msgspec.msgpack.encode(reported)) <= MAX_REPORT_SIZE
+
+
+def test_refresh_reports_only_changes_of_anonymous_volumes() -> None:
+    volumes: Any = FakeVolumes()
+    reporter = AnonymousVolumeReporter(volumes)
+    volumes.add("named", None)
+    assert not reporter.refresh()
+    volumes.add("a", "1")
+    assert (reporter.refresh(), reporter.refresh()) == (True, False)
