@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
@@ -48,47 +48,37 @@ def override_pull_policy(project: ComposeProject, policy: str) -> ComposeProject
     return project._replace(compose=project.compose.with_services(services))
 
 
-class StartFlags(NamedTuple):
-    """Holds --no-recreate and --no-start."""
-
-    no_recreate: bool = False
-    no_start: bool = False
-
-
-def send_with_start_flags(
-    node: DeployTargetNode, project: ComposeProject, body: DeploymentBody, flags: StartFlags, *, dry_run: bool = False
+def deploy_project(
+    node: DeployTargetNode, project: ComposeProject, body: DeploymentBody, *, no_recreate: bool, no_start: bool
 ) -> Plan:
-    """Call `send_deployment`. With --no-recreate, deployed services are left out of it, and are only started."""
-    if not flags.no_recreate:
-        return _send(node, project, body, no_start=flags.no_start, dry_run=dry_run)
+    """Send a deployment and return its plan. With `no_recreate`, deployed services are left out of it, and are only started."""
+    if not no_recreate:
+        return _send(node, project, body, no_start=no_start)
 
     selected = project.only or project.compose["services"]
     listed = node.client.get("/services", filters={"label": [f"{STACK_LABEL}={project.name}"]})
     deployed = {key: service for service in listed if (key := compose_service_name(service)) in selected}
     plan: Plan = {"Name": project.name, "Changed": False, "Steps": [], "Notes": []}
     if missing := [key for key in selected if key not in deployed]:
-        partial = project._replace(only=missing)
-        plan = _send(node, partial, {**body, "Only": missing}, no_start=flags.no_start, dry_run=dry_run)
+        plan = _send(node, project._replace(only=missing), {**body, "Only": missing}, no_start=no_start)
 
     for service in deployed.values():
         step = {"Kind": "service", "Name": service["Spec"]["Name"], "Action": "keep"}
-        if service.get("Stopped") and not flags.no_start:
+        if service.get("Stopped") and not no_start:
             step |= {"Action": "update", "Fields": [{"Name": "state", "Old": "stopped", "New": "running"}]}
             plan["Changed"] = True
         plan["Steps"].append(step)
-        if not (flags.no_start or dry_run):
+        if not no_start:
             node.client.post(CLUSTER_PATH + object_path("services", service["ID"], "start"))
     return plan
 
 
-def _send(
-    node: DeployTargetNode, project: ComposeProject, body: DeploymentBody, *, no_start: bool, dry_run: bool
-) -> Plan:
+def _send(node: DeployTargetNode, project: ComposeProject, body: DeploymentBody, *, no_start: bool) -> Plan:
     if no_start:
         body = {**body, "NoStart": True}
         if not send_deployment(node, project, body, dry_run=True).get("NoStart"):
             raise CliError("the cluster runs an older release, which would start the services: upgrade it first")
-    return send_deployment(node, project, body, dry_run=dry_run)
+    return send_deployment(node, project, body)
 
 
 def recreate_unchanged_tasks(client: DaemonClient, plan: Plan, names: Collection[str]) -> None:

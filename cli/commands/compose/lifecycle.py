@@ -23,7 +23,7 @@ from cli.stack.plan import print_plan_notes
 from cli.stack.request import build_deployment
 from cli.stack.target import confirm_project_origin, load_and_announce_project
 from cli.stack.teardown import remove_services
-from cli.stack.up_flags import PULL_POLICIES, StartFlags, override_pull_policy, send_with_start_flags
+from cli.stack.up_flags import PULL_POLICIES, deploy_project, override_pull_policy
 from common.compose.names import STACK_LABEL
 
 _services_argument = names_argument("SERVICE", required=False)
@@ -61,8 +61,8 @@ def create(
 
     node = DeployTargetNode(session.client)
     built = find_or_build_images(node, project, rebuild=build, no_build=no_build)
-    flags = StartFlags(no_recreate=no_recreate, no_start=True)
-    print_plan_notes(send_with_start_flags(node, project, build_deployment(node, project, built), flags))
+    body = build_deployment(node, project, built)
+    print_plan_notes(deploy_project(node, project, body, no_recreate=no_recreate, no_start=True))
 
 
 @command(usage="[SERVICE...]", examples=["shoal compose rm -f", "shoal compose rm -fsv db"])

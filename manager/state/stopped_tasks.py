@@ -1,0 +1,22 @@
+"""Locates the container of a stopped task, whose files its successor inherits if it runs on the same node."""
+
+from __future__ import annotations
+
+from operator import attrgetter
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.model import Service, Task, TaskState
+from manager.store.base import StoreView
+from manager.store.indices import slot_key
+
+
+def find_stopped_predecessor_node(view: StoreView, task: Task) -> str:
+    """Return the ID of the node on which the slot of a `shoal up` service was stopped with the same spec, or ""."""
+    service = view.get(Service, task.service_id)
+    if service is None or COMPOSE_MODE_LABEL not in service.spec.labels:
+        return ""
+    others = (other for other in view.find(Task, "slot", slot_key(task)) if other.node_id and other.id != task.id)
+    previous = max(others, key=attrgetter("created_at"), default=None)
+    if previous is None or previous.spec_version != task.spec_version:
+        return ""
+    return previous.node_id if previous.status.state is TaskState.SHUTDOWN else ""
