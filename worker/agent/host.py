@@ -33,6 +33,7 @@ from worker.agent.manual_stop import ManualStopHandler, TaskDrainer
 from worker.agent.naming import claim_container_name
 from worker.agent.one_off import kill_if_abandoned, wait_for_claim
 from worker.agent.project_mounts import ProjectMountPreparer
+from worker.agent.start_check import check_container_can_start, waits_for_running_task
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.templates import build_template_context, task_name
 from worker.agent.web_port import default_web_port
@@ -123,6 +124,8 @@ class EngineTaskHost:
             raise
         self._container_ids[task.id] = container.id
         self.task_volumes.request_report()
+        if waits_for_running_task(task, assignments):
+            await check_container_can_start(self.images, container.record)
         return self._inspect(container.id)
 
     async def start(self, task_id: str) -> ObservedContainer:
