@@ -30,11 +30,12 @@ from cli.stack.options import (
 )
 from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
 from cli.stack.plan_masking import mask_plan_values, show_values_option
-from cli.stack.request import build_deployment, send_deployment
+from cli.stack.request import build_deployment
 from cli.stack.status import warn_about_unreachable_services, warn_once_started
 from cli.stack.target import confirm_project_origin, load_and_announce_project
 from cli.stack.up_flags import (
     PULL_POLICIES,
+    deploy_project,
     override_pull_policy,
     recreate_unchanged_tasks,
     select_without_dependencies,
@@ -68,6 +69,8 @@ EXIT_CHANGES_PENDING = 2  # returned by `shoal plan` if anything would change
     "--quiet-pull", is_flag=True, expose_value=False, help="Accepted for compatibility: nodes pull silently"
 )
 @grammar.option("--force-recreate", is_flag=True, help="Replace tasks even if nothing has changed")
+@grammar.option("--no-recreate", is_flag=True, help="Do not change services that are already deployed; only start them")
+@grammar.option("--no-start", is_flag=True, help="Deploy services without starting them")
 @grammar.option("--abort-on-container-exit", "abort", is_flag=True, help="Stop all services when one of them exits")
 @grammar.option(
     "--exit-code-from",
@@ -104,6 +107,8 @@ def up(
     no_deps: bool,
     pull: str | None,
     force_recreate: bool,
+    no_recreate: bool,
+    no_start: bool,
     abort: bool,
     exit_code_from: str,
     remove_orphans: bool,
@@ -135,6 +140,10 @@ def up(
         raise CliError(
             "--abort-on-container-exit and --exit-code-from cannot be combined with --detach, --wait, --json or --watch"
         )
+    if no_recreate and (force_recreate or renew or dry_run):
+        raise CliError("--no-recreate cannot be combined with --force-recreate, --renew-anon-volumes or --dry-run")
+    if no_start and (force_recreate or dry_run or wait or abort or develop or rm):
+        raise CliError("--no-start cannot be combined with --force-recreate, --dry-run or flags that wait for services")
     project, client = load_and_announce_project(session, project_options_from(session, given)), session.client
     if abort:
         grammar.warn_ignored({"--wait-timeout": wait_timeout}, "while waiting for a service to exit")
@@ -163,14 +172,16 @@ def up(
     watcher = _create_watch_session(client, project, builds=not no_build) if develop else None
     lines, started_at = StatusLines(project.only or project.compose["services"], quiet=as_json), time.time()
     built, build_inputs = _prepare_images(node, project, lines, build_flags)
-    plan = send_deployment(
-        node, project, {**build_deployment(node, project, built), "BuildInputs": build_inputs, "RenewVolumes": renew}
-    )
+    body = {**build_deployment(node, project, built), "BuildInputs": build_inputs, "RenewVolumes": renew}
+    plan = deploy_project(node, project, body, no_recreate=no_recreate, no_start=no_start)
     if force_recreate:
         recreate_unchanged_tasks(client, plan, given["names"] or changed)
     print_plan_notes(plan)
     if as_json:
         _print_plan(plan, as_json=True, show_values=show_values)
+    if no_start:
+        lines.finish()
+        return
     if detach and not wait:
         monitor = DeploymentMonitor(client, plan)
         with _explaining_failure(client):

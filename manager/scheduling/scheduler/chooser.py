@@ -2,7 +2,8 @@
 
 The first rule that yields a node applies:
 
-1. The node that has the task's data, if the task is not pinned to it anyway, or else the best node that it prefers.
+1. The node that has the task's data, if the task is not pinned to it anyway, or else the best node that it prefers, or else
+   the node on which its slot was stopped.
 2. The best node in the spread tree that has idle GPUs, if the task requests a number of GPUs.
 3. The best node in the spread tree.
 4. A node under disk pressure that has the task's data or ran its predecessor.
@@ -27,6 +28,7 @@ from manager.scheduling.scheduler.filters import (
 from manager.scheduling.scheduler.pins import NO_AFFINITY, NodeAffinity
 from manager.scheduling.scheduler.placement import SpreadTreeBranch, SpreadTreeLeaf, build_spread_tree, spread_labels
 from manager.scheduling.scheduler.usage import NodeLoad
+from manager.state.stopped_tasks import find_stopped_predecessor_node
 from manager.state.volumes import local_volume_names, previous_task_node, previous_volume_location
 from manager.store.base import StoreView
 
@@ -68,6 +70,8 @@ class NodeChooser:
         preferred = self._find_preferred_node() if self._affinity.preferred else None
         if preferred is None and self._prefers_data:
             preferred = self._find_node_with_data(task)
+        if preferred is None:
+            preferred = self._find_node_with_stopped_container(task)
         if preferred is None and self._prefers_idle_gpus:
             preferred = self._find_node_with_idle_gpus()
         best = None if preferred else self._tree.best_node(self._pipeline.fits)
@@ -111,6 +115,12 @@ class NodeChooser:
             if load.node.id in holders and is_free and self._passes_filters(load):
                 return load
         return None
+
+    def _find_node_with_stopped_container(self, task: Task) -> NodeLoad | None:
+        node_id = find_stopped_predecessor_node(self._view, task)
+        if not node_id or node_id in self._faulty_nodes:
+            return None
+        return next((load for load in self._ready if load.node.id == node_id and self._passes_filters(load)), None)
 
     def _find_node_with_idle_gpus(self) -> NodeLoad | None:
         idle = [
