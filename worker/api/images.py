@@ -21,7 +21,7 @@ from worker.builder.changes import apply_dockerfile_changes
 from worker.engine.containers import ContainerManager
 from worker.host.events import EventBus
 from worker.images.catalog import StoredImage
-from worker.images.cluster_references import fetch_needed_image_ids
+from worker.images.cluster_references import fetch_needed_image_names
 from worker.images.config import ImageConfig
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.distribution.platforms import matches_any_platform, parse_platform
@@ -140,23 +140,26 @@ class _ImageEndpoints:
             for stored in self._images.views.select(selector)
             if prune_all or not self._images.components.catalog.references(stored.id)
         ]
-        needed = await self._find_needed_ids(candidates)
-        unneeded = (stored for stored in candidates if stored.id not in needed)
-        outcome = await self._images.removal.prune(unneeded, set(self._references_in_use()))
+        needed = await self._find_needed_names(candidates)
+        catalog = self._images.components.catalog
+        needed_references = (name for id in needed.values() for name in catalog.references(id) if str(name) in needed)
+        used = {*self._references_in_use(), *needed_references}
+        outcome = await self._images.removal.prune(iter(candidates), used, set(needed.values()))
         self._events.publish("image", "prune", "", {"reclaimed": str(outcome.space)})
         return http.json_response({"ImagesDeleted": outcome.items or None, "SpaceReclaimed": outcome.space})
 
-    async def _find_needed_ids(self, images: Sequence[StoredImage]) -> set[str]:
-        """Return the IDs of the images that a service or a rollback needs.
+    async def _find_needed_names(self, images: Sequence[StoredImage]) -> dict[str, str]:
+        """Map each name that a service or a rollback needs to the ID of its image.
 
         A prune must free a full disk even if no manager responds. It then keeps the tagged images that cannot be pulled again.
         """
         catalog = self._images.components.catalog
         references = {stored.id: catalog.references(stored.id) for stored in images}
         try:
-            return await fetch_needed_image_ids(self._manager, catalog, images) or set()
+            return await fetch_needed_image_names(self._manager, catalog, images) or {}
         except Unavailable:
-            return {id for id, names in references.items() if names and not any(name.digest for name in names)}
+            local = (id for id, names in references.items() if not any(name.digest for name in names))
+            return {str(name): id for id in local for name in references[id]}
 
     def _references_in_use(self) -> Iterator[ImageReference]:
         """Yield the image references that existing containers were created from."""

@@ -41,11 +41,12 @@ class ImageRemover:
         return outcome
 
     async def prune(
-        self, candidates: Iterator[StoredImage], used: Collection[ImageReference] = ()
+        self, candidates: Iterator[StoredImage], used: Collection[ImageReference] = (), needed: Collection[str] = ()
     ) -> ImageRemovalResult:
         """Remove unused candidates, the data of unfinished pulls and the blob cache.
 
-        Images with children are skipped. Images in use by containers are kept, but lose the tags that are not in `used`.
+        Images in use by containers are kept, but lose the tags that are not in `used`. Other images are skipped if they have children
+        or their ID is in `needed`.
         """
         outcome = ImageRemovalResult()
         before = self._used_bytes()
@@ -57,6 +58,8 @@ class ImageRemover:
                 continue
             if self._containers_using(stored.id):
                 self._untag_unused(stored, used, outcome)
+                continue
+            if stored.id in needed:
                 continue
             for reference in self._catalog.references(stored.id):
                 self._untag(stored, reference, outcome)
@@ -83,7 +86,8 @@ class ImageRemover:
         for reference in tags:
             if reference not in keep:
                 self._untag(stored, reference, outcome)
-                self._untag_orphaned_digests(stored, reference, outcome)
+                if not any(other.digest and other in used for other in self._catalog.references(stored.id)):
+                    self._untag_orphaned_digests(stored, reference, outcome)
 
     def _untag_by_name(
         self, stored: StoredImage, reference: ImageReference, outcome: ImageRemovalResult, force: bool

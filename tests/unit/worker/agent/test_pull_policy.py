@@ -30,7 +30,7 @@ def pulled_images(image: str, policy: str, *local_images: str, confined: bool = 
         pulled.append(reference.familiar_reference)
 
     images: Any = Mock(find=find)
-    distribution: Any = SimpleNamespace(pull_quietly=pull_quietly)
+    distribution: Any = SimpleNamespace(pull_quietly=pull_quietly, is_cluster_registry="localhost:5000".__eq__)
     test_task = replace(task(image=image, pull_policy=policy), confined=confined)
     asyncio.run(ensure_task_images(images, distribution, test_task, make_assignments(test_task)))
     return pulled
@@ -46,6 +46,12 @@ def test_local_image_is_used_unless_the_policy_is_always() -> None:
 def test_policy_never_fails_if_the_image_is_missing() -> None:
     with pytest.raises(NotFound, match="No such image: app:1, and its pull policy is never"):
         pulled_images("app:1", "never")
+
+
+def test_policy_never_still_fetches_what_a_deploy_built() -> None:
+    assert pulled_images(f"localhost:5000/{DIGEST}", "never") == [f"localhost:5000/{DIGEST}"]
+    with pytest.raises(NotFound):
+        pulled_images(DIGEST, "never")
 
 
 def test_confined_task_cannot_reference_an_image_by_id() -> None:

@@ -1,0 +1,128 @@
+"""Tests whether a service with `image` and `build` is built or runs the published image."""
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from cli.api.errors import ApiError, CliError
+from cli.compose.find import ComposeProject
+from cli.show.status_area import StatusLines
+from cli.stack import image_sources, images
+from cli.stack.build_flags import BuildFlags
+from common.composefile.load import MergedComposeFiles
+
+PUBLISHED = "example.com/app:1"
+BUILT = "r:5000/app:1"
+DIGEST = "sha256:" + "1" * 64
+
+
+class FakeCluster:
+    """Records deploys like a manager, and holds the names of the images in registries and on the node."""
+
+    def __init__(self, directory: Path) -> None:
+        self.dockerfile = directory / "Dockerfile"
+        self.dockerfile.write_text("FROM scratch")
+        self.in_registry: set[str] = set()
+        self.on_node: set[str] = set()
+        self.revisions: list[dict[str, Any]] = []
+        self.node: Any = SimpleNamespace(client=self, registry="r:5000", is_only_node=False, confines_images=False)
+
+    def get(self, path: str) -> dict[str, Any]:
+        if "/stacks/" in path and self.revisions:
+            return {"Revisions": self.revisions}
+        if path.removeprefix("/images/").removesuffix("/json") in self.on_node:
+            return {"Id": DIGEST}
+        raise ApiError(404, "not found")
+
+    def resolve_digest(self, _: object, image: str) -> dict[str, str]:
+        return {"Digest": DIGEST} if image in self.in_registry else {}
+
+    def build(self, _: object, project: ComposeProject, __: object) -> dict[str, tuple[str, str]]:
+        if "build" not in project.compose["services"]["web"]:
+            return {}
+        self.in_registry.add(BUILT)
+        return {"web": (BUILT, DIGEST)}
+
+    def up(self, policy: str = "", **flags: Any) -> str:
+        """Deploy the project, and return the image that its service runs."""
+        service = {"image": PUBLISHED, "build": str(self.dockerfile.parent), "pull_policy": policy}
+        project = ComposeProject("shop", MergedComposeFiles({"services": {"web": service}}, ""), [])
+        prepared = image_sources.prepare_project_images(self.node, project, StatusLines(()), BuildFlags(**flags))
+        image = prepared.built["web"][0] if prepared.built else PUBLISHED
+        revision = {"Project": {"services": {"web": {"image": image}}}, "Images": {"web": {"Digest": DIGEST}}}
+        self.revisions.append(revision | {"BuildInputs": prepared.build_inputs})
+        return image
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
+    fake = FakeCluster(tmp_path)
+    monkeypatch.setattr(images, "resolve_image_digest", fake.resolve_digest)
+    monkeypatch.setattr(image_sources, "resolve_image_digest", fake.resolve_digest)
+    monkeypatch.setattr(image_sources, "build_project_images", fake.build)
+    return fake
+
+
+@pytest.mark.parametrize(
+    ("policy", "flags", "expected"),
+    [
+        ("", {}, PUBLISHED),
+        ("missing", {}, PUBLISHED),
+        ("always", {}, PUBLISHED),
+        ("never", {}, BUILT),
+        ("build", {}, BUILT),
+        ("", {"pull": "never"}, BUILT),
+        ("always", {"build": True}, BUILT),
+        ("build", {"no_build": True}, PUBLISHED),
+    ],
+)
+def test_first_deploy_follows_compose(cluster: FakeCluster, policy: str, flags: dict[str, Any], expected: str) -> None:
+    cluster.in_registry.add(PUBLISHED)
+    assert cluster.up(policy, **flags) == expected
+
+
+def test_unpublished_image_is_built_unless_that_is_forbidden(cluster: FakeCluster) -> None:
+    with pytest.raises(CliError, match=f"{BUILT} has not been built, and {PUBLISHED} was not found"):
+        cluster.up(no_build=True)
+    assert cluster.up("always") == BUILT
+
+
+@pytest.mark.parametrize(
+    ("is_only_node", "policy", "expected"), [(True, "", PUBLISHED), (False, "", BUILT), (False, "never", PUBLISHED)]
+)
+def test_image_on_one_of_several_nodes_needs_a_local_policy(
+    cluster: FakeCluster, is_only_node: bool, policy: str, expected: str
+) -> None:
+    cluster.node.is_only_node = is_only_node
+    cluster.on_node.add(PUBLISHED)
+    assert cluster.up(policy) == expected
+
+
+def test_changed_code_is_built_until_the_user_pulls_again(cluster: FakeCluster) -> None:
+    cluster.in_registry.add(PUBLISHED)
+    assert [cluster.up(), cluster.up()] == [PUBLISHED, PUBLISHED]
+
+    cluster.dockerfile.write_text("FROM scratch\nUSER 1")
+    assert cluster.up("always") == PUBLISHED
+    cluster.dockerfile.write_text("FROM scratch\nUSER 2")
+    assert [cluster.up(), cluster.up()] == [BUILT, BUILT]
+    assert [cluster.up(pull="always"), cluster.up()] == [PUBLISHED, PUBLISHED]
+
+
+def test_built_image_is_not_replaced_by_a_published_one(cluster: FakeCluster) -> None:
+    assert cluster.up() == BUILT
+    cluster.in_registry.add(PUBLISHED)
+    del cluster.revisions[-1]["BuildInputs"]  # as recorded by the previous release
+    assert cluster.up() == BUILT
+
+    cluster.revisions.clear()  # `shoal down`
+    assert cluster.up() == BUILT
+
+
+def test_registry_outage_does_not_start_a_build(cluster: FakeCluster) -> None:
+    cluster.in_registry.add(PUBLISHED)
+    cluster.up()
+    cluster.in_registry.clear()
+    assert cluster.up() == PUBLISHED
