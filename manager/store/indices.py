@@ -216,6 +216,13 @@ def _volume_keys(service: Service) -> Iterable[str]:
     return dict.fromkeys(TEMPLATE_KEY if TEMPLATE_KEY in source else source for source in sources if source)
 
 
+def _loopback_keys(service: Service) -> Iterable[str]:
+    """Return the service's stack if it publishes a port on a loopback address."""
+    ports = service.spec.endpoint_spec.ports if service.spec.endpoint_spec else ()
+    is_loopback = any(port.host_ip.startswith("127.") or port.host_ip == "::1" for port in ports)
+    return _optional_key(service.spec.labels.get(STACK_LABEL, "")) if is_loopback else ()
+
+
 def placement_node_ids(placement: VolumePlacement) -> Iterable[str]:
     """Return the IDs of the nodes that have, had or will have the volume's data."""
     return dict.fromkeys(
@@ -276,6 +283,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "depends_on": _index_on("spec")(_dependency_keys),
         "volume": _index_on("spec")(_volume_keys),
         "host_path": _index_on("spec")(service_host_path_keys),
+        "loopback": _index_on("spec")(_loopback_keys),
         "web": _index_on("spec")(
             lambda service: dict.fromkeys(address.host_path for address in explicit_web_routes(service.spec))
         ),

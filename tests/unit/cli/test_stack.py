@@ -275,7 +275,7 @@ def test_service_addresses_include_routes_and_published_ports() -> None:
     ports = [port(5432, 5432), port(80, 8080), port(443, 443), port(53, 53, Protocol="udp")]
     host_port = port(3000, 3000, PublishMode="host", HostIP="127.0.0.1")
     urls = ["https://web.shop.localhost", "https://shop.example.com/api"]
-    service = {"Endpoint": {"Ports": [*ports, host_port]}, "URLs": urls}
+    service = {"ID": "web", "Endpoint": {"Ports": [*ports, host_port]}, "URLs": urls}
     single_node: Any = SimpleNamespace(is_only_node=True, client=SimpleNamespace(host="localhost"))
     assert [*service_addresses(single_node, service)] == [
         *urls,
@@ -287,12 +287,14 @@ def test_service_addresses_include_routes_and_published_ports() -> None:
             "http://localhost:8080",
         ),
     ]
-    cluster_node: Any = SimpleNamespace(is_only_node=False, client=SimpleNamespace(host="10.0.0.1"))
+    responses = {"/tasks": [{"NodeID": "n2"}], "/nodes/n2": {"Description": {"Hostname": "node2"}}}
+    client = SimpleNamespace(host="10.0.0.1", get=lambda path, **_: responses[path])
+    cluster_node: Any = SimpleNamespace(is_only_node=False, client=client)
     addresses = [*service_addresses(cluster_node, service)]
     assert (addresses[0], *addresses[2:4]) == (
         urls[1],
         "https://10.0.0.1:443",
-        "port 3000/tcp on each node that runs a task",
+        "127.0.0.1:3000 on node2",
     )
 
 
