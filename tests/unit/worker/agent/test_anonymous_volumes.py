@@ -140,6 +140,23 @@ async def test_concurrent_tasks_in_a_slot_share_no_volume_or_files(node: FakeNod
     assert [*node.volumes.by_name] == [third]
 
 
+def test_task_that_is_prepared_next_to_its_predecessor_inherits_only_the_volume(node: FakeNode) -> None:
+    volume, _ = node.run("a")
+    prepared = replace(node.tasks["a"], id="b", desired_state=TaskState.READY)
+    inherited = node.slot_volumes.find_inherited_storage(prepared, Assignments(tasks=node.tasks))
+    assert (inherited.names, inherited.root) == ({"/data": volume}, "")
+
+
+def test_rollback_finds_the_anonymous_volume_that_a_failed_version_replaced_with_a_named_one(node: FakeNode) -> None:
+    volume, _ = node.run("a")
+    node.stop("a")
+    node.run("b", level=2)
+    node.volumes.by_name["named"] = VolumeInfo(name="named")
+    node.find("b").record.mounts = (replace(anonymous_volume("/data"), name="named"),)
+    node.stop("b")
+    assert node.run("c") == (volume, "a")
+
+
 def test_renewal_label_replaces_anonymous_volumes_once(node: FakeNode) -> None:
     first, _ = node.run("a")
     node.stop("a")
