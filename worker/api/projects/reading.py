@@ -11,6 +11,7 @@ import codecs
 import csv
 import difflib
 import encodings.idna
+import hashlib
 import ipaddress
 import json
 import os
@@ -45,6 +46,7 @@ _PRELOADED_MODULES = (
     csv,
     difflib,
     encodings.idna,
+    hashlib,
     ipaddress,
     yaml,
     common.masking,
