@@ -15,7 +15,7 @@ Json = dict[str, Any]
 WIDTH = 80
 HEIGHT = 23  # lines; one more is left for the prompt
 _MAX_NAME_WIDTH = 24
-_MAX_PROBLEM_LINES = 9
+_MIN_PROBLEM_HEIGHT = 10  # lines that problems can use even if services must be omitted
 _MAX_TEXT_LINES = 3  # for one problem, without its remedy
 _MAX_VOLUME_ROWS = 4
 _MAX_CROWDED_ROW_LINES = 2  # for one service, if not all addresses fit
@@ -42,9 +42,12 @@ class StatusReport:
 
     def lines(self) -> list[str]:
         heading = self._heading()
-        details = [*self._volume_section(), *self._problem_section()]
-        services = self._service_section(self._limit(HEIGHT - len(heading) - len(details)))
-        lines = [*heading, *services, *details]
+        volumes = self._volume_section()
+        height = self._limit(HEIGHT) - len(heading) - len(volumes)
+        left_by_services = height - len(self._service_section(_UNLIMITED))
+        problems = self._problem_section(max(left_by_services, _MIN_PROBLEM_HEIGHT))
+        services = self._service_section(height - len(problems))
+        lines = [*heading, *services, *volumes, *problems]
         return [truncate_to_width(line, WIDTH) for line in lines] if self._trunc else lines
 
     def _limit(self, lines: int) -> int:
@@ -125,9 +128,9 @@ class StatusReport:
         backup = _format_optional_age(volume["LastBackupAt"]) if has_backups else "not scheduled"
         return self._short_name(volume["Name"]), node, copies, _format_lag(volume["LagSeconds"]), backup
 
-    def _problem_section(self) -> list[str]:
+    def _problem_section(self, height: int) -> list[str]:
         rows = [self._problem_lines(problem) for problem in self._status["Problems"]]
-        return ["", *_fit_rows(rows, self._limit(_MAX_PROBLEM_LINES), "problems")] if rows else []
+        return ["", *_fit_rows(rows, height - 1, "problems")] if rows else []
 
     def _problem_lines(self, problem: Json) -> list[str]:
         first, *rest = self._wrap(problem["Text"])

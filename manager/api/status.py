@@ -25,6 +25,7 @@ from manager.api.web import service_urls
 from manager.scheduling.scheduler.replicas import has_current_replica, replication_lag
 from manager.state.health import CONVERGING
 from manager.state.lookup import node_name
+from manager.state.pin_findings import data_location_findings
 from manager.state.revision_outcome import assess_revision
 from manager.state.volumes import find_volume_placement, mounted_volume_names
 from manager.store.base import StoreView
@@ -68,6 +69,8 @@ class StatusApi(Endpoints):
 
         problems = [problem for service, verdict in verdicts for problem in _service_problems(service, verdict)]
         problems += _deploy_problems(deploys, verdicts)
+        for service in services:
+            problems += (_finding_json(finding, service.spec.name) for finding in data_location_findings(view, service))
         for placement in placements:
             problems += (_finding_json(finding, placement.spec.name) for finding in _volume_findings(view, placement))
         shows_cluster = not stack_name and caller.current_caller().role != caller.DEPLOY
@@ -119,6 +122,7 @@ def _service_json(view: StoreView, service: Service, verdict: ServiceVerdict) ->
     if state == "starting":
         levels.append(WARNING)
     return {
+        "ID": service.id,
         "Name": service.spec.name,
         "Stack": stack_name_of(service),
         "Level": _worst_level(levels),

@@ -57,4 +57,4 @@ def status(
 
 
 def _addresses(node: DeployTargetNode, service: dict[str, Any]) -> list[str]:
-    return [*service_addresses(node, {"URLs": service["URLs"], "Endpoint": {"Ports": service["Ports"]}})]
+    return [*service_addresses(node, {**service, "Endpoint": {"Ports": service["Ports"]}})]
