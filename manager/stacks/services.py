@@ -221,7 +221,9 @@ def _has_different_options(node: Node, volume: str, fingerprint: str) -> bool:
 
 def _check_image_exists(desired: DesiredService) -> None:
     """Report the daemon's finding. Call this after admission, so that a user learns nothing about another stack's images."""
-    if desired.image.error:
+    replicated = desired.spec.mode.replicated
+    runs_no_tasks = replicated is not None and replicated.replicas == 0 and desired.spec.autoscale is None
+    if desired.image.error and not runs_no_tasks:
         raise ComposeError(f"services.{desired.key}.image", desired.image.error)
 
 

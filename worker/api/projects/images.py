@@ -26,7 +26,7 @@ from common.compose.images import (
 )
 from common.compose.names import is_compose_mode
 from common.compose.service_names import cluster_service_name
-from common.errors import InvalidArgument, NotFound, ShoalError
+from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable
 from common.model import Deployment, PinnedImage
 from common.text.image_reference import ImageReference, parse_reference
 from worker.api.projects.cluster_images import ClusterImageLookup, DeployedImage
@@ -281,8 +281,10 @@ def _describe_missing_image(image: _Image, error: ShoalError) -> str:
         advice = "correct the name, or log in"
     elif isinstance(error, NotFound):
         advice = "correct the name, or push the image"
-    else:
+    elif isinstance(error, Unavailable):
         advice = "check the name, and try again when the registry responds"
+    else:
+        advice = "use another image"
     return f"image {image.name} is not on any node and cannot be pulled ({reason}): {advice}"
 
 
