@@ -12,12 +12,12 @@ from common.model.base import EPOCH, Object, Spec
 class AnonymousVolume(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Holds a node's report about an anonymous volume that outlives its container."""
 
-    service_id: str
-    service_name: str
-    slot: int
-    spec_version: int  # of the task that created it
-    path: str  # in the container
-    has_data: bool
+    service_id: str = ""
+    service_name: str = ""
+    slot: int = 0
+    spec_version: int = 0  # of the task that created it
+    path: str = ""  # in the container
+    has_data: bool = False
 
 
 class SlotPinSpec(Spec, frozen=True, kw_only=True):

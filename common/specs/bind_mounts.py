@@ -15,20 +15,20 @@ _SYSTEM_PATHS = (
     "/etc/localtime", "/etc/timezone", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/etc/passwd", "/etc/group",
     "/etc/machine-id", "/etc/os-release", "/etc/ssl/certs",
 )  # fmt: skip
-_SYSTEM_ROOTS = ("/", "/etc")  # only their subdirectories can hold data
+_DATA_IN_SYSTEM_PATHS = ("/dev/shm/", "/run/media/")
 
 
 def writable_host_paths(template: TaskSpec) -> dict[str, str]:
     """Map container paths to host paths for the writable bind mounts, including volumes that bind a host directory."""
     mounts = template.container_spec.mounts if template.container_spec else ()
     paths = {mount.target: _host_path(mount) for mount in mounts if not mount.read_only}
-    return {target: path for target, path in paths.items() if _can_hold_data(path)}
+    return {target: path for target, path in paths.items() if can_hold_data(path)}
 
 
 def mounted_host_paths(template: TaskSpec) -> list[str]:
     """Return the host paths that can hold data, including those that are mounted read-only."""
     mounts = template.container_spec.mounts if template.container_spec else ()
-    return [*dict.fromkeys(filter(_can_hold_data, map(_host_path, mounts)))]
+    return [*dict.fromkeys(filter(can_hold_data, map(_host_path, mounts)))]
 
 
 def is_within(path: str, directories: Iterable[str]) -> bool:
@@ -55,7 +55,7 @@ def _host_path(mount: Mount) -> str:
     return normalize_host_path(driver.options.get("device", ""))
 
 
-def _can_hold_data(path: str) -> bool:
-    return (
-        bool(path) and path not in _SYSTEM_ROOTS and not path.endswith(".sock") and not is_within(path, _SYSTEM_PATHS)
-    )
+def can_hold_data(path: str) -> bool:
+    if path in ("", "/", "/etc") or path.endswith(".sock"):
+        return False
+    return path.startswith(_DATA_IN_SYSTEM_PATHS) or not is_within(path, _SYSTEM_PATHS)

@@ -2,16 +2,20 @@
 
 Two services are linked if one writes to a host path that the other mounts, or if both mount a volume that has a primary node.
 Links are transitive: a service that mounts two paths can only run if the other users of both are on one node.
+
+A weaker link joins the services of a stack that meet on a node's loopback interface, where one reverse proxy usually serves them all.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
-from common.model import Service, SlotPin
+from common.compose.names import STACK_LABEL
+from common.model import Network, Service, SlotPin
 from common.specs.volume_placement import has_volume_affinity
 from manager.state.slot_pins import is_pinnable, mounted_local_paths, paths_overlap, written_local_paths
+from manager.state.slots import desired_replicas
 from manager.store.base import StoreView
 from manager.store.host_path_keys import ANY_PATH_KEY, overlap_keys
 
@@ -24,16 +28,17 @@ class PinGroup(NamedTuple):
     volumes: list[str]
 
 
-def find_pin_group(view: StoreView, service: Service) -> PinGroup:
-    """Return the group of `service`, which is its first member."""
+def find_pin_group(view: StoreView, service: Service, also_linked: Collection[Service] = ()) -> PinGroup:
+    """Return the group of `service`, which is its first member. The services in `also_linked` count as linked to each other."""
     members = {service.id: service}
     queue = [service]
     visited_paths: dict[tuple[str, bool], None] = {}
     volumes: dict[str, None] = {}
-    follows_volumes = bool(view.size(Service, "host_path", ANY_PATH_KEY))
+    follows_volumes = bool(also_linked or view.size(Service, "host_path", ANY_PATH_KEY))
+    also_linked_ids = {other.id for other in also_linked}
 
     for member in queue:  # grows during the loop
-        linked: list[Service] = []
+        linked = [*also_linked] if member.id in also_linked_ids else []
         written = written_local_paths(view, member.spec.task_template)
         for path in mounted_local_paths(view, member.spec.task_template):
             if (path, path in written) not in visited_paths:
@@ -49,6 +54,23 @@ def find_pin_group(view: StoreView, service: Service) -> PinGroup:
                 queue.append(other)
 
     return PinGroup(queue, [path for path, is_written in visited_paths if is_written], [*volumes])
+
+
+def find_loopback_services(view: StoreView, service: Service) -> list[Service]:
+    """Return the single-task services of the service's stack that publish a loopback port, or reach one from the host's network."""
+    stack = service.spec.labels.get(STACK_LABEL, "")
+    publishers = {other.id for other in view.find(Service, "loopback", stack)}
+    return [
+        other
+        for other in (view.find(Service, "stack", stack) if publishers else ())
+        if _is_member(other) and desired_replicas(other.spec.mode) == 1
+        if other.id in publishers or _uses_host_network(view, other)
+    ]
+
+
+def _uses_host_network(view: StoreView, service: Service) -> bool:
+    networks = (view.get(Network, attachment.target) for attachment in service.spec.task_template.networks)
+    return any(network is not None and network.spec.driver == "host" for network in networks)
 
 
 def services_sharing_path(view: StoreView, path: str, *, only_writers: bool = False) -> Iterator[Service]:

@@ -6,22 +6,26 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL, VOLUMES_RENEWED_LABEL
 from common.model import (
     Cluster,
     ContainerSpec,
     EndpointSpec,
+    Network,
+    NetworkSpec,
     Node,
     PortConfig,
+    Service,
     ServiceMode,
     ServiceSpec,
     SlotPin,
     TaskSpec,
     UpdateConfig,
+    Version,
 )
 from common.model.feature_gates import SLOT_PINS
 from common.model.node import EngineDescription
-from common.model.service import Placement, Replicated
+from common.model.service import NetworkAttachmentConfig, Placement, Replicated
 from common.model.shared import Driver, Mount, VolumeOptions
 from common.model.slot_pin import AnonymousVolume
 from manager.scheduling.scheduler.balance import plan_rebalance_moves
@@ -246,6 +250,28 @@ def test_each_replica_keeps_its_own_port(cluster: Simulation) -> None:
     assert {task.slot: task.node_id for task in cluster.running("db")} == {1: before[1], 2: spare}
 
 
+def test_loopback_ports_of_a_stack_start_on_one_node(cluster: Simulation) -> None:
+    cluster.commit(PutObject(Network(id="host", spec=NetworkSpec(name="host", driver="host"))))
+    volume = Mount(type="volume", source="uploads", target="/uploads")
+    proxy = service(name="proxy")
+    proxy = replace(
+        proxy, task_template=replace(proxy.task_template, networks=[NetworkAttachmentConfig(target="host")])
+    )
+    specs = (
+        service(volume, name="jobs"),
+        service(name="streaming", port=replace(LOOPBACK, published_port=4000)),
+        service(volume, name="web", port=LOOPBACK),
+        proxy,
+        service(name="cache"),
+    )
+    stacked = (replace(spec, labels={**spec.labels, STACK_LABEL: "shop"}) for spec in specs)
+    cluster.commit(*(PutObject(Service(id=spec.name, spec=spec, spec_version=Version(index=1))) for spec in stacked))
+    cluster.advance(10)
+    (node,) = nodes_of(cluster, "jobs")
+    assert [nodes_of(cluster, id) for id in ("streaming", "web", "proxy")] == [{node}] * 3
+    assert len(nodes_of(cluster, "cache") - {node}) == 1
+
+
 def test_empty_anonymous_volume_is_preferred_but_does_not_pin(cluster: Simulation) -> None:
     home = start_crowded(cluster, "none")
     report_anonymous_volumes(cluster, has_data=False)
@@ -309,7 +335,8 @@ def test_node_that_rejects_the_first_task_is_not_pinned(cluster: Simulation) -> 
     cluster.rejects = lambda task: task.node_id == "node0"
     deploy(cluster, service(bind("/srv/db")))
     assert cluster.tasks("db")[0].node_id == "node0"
-    cluster.advance(900)
+    cluster.set_node("node0", availability="pause")
+    cluster.advance(60)
     assert nodes_of(cluster) == {"node1"}
 
 

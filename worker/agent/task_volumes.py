@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 
 import structlog
 from msgspec.structs import replace
@@ -21,6 +21,7 @@ from common.errors import Unavailable
 from common.model import EPOCH, NodeDescription, Task, TaskState, VolumePlacement, VolumeState
 from common.model.shared import Mount
 from common.protocol import wire
+from common.specs.bind_mounts import can_hold_data
 from common.specs.volume_labels import SLOT_TEMPLATE, volume_placement_labels
 from worker.agent.anonymous_volume_report import AnonymousVolumeReporter
 from worker.engine.container.container import TASK_LABEL, Container
@@ -104,16 +105,14 @@ class TaskVolumes:
         await self._replicator.ensure_demoted(name)
 
     async def wait_for_predecessor(self, container: Container) -> None:
-        """Wait until no task that is being shut down writes to the container's volumes.
+        """Wait until no task that is being shut down writes to the container's volumes or host paths.
 
         A node receives the old task's stop and the new task together if the service was renamed, or if the node was unreachable.
         Raises Unavailable if the waiting task is itself shut down.
         """
-        names = [point.name for point in container.record.mounts if point.rw and point.name in self._placements]
         predecessors = [
             other
-            for name in names
-            for other in self._quiescer.find_writers(name)
+            for other in self._find_data_writers(container)
             if other is not container and TASK_LABEL in other.labels and self._is_shutting_down(other)
         ]
         if alive := [other for other in predecessors if other.is_alive]:
@@ -127,6 +126,18 @@ class TaskVolumes:
             finally:
                 exited.cancel()
             raise Unavailable("the task was shut down while waiting for its predecessor to exit")
+
+    def _find_data_writers(self, container: Container) -> Iterator[Container]:
+        """Yield the containers that write to data which keeps the container's task on this node."""
+        task = self._tasks.get(container.labels.get(TASK_LABEL, ""))
+        is_compose = task is not None and COMPOSE_MODE_LABEL in (task.service_annotations or {})
+        for point in container.record.mounts:
+            if not point.rw:
+                continue
+            if point.type == "volume" and (is_compose or point.name in self._placements):
+                yield from self._quiescer.find_writers(point.name)
+            elif point.type == "bind" and is_compose and can_hold_data(point.source):
+                yield from self._quiescer.find_host_path_writers(point.source)
 
     def _is_shutting_down(self, container: Container) -> bool:
         task = self._tasks.get(container.labels.get(TASK_LABEL, ""))

@@ -45,7 +45,7 @@ def repin(session: CliSession, name: str, node: str, source: str) -> None:
 
     To keep the data, stop the service and copy its host paths to NODE first. Anonymous volumes start empty.
     """
-    result = session.client.post(object_path(PINS_PATH, name), {"Node": node, "Source": source})
+    result = session.client.post(object_path(PINS_PATH.removeprefix("/"), name), {"Node": node, "Source": source})
     for warning in result["Warnings"]:
         grammar.echo(f"WARNING: {escape_control_chars(warning)}", err=True)
     moved = ", ".join(result["Services"])

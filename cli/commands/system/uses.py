@@ -55,7 +55,7 @@ _COLUMNS: Columns = {
 }
 
 _REFERENCES_PATH = "/shoal/v1/cluster/references"
-_ANONYMOUS_VOLUME_NAME = re.compile(r"[0-9a-f]{64}")
+_HEX_ID = re.compile(r"[0-9a-f]{64}")  # of an image, or the name of an anonymous volume
 _SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
 _INCOMPLETE_SEARCH_NOTE = (
     "Note: standalone containers on other nodes are included only if those nodes run with --managers-reach all"
@@ -102,9 +102,12 @@ def _find_consumers(client: DaemonClient, kind: str, name: str, node_name: str) 
     """Yield the services and standalone containers that use a resource. `node_name` is the name of the queried node."""
     filters = {_KINDS[kind].filter: [name]}
     used = f"{kind} {name}"
-    for service in _list_or_empty(client, "/services", filters=filters):
+    is_image_id = kind == "image" and bool(_HEX_ID.fullmatch(name))  # managers know images only by name
+    for service in () if is_image_id else _list_or_empty(client, "/services", filters=filters):
         yield ResourceConsumer(used, "service", service["Spec"]["Name"])
-    for reference in () if kind == "port" else _list_or_empty(client, _REFERENCES_PATH, kind=kind, name=name):
+    for reference in (
+        () if kind == "port" or is_image_id else _list_or_empty(client, _REFERENCES_PATH, kind=kind, name=name)
+    ):
         if reference["Reason"] in ("rollback", "scale-up"):
             yield ResourceConsumer(used, reference["Kind"], reference["Name"], needed_for=reference["Reason"])
     if kind == "volume" and (owner := _find_anonymous_volume_owner(client, name)):
@@ -122,7 +125,7 @@ def _find_consumers(client: DaemonClient, kind: str, name: str, node_name: str) 
 
 def _find_anonymous_volume_owner(client: DaemonClient, name: str) -> str:
     """Return the name of the service whose task has this anonymous volume, or "". No spec names such a volume."""
-    if not _ANONYMOUS_VOLUME_NAME.fullmatch(name):
+    if not _HEX_ID.fullmatch(name):
         return ""
     query = {"all": True, "filters": {"volume": [name], "is-task": ["true"]}}
     for path in ("/containers/json", "/shoal/v1/containers"):

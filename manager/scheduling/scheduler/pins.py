@@ -5,7 +5,8 @@
 3. The node of the services with which it shares a host path, unless its placement excludes that node.
 4. The node on which its slot has published a node-local port, unless that node was removed or its placement excludes it.
 
-A task that is not pinned prefers the node with its empty anonymous volumes, or else one that suits its whole group.
+A task that is not pinned prefers the node with its empty anonymous volumes, or else that of the other loopback ports of its
+stack, or else one that suits its whole group.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from common.specs.bind_mounts import mounted_host_paths
 from common.specs.volume_labels import SLOT_TEMPLATE
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.lookup import node_name
-from manager.state.pin_groups import PinGroup, find_path_pins, find_pin_group
+from manager.state.pin_groups import PinGroup, find_loopback_services, find_path_pins, find_pin_group
 from manager.state.slot_pins import (
     current_slot_pin,
     current_slot_pins,
@@ -92,12 +93,10 @@ def find_node_affinity(
     if pin and _keeps_ports(view, service, pin, template):
         return _require_ports(view, service, pin)
 
-    if group.written_paths and len(group.services) > 1:
-        return NodeAffinity(preferred=_nodes_for_whole_group(view, group))
     volume_node = find_node_with_anonymous_volumes(view, service.spec.name, slot)
     if pin and (pin.id or volume_node):
         return NodeAffinity(preferred=frozenset((pin.node_id,)))
-    return NO_AFFINITY
+    return _prefer_group_node(view, group, assigned or {})
 
 
 def find_volume_anchor(view: StoreView, volume: str, node_id: str) -> SlotPin | None:
@@ -110,6 +109,20 @@ def find_volume_anchor(view: StoreView, volume: str, node_id: str) -> SlotPin | 
             if pin and describe_pinned_data(view, pin, service.spec.task_template):
                 return pin
     return None
+
+
+def _prefer_group_node(view: StoreView, group: PinGroup, assigned: Mapping[str, str]) -> NodeAffinity:
+    service = group.services[0]
+    if len(neighbors := find_loopback_services(view, service)) > 1:
+        extended = find_pin_group(view, service, neighbors)
+        if any(member.id == neighbors[0].id for member in extended.services):
+            suitable = _nodes_for_whole_group(view, extended)
+            locations = (pin.node_id for pin in _member_locations(view, extended, assigned))
+            in_use = next((id for id in locations if id in suitable), "")
+            return NodeAffinity(preferred=frozenset((in_use,)) if in_use else suitable)
+    if group.written_paths and len(group.services) > 1:
+        return NodeAffinity(preferred=_nodes_for_whole_group(view, group))
+    return NO_AFFINITY
 
 
 def _require_data(view: StoreView, service: Service, pin: SlotPin, data: str) -> NodeAffinity:
@@ -160,10 +173,12 @@ def _group_locations(view: StoreView, group: PinGroup, assigned: Mapping[str, st
     own_pins = find_path_pins(view, mounted_local_paths(view, service.spec.task_template))
     yield from sorted(own_pins, key=lambda pin: _rank_pin(view, service, pin))
 
-    paths = [path for path in group.written_paths if "{{" not in path]
-    if not paths:
-        return
-    yield from find_path_pins(view, paths)
+    if paths := [path for path in group.written_paths if "{{" not in path]:
+        yield from find_path_pins(view, paths)
+        yield from _member_locations(view, group, assigned)
+
+
+def _member_locations(view: StoreView, group: PinGroup, assigned: Mapping[str, str]) -> Iterator[SlotPin]:
     for member in group.services:
         if member.id in assigned:
             yield from _location(view, member.spec.name, assigned[member.id])
@@ -174,6 +189,7 @@ def _group_locations(view: StoreView, group: PinGroup, assigned: Mapping[str, st
         if placement := find_volume_placement(view, name):
             yield from _location(view, "", placement.primary)
     for member in group.services:
+        yield from (pin for pin in view.find(SlotPin, "service", member.spec.name) if pin.has_ports)
         for task in filter(should_task_run, view.find(Task, "service", member.id)):
             yield from _location(view, member.spec.name, task.node_id)
 

@@ -107,6 +107,14 @@ class VolumeQuiescer:
             user.running or (user.state.started_at is not None and user.state.started_at >= since) for user in users
         )
 
+    def find_host_path_writers(self, path: str) -> list[Container]:
+        """Return all containers, running or not, that have a writable bind mount of the host path."""
+        return [
+            container
+            for container in self._containers.list()
+            if any(mount.rw and mount.type == "bind" and mount.source == path for mount in container.record.mounts)
+        ]
+
     def find_writers(self, name: str) -> list[Container]:
         """Return all containers, running or not, with write access to the volume, including through a bind mount."""
         directory = self._volumes.get(name).mountpoint

@@ -108,7 +108,7 @@ def test_every_stored_kind_has_a_visibility_rule() -> None:
     visible_unless_owned = {"RegistryTag", "RegistryManifest", "RegistryBlob"}  # visible unless a stack owns them
     rows = {row.name.partition(" ")[0]: row for row in role_permissions.KIND_PERMISSIONS}
     rows |= {"webcertificates": rows["web"], "volumehomes": rows["volumes"], "backuptargets": rows["backups"]}
-    rows |= {"registryaccounts": rows["registry"], "receivers": rows["notification"]}
+    rows |= {"registryaccounts": rows["registry"], "receivers": rows["notification"], "slotpins": rows["pins"]}
     for kind in KINDS:
         name = stored_name(kind)
         unowned = MagicMock(spec=kind)

@@ -150,6 +150,30 @@ def container_of(task_id: str, status: str) -> Container:
     return Container(record, replace(ContainerState(), status=status), Mock())
 
 
+@pytest.mark.parametrize(
+    ("mount", "waits"),
+    [
+        (SimpleNamespace(rw=True, type="bind", name="", source="/srv/db"), True),
+        (SimpleNamespace(rw=True, type="volume", name="anonymous"), True),
+        (SimpleNamespace(rw=False, type="bind", name="", source="/srv/db"), False),
+        (SimpleNamespace(rw=True, type="bind", name="", source="/etc/localtime"), False),
+    ],
+)
+async def test_task_waits_for_a_predecessor_with_the_same_pinned_data(
+    harness: VolumeHarness, mount: Any, waits: bool
+) -> None:
+    old, new = harness.containers[:] = container_of("old", "running"), container_of("new", "created")
+    for container in (old, new):
+        cast(Any, container.record).mounts = [mount]
+    successor = replace(task(id="new"), service_annotations={COMPOSE_MODE_LABEL: ""})
+    harness.task_volumes.set_desired(Assignments(tasks={"new": successor}))
+    waiter = asyncio.create_task(harness.task_volumes.wait_for_predecessor(new))
+    await asyncio.sleep(0)
+    assert waiter.done() is not waits
+    old.set_state(status="exited")
+    await asyncio.wait_for(waiter, 60)
+
+
 @pytest.mark.parametrize("first", ["old", "new"])
 async def test_task_waits_for_its_predecessor_until_either_stops(harness: VolumeHarness, first: str) -> None:
     old, new = harness.containers[:] = container_of("old", "running"), container_of("new", "created")
