@@ -120,9 +120,10 @@ class RunMounts:
             return False
         if any(bind.path == path and not bind.is_project_path for bind in self._file_binds):
             return True
-        if path.exists():
-            return any(map(path.is_relative_to, _SYSTEM_DIRECTORIES))
-        return not any(map(path.is_relative_to, (os.path.expanduser("~"), tempfile.gettempdir())))
+        user_directories = {os.path.expanduser("~"), tempfile.gettempdir(), "/tmp", "/dev/shm"} - {"/"}
+        if any(map(path.is_relative_to, user_directories)):
+            return False
+        return not path.exists() or any(map(path.is_relative_to, _SYSTEM_DIRECTORIES))
 
     def _add_copy(self, mount: Mount, path: Path) -> None:
         """Add a copy of a file, or of a directory, which goes into an anonymous volume."""

@@ -171,8 +171,78 @@ def test_one_off_command_reports_why_it_cannot_start(shop: Project) -> None:
     for user, message in (("bob", "access to stack shop is denied"), ("vera", "not allowed to run one-off commands")):
         code, _, errors = shop.run("compose", "run", "check", user=user)
         assert (code, message in errors) == (1, True), errors
-    code, _, errors = shop.run("compose", "run", "-v", f"{shop.directory}:/host", "check")
+    code, _, errors = shop.run("compose", "run", "-v", "/etc:/host", "check")
     assert (code, "is not allowed to mount" in errors) == (1, True), errors
+
+
+def test_one_off_command_exchanges_files_with_the_client(shop: Project, tmp_path: Path) -> None:
+    """The node does not reveal its files to a deploy user, so the client copies them, as it does from another machine."""
+    (backups := tmp_path / "backups").mkdir(mode=0o700)
+    (backups / "latest").symlink_to("old")
+    for name in ("old", "edited", "expired"):
+        (backups / name).write_text("one\n")
+    (single := tmp_path / "single").write_text("two\n")
+    untouched = (backups / "old").stat().st_ino
+    volumes = len(shop.host.call_api("/volumes")["Volumes"])
+
+    script = "cd /backup; mkdir sub; cat latest /in/single >sub/new; echo two >edited; rm expired; echo x >>/in/single; exit 4"
+    mounts = ("-v", f"{backups}:/backup", "-v", f"{single}:/in/single")
+    code, _, errors = shop.run(
+        "compose", "run", "--pull=never", "--no-deps", "-u", "70", *mounts, "web", "sh", "-c", script
+    )
+
+    assert code == 4, errors
+    assert (backups / "sub/new").read_text() == "one\ntwo\n"
+    assert (backups / "edited").read_text() == "two\n"
+    assert single.read_text() == "two\nx\n"
+    assert (backups / "old").stat().st_ino == untouched
+    assert (backups / "expired").exists()
+    assert f"deleted its copy of {backups}/expired; nothing" in errors
+    until(lambda: len(shop.host.call_api("/volumes")["Volumes"]) == volumes, "the node has removed its copy")
+
+
+def test_stopped_service_keeps_its_logs_and_files(shop: Project) -> None:
+    shop.output("exec", "web", "sh", "-c", "echo kept >/report")
+    shop.output("compose", "stop", "web")
+    assert shop.output("compose", "logs", "--no-log-prefix", "--tail", "5", "web") == "web here\n"
+    assert shop.output("compose", "ps", "-a", "--format", "{{.State}}", "web") == "exited\n"
+    shop.output("compose", "cp", "web:/report", "report")
+    assert (shop.directory / "report").read_text() == "kept\n"
+
+    shop.output("compose", "start", "web")
+    assert shop.output("exec", "-T", "web", "cat", "/report") == "kept\n"
+
+
+def test_services_are_created_and_removed_one_by_one(shop: Project) -> None:
+    before = shop.output("compose", "ps", "-q")
+    shop.output("compose", "--ansi", "never", "create", "check")
+    assert shop.host.call_api("/services/shop_check")["Stopped"]
+    assert not shop.host.call_api("/tasks", filters={"service": ["shop_check"]})
+
+    shop.run("compose", "up", "-d", "--no-recreate", "--scale", "web=2", "web", "check")
+    assert shop.run("compose", "wait", "check")[0] == 3
+    shop.output("compose", "cp", "check:/bin/sh", "from-exited")
+    assert os.path.lexists(shop.directory / "from-exited")
+    shop.output("compose", "rm", "-fv")
+    assert service_names(shop) == {"shop_web", "shop_db"}
+    assert shop.output("compose", "ps", "-q") == before
+
+    shop.run("compose", "down", "web", user="vera")
+    assert service_names(shop) == {"shop_web", "shop_db"}
+    shop.output("compose", "down", "web")
+    assert service_names(shop) == {"shop_db"}
+    shop.output("compose", "up", "-d", "--no-recreate")
+    assert shop.output("compose", "port", "web", "80") == "0.0.0.0:8080\n"
+
+
+def test_exec_exits_silently_when_its_reader_exits(shop: Project) -> None:
+    with shop.spawn("compose", "exec", "-T", "web", "yes") as client:
+        try:
+            assert client.stdout.readline() == "y\n"
+            client.stdout.close()
+            assert client.stderr.read() == ""
+        finally:
+            client.kill()
 
 
 def test_one_off_command_fails_with_its_dependency(shop: Project) -> None:

@@ -1,6 +1,7 @@
 """Tests how `shoal compose`, and commands without an argument, select a project and its services."""
 
 import json
+import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -12,6 +13,8 @@ import pytest
 from cli.commands.compose import images
 from cli.compose.find import ComposeProjectOptions, load_compose_project
 from cli.main import run_command_line
+from cli.show.status_area import StatusLines
+from cli.show.style import ANSI_VARIABLE, PROGRESS_VARIABLE, should_use_color
 from cli.stack.build_config import plan_builds
 from cli.stack.up_flags import override_pull_policy
 from common.compose.names import STACK_LABEL
@@ -120,6 +123,11 @@ def test_pull_flag_overrides_the_policy_of_pulled_images(policy: str, expected: 
         ("compose cp a b", "exactly one of the paths must be in a service"),
         ("compose up -d --exit-code-from web", "cannot be combined with --detach"),
         ("compose up --exit-code-from wbe", "no such service: wbe"),
+        ("compose up --no-recreate --force-recreate", "--no-recreate cannot be combined"),
+        ("compose up --no-start --wait", "--no-start cannot be combined"),
+        ("compose down wbe", "no such service in stack shop: wbe"),
+        ("compose down --rmi all web", "cannot be combined with service names"),
+        ("compose port web 80", "service web does not publish port 80/tcp"),
         ("build -t app", "--tag requires a build context"),
         ("pull -a", "require an image name"),
         ("start -a", "require the name of a container"),
@@ -130,8 +138,77 @@ def test_invalid_commands_are_explained(line: str, message: str, capsys: pytest.
     assert message in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("line", ["logs", "stop", "start", "restart", "build", "pull", "stack history", "stack config"])
+@pytest.mark.parametrize(
+    "line", ["logs", "stop", "start", "restart", "build", "pull", "stack history", "stack config", "stack ps"]
+)
 def test_argument_is_required_outside_a_project(line: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "compose.yaml").unlink()
     assert run_command_line(line.split()) == 1
     assert "Missing argument" in capsys.readouterr().err
+
+
+def test_version_passes_the_checks_of_installers(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "compose.yaml").unlink()
+    assert run_command_line(["compose", "version", "--short"]) == 0
+    number = capsys.readouterr().out.strip()
+    assert (2, 32, 2) <= tuple(map(int, number.split("."))) < (3,)
+    assert run_command_line(["compose", "version"]) == 0
+    assert capsys.readouterr().out.split()[3] == f"v{number}"
+
+
+def test_ansi_and_progress_control_the_output(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for name in (ANSI_VARIABLE, PROGRESS_VARIABLE, "NO_COLOR"):
+        monkeypatch.setenv(name, "")
+    assert run_command_line(["compose", "--ansi", "always", "--progress", "quiet", "config", "-q"]) == 0
+    assert should_use_color()
+    StatusLines(["web"]).set_status("web", "starting")
+    assert capsys.readouterr().err == ""
+
+    assert run_command_line(["compose", "--ansi", "never", "--progress", "plain", "config", "-q"]) == 0
+    StatusLines(["web"]).set_status("web", "starting", "yellow")
+    assert capsys.readouterr().err == "web  starting\n"
+
+
+@pytest.mark.parametrize("line", ["stop db", "rm -fs db", "down db", "ps -q db", "logs db"])
+def test_service_that_is_defined_but_not_deployed_is_skipped(line: str, daemon: FakeDaemon) -> None:
+    daemon.responses["GET /shoal/v1/containers"] = json_response({"Containers": [], "Warnings": []})
+    assert run_command_line(["compose", *line.split()]) == 0
+    assert all(request.startswith("GET") for request in daemon.lines)
+
+
+def test_older_cluster_does_not_remove_the_stack_instead_of_a_service(
+    daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run_command_line(["compose", "down", "web"]) == 1
+    assert "older release" in capsys.readouterr().err
+    assert "/stacks/shop/services?service=shop_web" in daemon.lines[-1]
+
+
+def test_older_cluster_does_not_start_services_for_create(
+    daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]
+) -> None:
+    daemon.responses["GET /info"] = json_response({"RegistryConfig": {"Asks": True}})
+    daemon.responses["POST /shoal/v1/cluster/stacks/shop"] = json_response({"Name": "shop", "Steps": []})
+    assert run_command_line(["compose", "create", "db"]) == 1
+    assert "older release" in capsys.readouterr().err
+    assert all("dry-run=1" in request for request in daemon.lines if request.startswith("POST"))
+
+
+def test_service_commands_accept_the_names_of_the_compose_file(
+    daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]
+) -> None:
+    service = {"ID": "s1", "Spec": {"Name": "shop_web", "Labels": {STACK_LABEL: "shop"}}}
+    daemon.responses["GET /services/shop_web"] = json_response(service)
+    assert run_command_line(["service", "inspect", "--format", "{{.ID}}", "web"]) == 0
+    assert capsys.readouterr().out == "s1\n"
+    assert run_command_line(["service", "inspect", "db"]) == 1
+
+
+def test_redirected_json_is_valid_in_an_ascii_locale(tmp_path: Path) -> None:
+    (tmp_path / "compose.yaml").write_bytes("services: {web: {image: app, hostname: café}}".encode())
+    env = {**os.environ, "PYTHONIOENCODING": "ascii", "PYTHONPATH": str(Path(__file__).parents[3])}
+    command = [sys.executable, "-m", "shoal", "compose", "config", "--format", "json"]
+    output = subprocess.run(command, env=env, capture_output=True, check=True).stdout
+    assert json.loads(output)["services"]["web"]["hostname"] == "café"

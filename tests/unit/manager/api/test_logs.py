@@ -6,10 +6,11 @@ from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 from typing import cast
 
-from common.model import Task
+from common.model import Task, TaskState, TaskStatus
 from common.protocol.wire import LogChunk, LogRequest
 from manager.api.merged_logs import MergedTaskLogs
 from manager.context import Context
+from manager.store.base import PutObject
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
 
@@ -44,4 +45,22 @@ async def test_reader_can_close_while_lines_are_in_flight() -> None:
             [Task(id="t1", service_id="s1")]
         )
         assert (await anext(lines))[3] == b"said\n"
+        await lines.aclose()
+
+
+async def _numbered_log(task: Task, options: LogRequest) -> AsyncGenerator[LogChunk, None]:
+    numbers = range(30) if options.tail < 0 else range(30 - options.tail, 30)
+    yield LogChunk(id=options.id, lines=[(BASE_TIME, 1, b"%d" % number) for number in numbers])
+
+
+async def test_tail_does_not_apply_to_a_task_that_starts_later() -> None:
+    async with open_store(InMemoryConsensusLog()) as store:
+        context = cast("Context", SimpleNamespace(store=store, dispatcher=SimpleNamespace(logs=_numbered_log)))
+        request = LogRequest(id="1", task_id="", follow=True, tail=1)
+        lines = MergedTaskLogs(context, request, lambda _: True).lines([Task(id="old", service_id="s1")])
+        assert (await anext(lines)).data == b"29"
+
+        running = TaskStatus(state=TaskState.RUNNING)
+        await store.commit([PutObject(Task(id="new", service_id="s1", node_id="n1", status=running))])
+        assert (await anext(lines)).data == b"0"
         await lines.aclose()

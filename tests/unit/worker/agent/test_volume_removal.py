@@ -10,9 +10,11 @@ from common.compose.names import anonymous_volume_pattern
 from common.errors import Conflict, NotFound
 from common.model import NodeDescription, Volume, VolumeSpec
 from common.protocol.wire import Assignments
+from common.specs.anonymous_volumes import service_anonymous_volume_pattern
 from tests.harness.wait import eventually
 from worker.agent import volume_removal
 from worker.agent.volume_removal import VolumeRemover
+from worker.engine.container.container import SERVICE_NAME_LABEL
 from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo
 
 STACK_LABELS = {"com.docker.stack.namespace": "shop"}
@@ -77,6 +79,18 @@ async def test_one_request_removes_all_older_anonymous_volumes_of_a_stack() -> N
     await eventually(lambda: remover.completed_ids == ("all",))
     assert set(store.volumes) == {"c3", "shop_data"}
     runner.cancel()
+
+
+async def test_request_for_a_service_keeps_the_anonymous_volumes_of_others() -> None:
+    anonymous = STACK_LABELS | {ANONYMOUS_LABEL: ""}
+    store: Any = FakeVolumes(
+        *(volume(name, anonymous | {SERVICE_NAME_LABEL: f"shop_{name}"}) for name in ("web", "db"))
+    )
+    remover = VolumeRemover(store)
+    spec = VolumeSpec(name=service_anonymous_volume_pattern("shop_web"), labels=STACK_LABELS)
+    request_removals(remover, {"web": Volume(id="web", created_at=datetime(2026, 1, 2, tzinfo=UTC), spec=spec)})
+    assert await remover.process_requests()
+    assert set(store.volumes) == {"db"}
 
 
 async def test_request_without_a_stack_matches_by_name_alone() -> None:
