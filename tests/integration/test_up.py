@@ -218,7 +218,9 @@ def test_up_supports_service_selection_scale_and_no_build(project: ComposeProjec
     [web], [db] = (project.services.running(f"shop_{name}") for name in ("web", "db"))
     project.write("Dockerfile", DOCKERFILE.replace("hello", "changed"))
     project.write("compose.yaml", COMPOSE_FILE.replace("sleep 100000", "sleep 100001"))
-    assert "1 to change" in project.shoal("plan", "--scale", "web=1", code=2)
+    plan = project.shoal("plan", "--scale", "web=1", code=2)
+    assert "localhost:5000/shop-web:latest (to be built)" in plan
+    assert "2 to change" in plan
     assert project.shoal("up", "--dry-run", "--no-build", "--scale", "web=1", "web").startswith("No changes")
     project.shoal("up", "--wait", "--no-build", "--scale", "web=1", "db")
     assert project.services.running("shop_web") == [web]
@@ -227,6 +229,29 @@ def test_up_supports_service_selection_scale_and_no_build(project: ComposeProjec
     tasks = project.services.running("shop_web")
     assert {project.services.exec(task, "cat", "/changed") for task in tasks} == {"changed you\n"}
     assert len(tasks) == 2
+    project.shoal("down")
+
+
+def test_existing_image_runs_until_the_code_changes_and_a_missing_one_is_rejected(project: ComposeProject) -> None:
+    template = "services: {web: {image: '%s', command: sleep 100000, stop_signal: SIGKILL, %s}}"
+    project.write("compose.yaml", template % ("busybox:latest", "build: ."))
+    assert "using the existing image busybox:latest" in project.shoal("up", "--wait")
+    before = project.tasks()
+    assert project.shoal("plan").startswith("No changes")
+
+    project.write("compose.yaml", template % ("localhost:5000/typo", ""))
+    for command in ("plan", "up"):
+        assert "line 1: services.web.image: image localhost:5000/typo is not on any" in project.shoal(command, code=15)
+    assert project.tasks() == before
+
+    project.write("compose.yaml", template % ("busybox:latest", "build: ."))
+    project.write("Dockerfile", DOCKERFILE.replace("hello", "changed"))
+    project.shoal("plan", code=2)
+    project.shoal("up", "--wait")
+    [web] = project.services.running("shop_web")
+    assert project.services.exec(web, "cat", "/changed") == "changed\n"
+    assert web["Spec"]["Placement"]["Platforms"][0]["OS"] == "linux"
+    assert project.shoal("plan").startswith("No changes")
     project.shoal("down")
 
 
