@@ -79,7 +79,16 @@ def service_urls(view: StoreView, service: Service) -> list[str]:
     routable = routes and any(
         node.status.state != "down" and not node.description.proxy_error for node in view.all(Node)
     )
-    return [_route_url(view, route) for route in routes] if routable else []
+    return [_route_url(view, route) for route in routes if not _has_yielded_port(view, route)] if routable else []
+
+
+def _has_yielded_port(view: StoreView, route: WebRoute) -> bool:
+    """Return whether a service publishes the port of a `localhost` route. This is known before the nodes report it."""
+    if not is_localhost_name(route.host):
+        return False
+    index = 0 if route.tls == TLS_OFF else 1
+    ports = {node.description.proxy_listen.ports[index] for node in view.all(Node)}
+    return all(view.find(Service, "port", f"{port}/tcp") for port in ports)
 
 
 def _route_url(view: StoreView, route: WebRoute) -> str:
