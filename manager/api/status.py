@@ -26,6 +26,7 @@ from manager.scheduling.scheduler.replicas import has_current_replica, replicati
 from manager.state.health import CONVERGING
 from manager.state.lookup import node_name
 from manager.state.pin_findings import data_location_findings
+from manager.state.problems import TASKS
 from manager.state.revision_outcome import assess_revision
 from manager.state.volumes import find_volume_placement, mounted_volume_names
 from manager.store.base import StoreView
@@ -78,13 +79,11 @@ class StatusApi(Endpoints):
             problems += self._cluster_problems(view)
         problems.sort(key=lambda problem: problem["Level"] != ERROR)
 
-        service_rows = [_service_json(view, service, verdict) for service, verdict in verdicts]
-        levels = [*(problem["Level"] for problem in problems), *(row["Level"] for row in service_rows)]
         return {
             "Stack": stack_name,
-            "Level": _worst_level(levels),
+            "Level": _worst_level(problem["Level"] for problem in problems),
             "Cluster": _cluster_json(view) if shows_cluster else None,
-            "Services": service_rows,
+            "Services": [_service_json(view, service, verdict) for service, verdict in verdicts],
             "Deploys": deploys,
             "Volumes": [_volume_json(view, placement) for placement in placements],
             "Problems": problems,
@@ -117,16 +116,13 @@ def _worst_level(levels: Iterable[str]) -> str:
 
 def _service_json(view: StoreView, service: Service, verdict: ServiceVerdict) -> Json:
     health = verdict.health
-    state = _service_state(service, verdict)
-    levels = [problem.level for problem in verdict.problems]
-    if state == "starting":
-        levels.append(WARNING)
+    levels = [problem["Level"] for problem in _service_problems(service, verdict)]
     return {
         "ID": service.id,
         "Name": service.spec.name,
         "Stack": stack_name_of(service),
         "Level": _worst_level(levels),
-        "State": state,
+        "State": _service_state(service, verdict),
         "Reason": health.reason,
         "Ready": health.serving + health.done,
         "Desired": health.desired,
@@ -160,8 +156,12 @@ def _finding_json(finding: DoctorFinding, subject: str) -> Json:
 
 
 def _service_problems(service: Service, verdict: ServiceVerdict) -> Iterator[Json]:
+    name = service.spec.name
     for problem in verdict.problems:
-        yield _problem_json(problem.level, problem.check, service.spec.name, problem.text, problem.remedy)
+        yield _problem_json(problem.level, problem.check, name, problem.text, problem.remedy)
+    if _service_state(service, verdict) == "starting":
+        text = f"service {name} is not ready yet: {verdict.health.reason or 'its tasks are starting'}"
+        yield _problem_json(WARNING, TASKS, name, text, f"wait, or check `shoal service ps {name}`")
 
 
 def _deploy_json(view: StoreView, stack: Stack) -> Json:

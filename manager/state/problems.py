@@ -9,7 +9,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from common.model import Service, Task
-from common.model.task import ClosedPorts
+from common.model.task import PORT_WAIT_MESSAGE, ClosedPorts
 from common.protocol.checkup import ERROR, WARNING
 from common.text.listening_ports import format_ports
 from common.web.service_routes import explicit_web_routes
@@ -38,6 +38,9 @@ def find_task_problem(service: Service, health: ServiceHealth) -> ServiceProblem
         level = ERROR if health.state == FAILING or not health.serving else WARNING
         text = f"service {name} has {health.running} of {health.desired} tasks running: {health.reason}"
         return ServiceProblem(TASKS, level, text, _suggest_task_remedy(service, health))
+    if health.reason.startswith(PORT_WAIT_MESSAGE) and ":" in health.reason:  # the worker has found a likely cause
+        remedy = "correct the route's port or the application's listen address, unless it is still starting"
+        return ServiceProblem(PORT, WARNING, f"service {name} is {health.reason}", remedy)
     if awaits_approval(service):
         remedy = f"run `shoal service approve {name}` or `shoal service rollback {name}`"
         return ServiceProblem(UPDATE, WARNING, f"an update of service {name} is awaiting approval", remedy)

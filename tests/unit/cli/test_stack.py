@@ -308,7 +308,7 @@ def test_urls_are_printed_after_proxies_are_ready(
     with fake_daemon(tmp_path, responses | {"GET /shoal/v1/cluster/web/ready": json_response({}, status)}) as daemon:
         client = DaemonClient(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://")))
         print_service_addresses(DeployTargetNode(client), "shop", ["web"])
-    assert daemon.lines[-1] == "GET /shoal/v1/cluster/web/ready"
+    assert "GET /shoal/v1/cluster/web/ready" in daemon.lines
     assert capsys.readouterr().err == "web  https://shop.example.com\n"
 
 

@@ -85,6 +85,14 @@ async def test_service_that_has_not_started_is_not_reported_as_working(manager: 
     await report_tasks(manager, state=TaskState.PREPARING)
     status = await manager.get(PATH, stack="shop")
     assert (status["Level"], status["Services"][0]["State"]) == ("warning", "starting")
+    assert status["Problems"][0]["Text"] == "service shop_web is not ready yet: pulling image"
+
+
+async def test_wrong_route_port_is_reported_while_the_task_waits_for_it(manager: Api) -> None:
+    await deploy(manager, **ROUTE)
+    message = "waiting for port 80 to accept connections: the application listens on port 3000"
+    await report_tasks(manager, state=TaskState.STARTING, healthy=False, message=message)
+    await assert_verdict(manager, "warning", message)
 
 
 async def test_route_of_an_unhealthy_task_is_down(manager: Api) -> None:
