@@ -52,6 +52,7 @@ BENCHMARKS = (
     "build",
     "context",
     "up",
+    "deploy",
     "project_files",
     "one_off",
     "web",

@@ -66,7 +66,9 @@ class SlotAnonymousVolumes:
             if (labels := volume.labels or {}).get(SLOT_LABEL) == slot:
                 by_path[labels[MOUNT_PATH_LABEL]] = volume.name
         for container in previous[-1:]:
-            by_path |= {point.destination: point.name for point in container.record.mounts if point.type == "volume"}
+            # A named volume does not count: a failed update that mounted one must not hide the anonymous one from the rollback.
+            volumes = (point for point in container.record.mounts if point.type == "volume")
+            by_path |= {point.destination: point.name for point in volumes if self._is_inheritable(point.name, 0)}
         return {path: name for path, name in by_path.items() if self._is_inheritable(name, since)}
 
     def _is_inheritable(self, name: str, since: int) -> bool:

@@ -325,6 +325,10 @@ def test_container_options_that_swarm_lacks_are_preserved(tmp_path: Path) -> Non
         ("restart: always, deploy: {restart_policy: {condition: no}}", "no", "none"),
         ("restart: no, deploy: {restart_policy: {delay: 1s}}", "1000000000", "1000000000"),
         ("deploy: {mode: replicated-job}", "", ""),
+        ("x-shoal: {web: 'shop.example.com:80'}", "", "any"),
+        ("deploy: {labels: {shoal.web: 'shop.example.com:80'}}", "", "any"),
+        ("labels: ['traefik.http.routers.a.rule=Host(`a.example.com`)']", "", "any"),
+        ("x-shoal: {web: 'shop.example.com:80'}, restart: 'no'", "", "none"),
     ],
 )
 def test_restart_policy_translation_for_stacks_and_projects(

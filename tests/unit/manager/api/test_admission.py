@@ -33,8 +33,10 @@ SPEC_WRITERS = {
     "validation/admission.py": "the pipeline",
     "state/specs.py": "apply_service_spec, for the pipeline",
     "state/canary.py": "with_canary_state, for the pipeline",
+    "state/fallback.py": "with_fallback, for the pipeline",
     "stacks/planner.py": "changes a scratch view that is never committed",
     "validation/confinement.py": "builds a service to check, which is never committed",
+    "validation/slot_pins.py": "builds a service to check, which is never committed",
     "api/serializers.py": "builds responses",
     "store/transaction.py": "replaces a committed spec with an equal one",
 }
@@ -45,7 +47,7 @@ def spec_writes(source: str) -> Iterator[int]:
     for call in (node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.Call)):
         function = ast.unparse(call.func).rpartition(".")[2]
         sets_spec = function == "replace" and any(word.arg in ("spec", "previous_spec") for word in call.keywords)
-        if function in ("Service", "apply_service_spec", "with_canary_state") or (
+        if function in ("Service", "apply_service_spec", "with_canary_state", "with_fallback") or (
             sets_spec and ast.unparse(call.args[0]) not in OTHER_KINDS
         ):
             yield call.lineno
