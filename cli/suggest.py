@@ -12,17 +12,8 @@ from common.text.suggest import closest_match
 _PROGRAM_NAMES = ("docker", "shoal")  # typed before the command out of habit
 _COMMAND_ALIASES = {"list": "ls", "remove": "rm", "delete": "rm"}
 _ALTERNATIVE_COMMANDS = {
-    "shoal compose images": ["shoal compose config --images"],
-    "shoal compose kill": ["shoal kill SERVICE"],
-    "shoal compose ls": ["shoal stack ls"],
-    "shoal compose port": ["shoal port SERVICE"],
     "shoal compose push": ["shoal compose build"],
-    "shoal compose rm": ["shoal service rm SERVICE"],
-    "shoal compose scale": ["shoal compose up --scale SERVICE=NUMBER"],
     "shoal compose stats": ["shoal stats SERVICE"],
-    "shoal compose top": ["shoal top SERVICE"],
-    "shoal compose version": ["shoal version"],
-    "shoal compose wait": ["shoal wait SERVICE"],
     "shoal ls": ["shoal ps", "shoal service ls", "shoal images"],
     "shoal service restart": ["shoal service update --force SERVICE"],
     "shoal service start": ["shoal service scale SERVICE=1"],

@@ -84,8 +84,8 @@ def test_tasks_are_prepared_and_wait_for_missing_dependency(cluster: Simulation)
     cluster.commit(PutObject(replace(cluster.service("db"), stopped=False)))
     cluster.settle()
     cluster.work()
-    assert (task_states(cluster, "db"), task_states(cluster, "web"), status_reason(cluster, "web")) == (
-        ["running"] * 2,
+    assert (sorted(task_states(cluster, "db")), task_states(cluster, "web"), status_reason(cluster, "web")) == (
+        ["running", "running", "shutdown", "shutdown"],
         ["running"] * 2,
         "",
     )

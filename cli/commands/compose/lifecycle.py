@@ -126,8 +126,7 @@ def unpause(session: CliSession, names: tuple[str, ...]) -> None:
 
 def _apply_to_containers(session: CliSession, names: tuple[str, ...], state: str, action: str) -> None:
     for container in list_project_containers(session, names):
-        # The list's state for a container on another node does not show a pause.
-        if session.client.get(object_path("containers", container["Id"], "json"))["State"]["Status"] == state:
+        if container["State"] == state:
             session.client.post(object_path("containers", container["Id"], action))
 
 

@@ -130,10 +130,11 @@ class TwoStackCluster:
         return [object for kind in STORED for object in view.all(kind) if owners.owner_of(object) == stack]
 
     def routes(self) -> list[tuple[str, str]]:
-        """Return the (method, path) of every route, with DELETE routes last."""
+        """Return the (method, path) of every route, with DELETE routes last, and the removal of a stack at the very end."""
         registered = {(route.method, route.resource.canonical) for route in self.manager.client.app.router.routes()}
+        routes = registered - {("HEAD", path) for _, path in registered}
         return sorted(
-            (registered - {("HEAD", path) for _, path in registered}), key=lambda route: (route[0] == "DELETE", route)
+            routes, key=lambda route: (route[0] == "DELETE", route == ("DELETE", f"{STACKS}/{{name}}"), route)
         )
 
     async def call_as(
@@ -185,6 +186,8 @@ async def request_for(cluster: TwoStackCluster, path: str, object: Any) -> tuple
         return deployment(object.spec.name, USERS[object.spec.name][1]), {}
     if path == f"{STACKS}/{{name}}/run":
         return {**deployment(object.spec.name, USERS[object.spec.name][1]), "Only": ["it"]}, {"dry-run": "1"}
+    if path == f"{STACKS}/{{name}}/services":
+        return None, {"service": f"{object.spec.name}_it"}
     kind = f"{type(object).__name__.lower()}s"
     if path.endswith(("/update", "/plan")) and f"/{kind}/" in path:
         inspected = await cluster.manager.get(f"/{kind}/{object.id}")
@@ -222,7 +225,8 @@ async def test_paths_accept_objects_of_the_users_own_stack(cluster: TwoStackClus
             name = object.spec.name if isinstance(object, Stack) else object.id
             status, reply = await cluster.call_as(ALICE, method, re.sub("{.*?}", name, path), body, **params)
             is_conflict = any(text in reply for text in ("is in use by", "awaiting approval", "is not a job"))
-            assert status < 300 or is_conflict, (method, path, reply)
+            is_removed = "no such service in stack shop" in reply  # by an earlier DELETE route
+            assert status < 300 or is_conflict or is_removed, (method, path, reply)
 
 
 async def test_lists_and_filters_exclude_other_stacks(cluster: TwoStackCluster) -> None:
