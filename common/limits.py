@@ -54,7 +54,7 @@ _LIMIT_BY_FIELD = {
     **dict.fromkeys(("args", "cmd", "command", "entrypoint", "extra_hosts", "hosts", "labels"), "long_lists"),
     **dict.fromkeys(("ports", "port_bindings", "exposed_ports"), "long_lists"),
     **dict.fromkeys(("PutManifest.blobs", "PutManifest.children", "Deployment.contents"), "long_lists"),
-    **dict.fromkeys(("digests", "paths", "ReferenceQuery.candidates"), "batch"),
+    **dict.fromkeys(("digests", "paths", "ReferenceQuery.candidates", "CheckFilesRequest.files"), "batch"),
     **dict.fromkeys(("Deployment.volumes", "Deployment.stale_tasks", "Deployment.notes"), "batch"),
 }
 _SETTING_NAMES = {field: field.replace("_", "-") for field in InputLimits._fields}  # as spelled in the setting

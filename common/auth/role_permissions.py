@@ -28,7 +28,7 @@ volumes                       use     -       see  -    /volumes
 backups of volumes            -       -       -    -    /shoal/v1/volumes
 placement of volumes          see     -       see  -    /shoal/v1/cluster/volumes
 pins of tasks                 see     -       see  -    /shoal/v1/cluster/pins
-stacks and their revisions    change  -       see  -    /shoal/v1/cluster/stacks /shoal/v1/cluster/logs /dashboard/project
+stacks and their revisions    change  -       see  -    /shoal/v1/cluster/stacks /shoal/v1/stacks /shoal/v1/cluster/logs /dashboard/project
 references to resources       see     -       see  -    /shoal/v1/cluster/references
 cluster changes and status    see     -       see  -    /shoal/v1/cluster/watch /shoal/v1/cluster/status
 registry repositories         change  -       see  -    /v2 /distribution /shoal/v1/registry

@@ -24,7 +24,7 @@ STACK_PATH = "/shoal/v1/cluster/stacks/shop"
 
 @pytest.fixture(scope="module")
 def shared_cluster() -> Iterator[DaemonCluster]:
-    with daemon_cluster(3) as nodes:
+    with daemon_cluster(3, flags=("--registry", "localhost:5000")) as nodes:
         yield nodes
 
 
@@ -93,6 +93,38 @@ def test_synced_services_get_registry_credentials_for_private_images(
         assert "@sha256:" in leader.docker("service", "inspect", "private_app"), "the image is pinned by digest"
         assert leader.shoal("down", "-p", "private").returncode == 0
     assert not [file for node in cluster.daemons for file in files_containing(node.directory, TOKEN.encode())]
+
+
+def test_mounted_files_of_the_repository_are_deployed(
+    cluster: DaemonCluster, repository: tuple[GitRepository, str]
+) -> None:
+    source, url = repository
+    leader = cluster.leader(cluster[0])
+    for node in cluster.daemons:
+        node.docker("load", "-i", str(busybox_archive()))
+    mounts = "['../app.conf:/app.conf:ro', './data:/data']"
+    service = f"{{image: busybox, pull_policy: never, command: sleep 100000, stop_signal: SIGKILL, volumes: {mounts}}}"
+
+    def read_files() -> str:
+        return leader.shoal("exec", "files_app", "cat", "/app.conf", "/data/row").stdout
+
+    def sync_error() -> str:
+        return leader.call_api("/shoal/v1/cluster/stacks/files").get("Trouble", "")
+
+    source.commit({"deploy/compose.yaml": f"services: {{app: {service}}}", "app.conf": "one "})
+    result = leader.shoal("stack", "follow", "--path", "deploy/compose.yaml", "--every", "1s", "-p", "files", url)
+    assert result.returncode == 0, result.stderr
+    until(lambda: sync_error() or read_files() == "one ", "the file is mounted", every=0.2)
+    assert not sync_error()
+    assert leader.shoal("exec", "files_app", "sh", "-c", "printf row >/data/row").returncode == 0
+    source.commit({"app.conf": "two "})
+    until(lambda: read_files() == "two row", "the file is updated, and the data is kept", every=0.2)
+
+    (source.directory / "app.conf").unlink()
+    (source.directory / "app.conf").symlink_to("/etc/passwd")
+    source.commit({})
+    until(lambda: "../app.conf is outside the repository" in sync_error(), "the symlink is rejected", every=0.2)
+    assert leader.shoal("down", "-p", "files").returncode == 0
 
 
 def test_each_commit_is_deployed_once_across_leader_changes(

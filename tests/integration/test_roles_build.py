@@ -3,6 +3,7 @@
 import base64
 import io
 import json
+import subprocess
 import sys
 import tarfile
 from collections.abc import Iterator
@@ -92,6 +93,53 @@ def test_deploy_user_builds_and_deploys_with_a_token(site: BuildNode) -> None:
     assert sorted(images) == [f"localhost:5000/{name}:latest" for name in ("shop-child", "shop-twin", "shop/app")]
     assert shoal("exec", "shop_child", "cat", "/result") == "built\n"
     shoal("down", "-p", "shop")
+    until(lambda: not site.host.docker("ps", "-aq").strip(), "all containers are removed")
+
+
+def test_deploy_user_sends_project_files_that_other_users_cannot_read(site: BuildNode) -> None:
+    (project := site.directory / "files").mkdir()
+    (project / "conf").mkdir()
+    (project / "conf/app.yml").write_text("version: 1")
+    (project / "key").write_text("secret")
+    service = "image: busybox, pull_policy: never, command: sleep 1000, stop_grace_period: 0s"
+    (project / "compose.yaml").write_text(
+        f"services: {{web: {{{service}, volumes: ['./key:/key:ro', './conf:/conf']}}}}"
+    )
+
+    def shoal(user: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+        variables = ("SHOAL_HOST=tcp://127.0.0.1:2376", "SHOAL_CERT_PATH=.", f"SHOAL_TOKEN={site.tokens[user]}")
+        return site.run("env", *variables, sys.executable, "-m", "shoal", *arguments)
+
+    def deploy(user: str) -> subprocess.CompletedProcess[str]:
+        return shoal(user, "up", "-d", "-f", "files/compose.yaml", "-p", STACKS[user])
+
+    assert deploy("eva").returncode == 0
+    assert shoal("eva", "exec", "shop-eu_web", "sh", "-c", "echo row >/conf/data; cat /key").stdout == "secret"
+    (project / "conf/data").write_text("development")
+    assert "would add or overwrite data" in deploy("eva").stderr
+
+    image = site.host.call_api("/services/shop-eu_web")["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["Source"]
+    labeled = f"{{type: volume, source: v, target: /v, volume: {{labels: {{shoal.project-files: '{image}'}}}}}}"
+    for mount in (f"{{type: image, source: '{image}', target: /stolen}}", labeled):
+        (project / "compose.yaml").write_text(
+            f"{{services: {{web: {{{service}, volumes: [{mount}]}}}}, volumes: {{v: }}}}"
+        )
+        assert "belongs to stack shop-eu" in deploy("alice").stderr
+    assert FOREIGN in site.build("alice", f"FROM {image}")
+    assert "is denied" in site.post("alice", "/shoal/v1/stacks/shop-eu/files", tag="x")
+
+    viewer = site.shoal("user", "create", "vera", "--role", "view", "--token").strip()
+    manifest = f"https://{site.host.address}:5443/v2/shop-eu/project-files/manifests/{image.rpartition(':')[2]}"
+    for user, token, status in (
+        ("vera", viewer, "403"),
+        ("alice", site.tokens["alice"], "403"),
+        ("eva", site.tokens["eva"], "200"),
+    ):
+        assert (
+            site.run("curl", "-sko", "/dev/null", "-w", "%{http_code}", "-u", f"{user}:{token}", manifest).stdout
+            == status
+        )
+    assert shoal("eva", "down", "-p", "shop-eu").returncode == 0
     until(lambda: not site.host.docker("ps", "-aq").strip(), "all containers are removed")
 
 

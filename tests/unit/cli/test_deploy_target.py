@@ -1,4 +1,4 @@
-"""Tests that `up`, `plan` and `down` name their target, notice other files, and warn about mounts that the daemon cannot see."""
+"""Tests that `up`, `plan` and `down` name their target, notice other files, and send the files that the daemon cannot see."""
 
 import json
 import os
@@ -14,11 +14,13 @@ from cli.endpoint import ConnectionOptions, resolve_daemon_endpoint
 from cli.main import run_command_line
 from cli.stack import target
 from common.fs.file_stamp import FILE_STAMP_PATH, read_file_stamp
+from common.projectfiles.deployed import DeployedPaths
 from tests.unit.cli.fake import fake_daemon, json_response
 
 STACK_PATH = "/shoal/v1/cluster/stacks/shop"
 PLAN = {"Name": "shop", "Steps": [], "Changed": False}
-INFO = {"Name": "server", "Swarm": {"NodeID": "n1"}, "RegistryConfig": {"Asks": True}}
+INFO = {"Name": "server", "Swarm": {"NodeID": "n1"}, "RegistryConfig": {"Asks": True, "Own": "localhost:5000"}}
+NO_PATHS = DeployedPaths()
 Run = Callable[..., tuple[int, str, str, list[str]]]
 
 
@@ -35,9 +37,12 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Run:
     """Provide a function that runs a command, and returns its exit code, stdout, stderr and requests."""
 
-    def run(command: str, origin: Any = None, stamp: str = "") -> tuple[int, str, str, list[str]]:
+    def run(
+        command: str, origin: Any = None, stamp: str = "", paths: DeployedPaths = NO_PATHS
+    ) -> tuple[int, str, str, list[str]]:
         bodies = {"GET /info": INFO, "GET /services": [], f"GET {FILE_STAMP_PATH}": {"Stamp": stamp}}
         bodies |= {f"GET {STACK_PATH}": {"Origin": origin}, f"POST {STACK_PATH}": PLAN, f"DELETE {STACK_PATH}": PLAN}
+        bodies[f"GET {STACK_PATH}/paths"] = paths.to_json()
         with fake_daemon(
             Path(mkdtemp(dir=tmp_path)), {key: json_response(body) for key, body in bodies.items()}
         ) as daemon:
@@ -79,16 +84,22 @@ def test_other_files_prompt_a_terminal_and_warn_a_script(
 
 
 @pytest.mark.parametrize("source", ["./app.conf", "{project}/app.conf"])
-def test_mount_is_reported_unless_the_daemon_sees_the_same_files(project: Path, run: Run, source: str) -> None:
+def test_mounted_file_is_sent_unless_the_daemon_sees_it(project: Path, run: Run, source: str) -> None:
     """The daemon is reached over a UNIX socket in both cases."""
     source, file = source.format(project=project), project / "compose.yaml"
     (project / "app.conf").touch()
     file.write_text(f"name: shop\nservices: {{web: {{image: app, volumes: ['{source}:/a', '/etc/hosts:/b']}}}}")
-    assert "mounts" not in run("plan", stamp=read_file_stamp(str(file)))[2]
+    assert "files ./app.conf" not in run("plan", stamp=read_file_stamp(str(file)))[1]
     for stamp in ("", read_file_stamp(str(project / "app.conf"))):
-        (warning,) = (line for line in run("plan", stamp=stamp)[2].splitlines() if "mounts" in line)
-        assert f"service web mounts {source}," in warning
-        assert "configs:" in warning
+        assert "+ files ./app.conf" in run("plan", stamp=stamp)[1]
+    assert f"service web mounts {source}," in run("stack deploy -c compose.yaml shop")[2]
+
+
+def test_project_paths_are_refused_by_a_cluster_that_would_mount_empty_directories(project: Path, run: Run) -> None:
+    (project / "compose.yaml").write_text("name: shop\nservices: {web: {image: app, volumes: ['./data:/data']}}")
+    code, _, err, requests = run("up -d", paths=DeployedPaths(outdated_manager="old"))
+    assert (code, [line for line in requests if line.startswith("POST")]) == (1, [])
+    assert "manager old cannot receive" in err
 
 
 def test_token_implies_verified_tls(tmp_path: Path) -> None:

@@ -38,9 +38,10 @@ import common.protocol.cluster_recovery
 import common.protocol.doctor
 import common.protocol.gitops_api
 import common.protocol.node_data
+import common.protocol.project_files_api
 import common.protocol.references
-import common.protocol.slot_pins
 import common.protocol.registry_api
+import common.protocol.slot_pins
 import common.protocol.users_api
 import common.protocol.wire
 import common.settings
@@ -196,6 +197,7 @@ import worker.storage.replication.replica_store
 import worker.storage.replication.steps
 import worker.volumes.base
 import worker.volumes.epoch_record
+import worker.volumes.project_record
 
 # The objects of the store.
 STORED: dict[str, Any] = {
@@ -300,6 +302,8 @@ MESSAGES: dict[str, Any] = {
     "Git fetch response": common.protocol.gitops_api.FetchGitProjectResponse,
     "data loss warnings": common.protocol.node_data.DataLossWarnings,
     "reference query": common.protocol.references.ReferenceQuery,
+    "project files check request": common.protocol.project_files_api.CheckFilesRequest,
+    "project files check response": common.protocol.project_files_api.CheckFilesResponse,
     "backup site request": common.protocol.backup_api.BackupSiteRequest,
     "backup site response": common.protocol.backup_api.BackupSite,
     "volume restored report": common.protocol.backup_api.RestoredVolume,
@@ -353,6 +357,7 @@ FILES: dict[str, Any] = {
     "layer record file": worker.images.layers.Layer,
     "root file system record file": worker.images.rootfs.RootfsRecord,
     "volume record file": worker.volumes.base.VolumeInfo,
+    "project files delivery record": worker.volumes.project_record.StoredDeliveryRecord,
     "volume placement file": worker.volumes.epoch_record.VolumeEpochRecord,
     "replica metadata file": worker.storage.replication.replica_store.ReplicaMetadata,
     "replica file list entry": worker.storage.replication.manifest.FileManifestEntry,

@@ -36,6 +36,7 @@ def _volume(number: int) -> dict[str, Any]:
 _ENTRIES: dict[str, Callable[[int], Any]] = {
     "env": lambda n: f"V{n}=x",
     "mounts": _volume,
+    "CheckFilesRequest.files": lambda n: (f"content/{n}", ["text", 0o644, 1, "digest"]),
     "ulimits": lambda n: {"Name": "nofile", "Soft": n, "Hard": n},
     "devices": lambda n: {"PathOnHost": "/dev/null", "PathInContainer": f"/dev/d{n}", "CgroupPermissions": "r"},
     "device_requests": lambda n: {"Driver": "cdi", "DeviceIDs": [f"example.com/gpu=g{n}"]},

@@ -144,6 +144,7 @@ _PARSED_ONLY = {
         "CheckupRequest",
         "CreateBackupTargetRequest",
         "ComposeTextRequest",
+        "CheckFilesRequest",
     ),
     *("VolumeCreateRequest", "ContainerUpdateRequest", "ExecRequest", "_ExecStartRequest", "_RemovePathsRequest"),
     *("ContainerConfig", "FetchGitProjectRequest", "BackupRequest", "SetBackupScheduleRequest", "RecoverRequest"),

@@ -128,6 +128,7 @@ def test_key_is_handled_as_documented(place: str, key: str, tmp_path: Path) -> N
 def test_manual_lists_exactly_the_known_keys() -> None:
     own = {("services.NAME.ports.[]", key) for key in ("health_port", "policy", "proxy_protocol")}
     own |= {("services.NAME.deploy.update_config", key) for key in ("canary", "promote_after")}
+    own |= {("x-shoal", "paths")}
     own |= {("services.NAME.x-shoal", key) for key in ("on_change", "on_unhealthy", "ordered_start", "schedule", "web")}
     own |= {("services.NAME.deploy", "autoscale")}
     own |= {

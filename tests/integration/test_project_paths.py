@@ -1,0 +1,157 @@
+"""Tests the paths that a compose project mounts, from a client whose files the cluster's nodes cannot see."""
+
+import os
+import shutil
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from tests.harness.lab import call_host_api, lab
+from tests.harness.wait import until
+from tests.projects.project import Project, Target
+
+IDLE = "image: busybox, pull_policy: never, command: sleep 9999, stop_signal: SIGKILL, restart: always"
+
+
+@pytest.fixture(scope="module")
+def target() -> Iterator[Target]:
+    with lab(1, 2) as cluster_lab:
+        yield Target(cluster_lab.hosts, is_local=False)
+
+
+@pytest.fixture
+def project(target: Target) -> Iterator[Project]:
+    with TemporaryDirectory(prefix="shoal-project-", dir="/dev/shm") as home:  # lab hosts have their own /dev/shm
+        created = Project(target, f"shop{os.urandom(2).hex()}", Path(home, "checkout"), Path(home))
+        yield created
+        created.shoal("down", "--volumes", "-p", created.name)
+
+
+def deploy(project: Project) -> str:
+    """Run `up -d`, and return its messages once every slot has settled on one running task."""
+    result = project.try_shoal("up", "-d", "--yes")
+    assert result.returncode == 0, result.stderr
+    wait_until_settled(project)
+    return result.stderr
+
+
+def wait_until_settled(project: Project) -> None:
+    def is_settled() -> bool:
+        filters = {"label": [f"com.docker.stack.namespace={project.name}"]}
+        services = call_host_api(project.target.hosts[0], "/services", filters=filters)
+        for service in services:
+            tasks = call_host_api(project.target.hosts[0], "/tasks", filters={"service": [service["ID"]]})
+            live = [task for task in tasks if task["DesiredState"] in ("ready", "running")]
+            wanted = service["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"]
+            if not live or any(task["Spec"]["ContainerSpec"]["Mounts"] != wanted for task in live):
+                return False
+            if any(task["Status"]["State"] != "running" for task in live):
+                return False
+        return True
+
+    until(is_settled, "all tasks run the current mounts", every=0.2)
+
+
+def move_away(project: Project, service: str) -> None:
+    """Drain the service's node until the service runs on another one."""
+    node = project.host_of(service).name
+    project.shoal("node", "update", "--availability", "drain", node)
+
+    def has_moved() -> bool:
+        filters = {"service": [f"{project.name}_{service}"], "desired-state": ["running"]}
+        tasks = call_host_api(project.target.hosts[0], "/tasks", filters=filters)
+        return [task["Status"]["State"] for task in tasks] == ["running"] and project.host_of(service).name != node
+
+    until(has_moved, f"{service} runs on another node", every=0.2)
+    project.shoal("node", "update", "--availability", "active", node)
+    wait_until_settled(project)
+
+
+def placed_volumes(project: Project) -> set[str]:
+    volumes = call_host_api(project.target.hosts[0], "/shoal/v1/cluster/volumes")
+    return {volume["Name"].removeprefix(f"{project.name}_") for volume in volumes if volume.get("Home")}
+
+
+def test_files_travel_with_the_revision(project: Project):
+    project.write(
+        {
+            "compose.yaml": f"""
+                services:
+                  web: {{{IDLE}, user: "1000", volumes: ["./site:/site:ro", "./app.conf:/app.conf"]}}
+                  other: {{{IDLE}, volumes: ["./other.conf:/other.conf:ro"]}}
+            """,
+            "app.conf": "version 1",
+            "other.conf": "other",
+            "site/run": "#!/bin/sh\necho ran",
+            "site/key": "secret",
+        }
+    )
+    (project.directory / "site/key").chmod(0o600)
+    (project.directory / "site/link").symlink_to("key")
+    assert "+ files ./site\n    send  3 files" in project.try_shoal("plan").stdout
+    assert "Sending ./site" in deploy(project)
+    script = "/site/run; cat /site/link; echo; stat -c %a /site/key; cat /app.conf"
+    assert project.exec("web", script).splitlines() == ["ran", "secret", "600", "version 1"]
+    assert project.try_shoal("plan").returncode == 0
+    assert "Sending" not in deploy(project)
+
+    other = project.running_task("other")["ID"]
+    project.write({"app.conf": "version 2"})
+    deploy(project)
+    assert project.exec("web", "cat /app.conf") == "version 2"
+    assert project.running_task("other")["ID"] == other
+
+    project.shoal("stack", "rollback", "--to", "1", project.name)
+    wait_until_settled(project)
+    move_away(project, "web")
+    assert project.exec("web", script).splitlines() == ["ran", "secret", "600", "version 1"]
+    assert "path.app.conf" not in placed_volumes(project)
+
+    project.exec("web", "echo changed by the application >/app.conf")
+    until(lambda: "path.app.conf" in placed_volumes(project), "the changed file has a primary", every=0.2)
+    move_away(project, "web")
+    assert project.exec("web", "cat /app.conf") == "changed by the application"
+
+
+def test_data_survives_deploys_from_any_checkout(project: Project):
+    project.write(
+        {
+            "compose.yaml": f"""
+                services:
+                  db: {{{IDLE}, user: "999", volumes: ["./postgres:/data", "./media:/media"]}}
+                  web: {{{IDLE}, volumes: ["./media/public:/public:ro"]}}
+            """,
+            "postgres/PG_VERSION": "17",
+            "media/public/logo.txt": "logo",
+        }
+    )
+    assert "./postgres holds a database" in deploy(project)
+    assert project.exec("db", "ls /data; echo row >/data/row; echo upload >/media/public/upload") == ""
+    assert project.exec("web", "cat /public/upload /public/logo.txt") == "upload\nlogo"
+    move_away(project, "db")
+
+    task = project.running_task("db")["ID"]
+    project.write({"postgres/row": "development", "media/public/upload": "development"})
+    refused = project.try_shoal("up", "-d")
+    assert refused.returncode == 15
+    assert "would add or overwrite public/upload" in refused.stderr
+    assert "x-shoal: {paths: {./media: {content: data}}}" in refused.stderr
+
+    colleague = replace(project, directory=project.home / "colleague")
+    colleague.directory.mkdir()
+    shutil.copy(project.directory / "compose.yaml", colleague.directory)
+    deploy(colleague)
+    assert colleague.running_task("db")["ID"] == task
+    refused = colleague.try_shoal("stack", "deploy", "-c", "compose.yaml", project.name)
+    assert "the data of ./postgres is in a volume" in refused.stderr
+
+    assert "keeping the data of ./postgres" in colleague.try_shoal("down", "--volumes").stderr
+    assert colleague.compose("run", "--rm", "db", "cat", "/data/row", "/media/public/upload") == "row\nupload"
+
+    with TemporaryDirectory(dir="/var/tmp") as visible:  # a checkout on the manager itself
+        shutil.copy(project.directory / "compose.yaml", visible)
+        deploy(replace(project, directory=Path(visible)))
+    assert project.exec("db", "cat /data/row") == "row"

@@ -1,0 +1,302 @@
+"""Tests what a deploy sends for a project's paths, and which volumes and images replace them."""
+
+import io
+import os
+import sqlite3
+import tarfile
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from common.compose.errors import ComposeError
+from common.compose.project import translate_project
+from common.composefile.load import load_compose
+from common.composefile.normalize import apply_profiles, normalize_project
+from common.composefile.project_paths import find_project_paths
+from common.errors import InvalidArgument
+from common.project_paths import CONFIG_FILE, DATA_PATH, FILES_IMAGE_LABEL, PATH_KIND_LABEL
+from common.projectfiles import contents
+from common.projectfiles.archive import stream_archive
+from common.projectfiles.deployed import DeployedPaths
+from common.projectfiles.mounts import ProjectPathPlan, plan_project_paths
+
+NOTHING_DEPLOYED = DeployedPaths()
+
+
+def checkout(
+    directory: Path, mounts: dict[str, list[str]], files: dict[str, str] | None = None, extra: str = ""
+) -> Path:
+    directory.mkdir(exist_ok=True)
+    services = "".join(f"  {name}: {{image: app, volumes: {volumes}}}\n" for name, volumes in mounts.items())
+    (directory / "compose.yaml").write_text(f"services:\n{services}{extra}")
+    for name, content in (files or {}).items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(content)
+    return directory
+
+
+def load(directory: Path):
+    compose = load_compose([str(directory / "compose.yaml")], {"PWD": str(directory)}, compose_mode=True)
+    return apply_profiles(compose, "")[0]
+
+
+def plan(directory: Path, deployed: DeployedPaths = NOTHING_DEPLOYED, only=()) -> ProjectPathPlan:
+    compose = load(directory)
+    project = normalize_project(compose)
+    result = plan_project_paths("shop", project, only, find_project_paths(compose), deployed, "localhost:5000")
+    assert translate_project("shop", result.project).errors == []
+    return result
+
+
+def after(result: ProjectPathPlan) -> DeployedPaths:
+    """Return the state once the plan is deployed."""
+    deployed = DeployedPaths(result.project)
+    volumes = [path for path, content in deployed.contents().items() if content.kind == DATA_PATH]
+    tags = [content.image.rpartition(":")[2] for content in deployed.contents().values()]
+    return deployed._replace(volumes=volumes, tags=tags)
+
+
+def mounts_of(result: ProjectPathPlan, service: str) -> dict[str, str]:
+    """Describe each mount by target: "image", "bind SOURCE" or "VOLUME SUBPATH"."""
+    described = {}
+    for mount in result.project["services"][service]["volumes"]:
+        if mount["type"] == "volume":
+            described[mount["target"]] = f"{mount['source']} {mount['volume']['subpath']}"
+        elif mount["type"] == "bind":
+            described[mount["target"]] = f"bind {mount['source']}"
+        else:
+            described[mount["target"]] = mount["type"]
+    return described
+
+
+def labels_of(result: ProjectPathPlan, service: str) -> dict[str, str]:
+    return result.project["services"][service]["volumes"][0]["volume"]["labels"]
+
+
+def sent(result: ProjectPathPlan) -> dict[str, list[str]]:
+    return {delivery.path: sorted(delivery.listing) for delivery in result.deliveries if delivery.needs_upload}
+
+
+def create_sqlite_database(path: Path) -> None:
+    with closing(sqlite3.connect(path)) as database:
+        database.execute("create table rows (id)")
+
+
+def test_read_only_paths_become_images_and_writable_ones_volumes(tmp_path):
+    mounts = {"web": ["./site:/site:ro", "./media:/media", "/etc/localtime:/etc/localtime:ro", "${PWD}/logs:/logs"]}
+    result = plan(checkout(tmp_path, mounts, {"site/index.html": "hello"}))
+    assert mounts_of(result, "web") == {
+        "/site": "image",
+        "/media": "path.media content",
+        "/etc/localtime": "bind /etc/localtime",
+        "/logs": "path.logs content",
+    }
+    assert sent(result) == {"site": ["content", "content/index.html"]}
+
+
+def test_checkouts_with_the_same_files_deploy_the_same_project_and_upload_once(tmp_path):
+    mounts = {"web": ["./nginx.conf:/nginx.conf", "./site:/site:ro", "./initdb:/initdb", "./postgres:/data"]}
+    files = {"nginx.conf": "events {}", "site/index.html": "hello", "initdb/1.sql": "select 1"}
+    first = plan(checkout(tmp_path / "first", mounts, files))
+    second = plan(checkout(tmp_path / "second", mounts, files), after(first))
+    assert second.project == first.project
+    assert second.deliveries == []
+
+
+def test_an_edit_changes_only_the_services_that_mount_the_file(tmp_path):
+    mounts = {"web": ["./a.conf:/a:ro"], "jobs": ["./b.conf:/b:ro"]}
+    first = plan(checkout(tmp_path, mounts, {"a.conf": "1", "b.conf": "1"}))
+    second = plan(checkout(tmp_path, mounts, {"a.conf": "2"}), after(first))
+    assert second.project["services"]["jobs"] == first.project["services"]["jobs"]
+    assert second.project["services"]["web"] != first.project["services"]["web"]
+    assert sent(second).keys() == {"a.conf"}
+
+
+@pytest.mark.parametrize("marker", ["PG_VERSION", "17/docker/PG_VERSION", "ibdata1", "WiredTiger", "dump.rdb"])
+def test_a_development_database_is_never_sent(tmp_path, marker):
+    mounts = {"db": ["./db:/data"]}
+    rows = f"db/{os.path.dirname(marker)}/rows"
+    first = plan(checkout(tmp_path, mounts, {f"db/{marker}": "17", rows: "1"}))
+    assert first.deliveries == []
+    assert first.notes == ["./db holds a database, or is not readable, so its content is not sent"]
+    assert plan(checkout(tmp_path, mounts, {rows: "2"}), after(first)).project == first.project
+
+
+def test_a_mounted_sqlite_file_starts_empty_and_pins_its_service(tmp_path):
+    create_sqlite_database(tmp_path / "app.db")
+    result = plan(checkout(tmp_path, {"web": ["./app.db:/app.db"]}))
+    assert [entry.size for entry in result.deliveries[0].listing.values()] == [0]
+    assert labels_of(result, "web")[PATH_KIND_LABEL] == DATA_PATH
+
+
+@pytest.mark.parametrize(
+    ("content", "kind"), [("events {}", CONFIG_FILE), ("{}\n", DATA_PATH), ("\0\1binary", DATA_PATH)]
+)
+def test_only_text_files_with_content_count_as_config_files(tmp_path, content, kind):
+    result = plan(checkout(tmp_path, {"web": ["./file:/file"]}, {"file": content}))
+    assert labels_of(result, "web")[PATH_KIND_LABEL] == kind
+
+
+def test_files_next_to_a_database_need_a_setting(tmp_path):
+    mounts = {"web": ["./data:/data"]}
+    checkout(tmp_path, mounts, {"data/key.pem": "key", "data/db.sqlite3-wal": "log"})
+    create_sqlite_database(tmp_path / "data/db.sqlite3")
+    with pytest.raises(
+        ComposeError, match=r"db.sqlite3, which is a database.*\{paths: \{./data: \{content: data\}\}\}"
+    ):
+        plan(tmp_path)
+
+    def sent_with(policy: str) -> list[str]:
+        checkout(tmp_path, mounts, extra=f"x-shoal: {{paths: {{./data: {{content: {policy}}}}}}}")
+        return sent(plan(tmp_path)).get("data", [])
+
+    assert sent_with("data") == []
+    assert sent_with("files") == ["content", "content/key.pem"]
+    assert "content/db.sqlite3" in sent_with("seed")
+
+
+def test_a_seeded_path_is_not_read_again(tmp_path):
+    mounts = {"web": ["./media:/media"]}
+    setting = "x-shoal: {paths: {./media: {content: seed}}}"
+    first = plan(checkout(tmp_path, mounts, {"media/a": "1"}, setting))
+    assert plan(checkout(tmp_path, mounts, {"media/b": "2"}, setting), after(first)).project == first.project
+
+
+@pytest.mark.parametrize("limit", ["MAX_PROJECT_PATH_FILES", "MAX_PROJECT_PATH_SIZE"])
+def test_a_path_over_the_limit_needs_a_setting(tmp_path, monkeypatch, limit):
+    monkeypatch.setattr(contents, limit, 2)
+    mounts = {"web": ["./site:/site:ro"]}
+    with pytest.raises(ComposeError, match=r"./site has more than.*content: files"):
+        plan(checkout(tmp_path, mounts, {"site/a": "1", "site/b": "2", "site/c": "3"}))
+    assert len(sent(plan(checkout(tmp_path, mounts, extra="x-shoal: {paths: {site: {content: files}}}")))["site"]) == 4
+
+
+def test_a_checkout_without_the_files_keeps_the_deployed_ones(tmp_path):
+    mounts = {"web": ["./media:/media", "./certs:/certs:ro", "./app.yml:/app.yml"]}
+    first = plan(checkout(tmp_path / "first", mounts, {"media/a.png": "1", "certs/key": "k", "app.yml": "debug: no"}))
+    second = plan(checkout(tmp_path / "second", mounts, {"media/2026/.gitkeep": ""}), after(first))
+    assert second.project == first.project
+    assert second.notes == ["./certs does not exist here, and keeps its deployed files"]
+
+
+def test_changed_files_are_checked_against_an_existing_volume_even_after_down(tmp_path):
+    mounts = {"web": ["./media:/media"]}
+    first = plan(checkout(tmp_path, mounts, {"media/a": "1"}))
+    assert first.deliveries[0].checked_volume == ""
+    for deployed in (after(first), DeployedPaths(volumes=["media"])):
+        second = plan(checkout(tmp_path, mounts, {"media/b": "2"}), deployed)
+        assert second.deliveries[0].checked_volume == "shop_path.media"
+
+
+def test_nested_paths_share_the_outermost_volume(tmp_path):
+    mounts = {"app": ["./data:/data"], "jobs": ["./data/in:/in"], "web": ["./data/out:/out:ro"]}
+    result = plan(checkout(tmp_path, mounts))
+    assert mounts_of(result, "jobs") == {"/in": "path.data content/in"}
+    assert mounts_of(result, "web") == {"/out": "path.data content/out"}
+
+
+def test_adding_or_removing_an_outer_mount_keeps_the_data(tmp_path):
+    inner = plan(checkout(tmp_path, {"db": ["./data/db:/db"]}))
+    both = plan(checkout(tmp_path, {"db": ["./data/db:/db"], "backup": ["./data:/all"]}), after(inner))
+    assert mounts_of(both, "db") == {"/db": "path.data..db content"}
+    assert mounts_of(both, "backup") == {"/all": "path.data content", "/all/db": "path.data..db content"}
+
+    narrowed = plan(checkout(tmp_path, {"db": ["./data/db:/db"]}), DeployedPaths(volumes=["data"]))
+    assert mounts_of(narrowed, "db") == {"/db": "path.data content/db"}
+
+
+def test_a_mount_of_the_whole_project_leaves_out_its_data_directories(tmp_path):
+    mounts = {"web": [".:/app"], "db": ["./postgres:/data"]}
+    result = plan(checkout(tmp_path, mounts, {"postgres/PG_VERSION": "17", "app.py": "pass", ".git/HEAD": "main"}))
+    assert sent(result) == {".": ["content", "content/app.py", "content/compose.yaml"]}
+    assert mounts_of(result, "web") == {"/app": "path. content", "/app/postgres": "path.postgres content"}
+
+
+def test_a_config_file_inside_a_database_directory_is_sent_by_itself(tmp_path):
+    mounts = {"db": ["./db:/data", "./db/server.conf:/etc/server.conf:ro"]}
+    result = plan(checkout(tmp_path, mounts, {"db/PG_VERSION": "17", "db/server.conf": "port = 1"}))
+    assert mounts_of(result, "db") == {"/data": "path.db content", "/etc/server.conf": "image"}
+
+
+def test_a_path_that_an_inactive_service_writes_is_a_volume(tmp_path):
+    certbot = "  certbot: {image: app, profiles: [tools], volumes: ['./certs:/certs']}\n"
+    result = plan(checkout(tmp_path, {"web": ["./certs:/certs:ro"]}, extra=certbot))
+    assert mounts_of(result, "web") == {"/certs": "path.certs content"}
+
+
+def test_a_volume_that_binds_a_project_directory_becomes_its_volume(tmp_path):
+    volumes = "volumes: {data: {driver_opts: {type: none, o: bind, device: ./data}}}"
+    result = plan(checkout(tmp_path, {"db": ["data:/data"]}, extra=volumes))
+    assert mounts_of(result, "db") == {"/data": "path.data content"}
+    assert result.project["volumes"].keys() == {"path.data"}
+
+
+def test_replication_settings_reach_the_mount(tmp_path):
+    result = plan(checkout(tmp_path, {"db": ["./db:/data"]}, extra="x-shoal: {paths: {./db/: {copies: 2}}}"))
+    (mount,) = translate_project("shop", result.project).services["db"]["TaskTemplate"]["ContainerSpec"]["Mounts"]
+    assert mount["Source"] == "shop_path.db"
+    assert mount["VolumeOptions"]["Labels"]["shoal.copies"] == "2"
+    assert FILES_IMAGE_LABEL not in mount["VolumeOptions"]["Labels"]
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ("./dbs: {copies: 1}", "no service mounts the project path ./dbs: did you mean"),
+        ("./db: {content: all}", "unknown value 'all': use data, seed or files"),
+        ("./db: {copy: 1}", "unsupported key 'copy'"),
+        ("./db: {copies: many}", r"x-shoal.paths../db.copies: must be an integer"),
+        ("./site: {copies: 1}", "all mounts of it are read-only"),
+    ],
+)
+def test_invalid_settings_are_rejected(tmp_path, setting, message):
+    checkout(tmp_path, {"web": ["./db:/db", "./site:/site:ro"]}, extra=f"x-shoal: {{paths: {{{setting}}}}}")
+    with pytest.raises(ComposeError, match=message):
+        plan(tmp_path)
+
+
+def test_data_that_an_earlier_release_put_on_a_node_stays_there(tmp_path):
+    mounts = {"db": ["./postgres:/data", "./app.conf:/app.conf:ro", "./certs:/certs:ro"]}
+    original = checkout(tmp_path / "original", mounts)
+    second = checkout(tmp_path / "second", mounts, {"app.conf": "port 1"})
+    result = plan(second, DeployedPaths(normalize_project(load(original))))
+    assert mounts_of(result, "db") == {
+        "/data": f"bind {original}/postgres",
+        "/app.conf": "image",
+        "/certs": f"bind {original}/certs",
+    }
+    assert result.notes[0].startswith(f"./postgres stays in {original}/postgres on its node")
+
+    after_down = plan(second, DeployedPaths(host_paths=[f"{original}/postgres"]))
+    assert mounts_of(after_down, "db")["/data"] == f"bind {original}/postgres"
+
+
+def test_only_an_explicit_seed_replaces_data_on_a_node_with_a_volume(tmp_path):
+    mounts = {"db": ["./postgres:/data"]}
+    deployed = DeployedPaths(normalize_project(load(checkout(tmp_path, mounts))))
+    with pytest.raises(ComposeError, match=r"these options need a volume, but ./postgres stays in"):
+        plan(checkout(tmp_path, mounts, extra="x-shoal: {paths: {./postgres: {copies: 2}}}"), deployed)
+
+    seeded = checkout(
+        tmp_path, mounts, {"postgres/PG_VERSION": "17"}, "x-shoal: {paths: {./postgres: {content: seed}}}"
+    )
+    assert mounts_of(plan(seeded, deployed), "db") == {"/data": "path.postgres content"}
+
+
+def test_the_archive_keeps_modes_symlinks_and_names_that_are_not_utf8(tmp_path):
+    checkout(tmp_path, {"web": ["./site:/site:ro"]}, {"site/run": "#!/bin/sh", "site/caf\udce9": "text"})
+    (tmp_path / "site/run").chmod(0o4750)
+    (tmp_path / "site/link").symlink_to("/etc/passwd")
+    (delivery,) = plan(tmp_path).deliveries
+    with tarfile.open(fileobj=io.BytesIO(b"".join(stream_archive(delivery.location, delivery.listing)))) as archive:
+        assert archive.getmember("content/run").mode == 0o750
+        assert archive.getmember("content/link").linkname == "/etc/passwd"
+        assert archive.extractfile("content/caf\udce9").read() == b"text"
+
+
+def test_a_file_that_changes_during_the_upload_fails_it(tmp_path):
+    (delivery,) = plan(checkout(tmp_path, {"web": ["./a:/a:ro"]}, {"a": "one"})).deliveries
+    (tmp_path / "a").write_text("two")
+    with pytest.raises(InvalidArgument, match="changed while it was being sent"):
+        list(stream_archive(delivery.location, delivery.listing))
