@@ -101,6 +101,7 @@ class TaskRestartLoop(TaskCreatingLoop):
             draining = to_replace.pop()
             yield Requeue(f"slot:{slot}", view.now + DRAIN_POLL_INTERVAL)
             if not alive:
+                yield PutObject(draining)  # conflicts with another key of this batch that would create a successor too
                 yield PutObject(self._create_overlapping_successor(service, draining))
         yield from map(shut_down_task, to_replace)
         if to_replace and not alive and (successor := self._create_successor(view, service, to_replace[-1])):

@@ -39,6 +39,7 @@ from manager.store.base import StoreView
 # least the monitor period.
 UNSCHEDULABLE_TIMEOUT = timedelta(seconds=1)
 CONTENDED_TIMEOUT = timedelta(minutes=2)  # applies instead while another service is releasing reservations
+LAST_RESORT_TIMEOUT = timedelta(seconds=30)  # applies instead in a trial, if the service has no other task to try
 MAX_OVERLAP_ATTEMPTS = 3  # failures of a replacement before the old task is stopped without waiting for it
 # With the defaults of `shoal up`, the first new task serves for TRIAL_PERIOD before any other task is stopped. The update completes
 # HANDOVER_PERIOD later, when the old tasks have left load balancing. Together they take as long as the default monitor period.
@@ -200,9 +201,16 @@ class Rollout:
         timeout = UNSCHEDULABLE_TIMEOUT
         if slot.old:
             timeout = max(timeout, timedelta_from_ns(self.config.monitor))
+        elif self._has_no_task_left:
+            timeout = LAST_RESORT_TIMEOUT
         if slot.old and self._has_reservation and expects_freed_resources(self._view, slot.serving_task):
             timeout = max(timeout, CONTENDED_TIMEOUT)
         return pending_deadline(slot.unschedulable_since, timeout, self._view.now)
+
+    @cached_property
+    def _has_no_task_left(self) -> bool:
+        """Whether no old task remains although the trial has not begun, so that an update that gave up would leave nothing running."""
+        return self.awaits_trial and not self.has_old_tasks
 
     @property
     def _has_reservation(self) -> bool:
@@ -288,6 +296,8 @@ class Rollout:
         """Return the latest failed task if `max_failure_ratio` is exceeded. Tasks in `blocked_slots` count as failed."""
         failed = [slot.failures[-1] for slot in self.slots if slot.has_failed]
         failed += [slot.new[-1] for slot in self.blocked_slots if not slot.has_failed]
+        if self._has_no_task_left and not self.in_progress_slots:
+            failed += [slot.new[-1] for slot in self.unschedulable_slots]
         too_many = len(failed) > self.config.max_failure_ratio * len(self.slots)
         return max(failed, key=lambda task: task.status.timestamp) if failed and too_many else None
 
@@ -295,14 +305,21 @@ class Rollout:
         alive = [task for task in tasks if should_task_run(task)]
         old = [task for task in alive if self._is_old(task)]
         old.sort(key=lambda task: runs_fallback_version(self._service, task))
-        since = min(self._started_at, self._canary_state.since) if self._canary_state else self._started_at
-        recent = [t for t in tasks if t.created_at >= since and t.spec_version == self._service.spec_version]
-        counted = (
-            task for task in recent if task.created_at >= self._started_at and not self._was_evicted(task, recent)
-        )
+        recent = [task for task in tasks if self._is_recent(task)]
+        counted = (task for task in recent if self._has_trial or task.created_at >= self._started_at)
+        counted = (task for task in counted if not self._was_evicted(task, recent))
         failures = [task for task in counted if self._has_task_failed(task)]
         new = [task for task in alive if task not in old]
         return SlotUpdateProgress(tasks[0].slot, old, new, recent, failures, self._unschedulable_since(new))
+
+    def _is_recent(self, task: Task) -> bool:
+        """Return whether the task is one of this update. A trial includes all live tasks, and none that the cluster has stopped."""
+        if task.spec_version != self._service.spec_version:
+            return False
+        if self._has_trial and task.status.state not in EXITED_STATES:
+            return should_task_run(task)
+        since = min(self._started_at, self._canary_state.since) if self._canary_state else self._started_at
+        return task.created_at >= since or (self._has_trial and should_task_run(task))
 
     def _unschedulable_since(self, new: list[Task]) -> datetime | None:
         status = new[-1].status if new else None

@@ -16,12 +16,13 @@ from common.model.feature_gates import PREPARED_UPDATES
 from common.model.service import UpdateFallback
 from common.text.listening_ports import MAX_LISTED_PORTS
 from manager.state.canary import IN_PROGRESS_MESSAGE, is_update_paused
-from manager.state.health import STABLE_UPTIME
+from manager.state.dependencies import resolve_dependency
 from manager.state.slots import desired_replicas, is_job, should_task_run
 from manager.state.specs import changes_target_port, is_version_outdated
 from manager.store.base import StoreView
 from manager.store.indices import port_key
 
+MIN_WORKING_UPTIME = timedelta(seconds=5)  # the default monitor period, which a successful deploy has passed
 PORT_REPORT_DELAY = timedelta(seconds=4)  # uptime after which a worker has reported a task's closed ports
 
 
@@ -68,19 +69,24 @@ def _with_update_status(view: StoreView, before: Service, after: Service) -> Ser
 
 
 def _describe_working_version(view: StoreView, service: Service) -> UpdateFallback | None:
-    """Return the service's current version, or None if none of its tasks stays up."""
+    """Return the service's current version, or None unless it has worked and is still meant to run."""
+    if _is_awaited_to_complete(view, service):
+        return None  # restoring a migration would run it again
     version = service.spec_version.index
-    status = service.update_status
-    is_being_restored = status is not None and status.state == "rollback_started"
+    state = service.update_status.state if service.update_status else ""
     is_asleep = service.spec.autoscale is not None and not desired_replicas(service.spec.mode)
-    if is_being_restored or (is_asleep and not is_update_paused(service)):
+    if state in ("rollback_started", "rollback_paused") or (is_asleep and not is_update_paused(service)):
         return UpdateFallback(spec_version=version)
 
-    tasks = [task for task in view.find(Task, "service", service.id) if _stays_up(view, service, task)]
-    if not tasks:
+    tasks = [task for task in view.find(Task, "service", service.id) if _has_current_version(service, task)]
+    live = [task for task in tasks if should_task_run(task)]
+    if not live or not (state == "rollback_completed" or any(_has_worked(view, task) for task in tasks)):
         return None
-    is_healthy = any(not task.status.err for task in tasks)
-    oldest = min(tasks, key=lambda task: task.created_at)
+    running = [task for task in live if task.status.state is TaskState.RUNNING]
+    if not running:  # it is being restarted or moved
+        return UpdateFallback(spec_version=version)
+    is_healthy = any(not task.status.err for task in running)
+    oldest = min(running, key=lambda task: task.created_at)
     return UpdateFallback(spec_version=version, healthy=is_healthy, open_ports=_open_ports(view, service, oldest))
 
 
@@ -99,9 +105,22 @@ def _open_ports(view: StoreView, service: Service, task: Task) -> list[str]:
     return [port_key(port) for port in ingress if port.target_port not in closed]
 
 
-def _stays_up(view: StoreView, service: Service, task: Task) -> bool:
-    if not should_task_run(task) or task.status.state is not TaskState.RUNNING:
-        return False
-    if task.spec_version != service.spec_version and is_version_outdated(service, task.spec_version.index):
-        return False
-    return task.consecutive_restarts <= 1 or view.now - (task.status.up_since or EPOCH) >= STABLE_UPTIME
+def _is_awaited_to_complete(view: StoreView, service: Service) -> bool:
+    for dependent in view.find(Service, "depends_on", service.spec.name.lower()):
+        awaited = (dependency for dependency in dependent.spec.depends_on if dependency.condition == "completed")
+        targets = (resolve_dependency(view, dependent, dependency) for dependency in awaited)
+        if any(target is not None and target.id == service.id for target in targets):
+            return True
+    return False
+
+
+def _has_current_version(service: Service, task: Task) -> bool:
+    return task.spec_version == service.spec_version or not is_version_outdated(service, task.spec_version.index)
+
+
+def _has_worked(view: StoreView, task: Task) -> bool:
+    """Return whether the task stayed up for a while, or is running and not part of a crash loop."""
+    status = task.status
+    if status.state is not TaskState.RUNNING:
+        return status.up_since is not None and status.timestamp - status.up_since >= MIN_WORKING_UPTIME
+    return task.consecutive_restarts <= 1 or view.now - (status.up_since or EPOCH) >= MIN_WORKING_UPTIME

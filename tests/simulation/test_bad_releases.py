@@ -1,6 +1,8 @@
 """Tests that a bad release of a `shoal up` project, deployed with default settings, leaves the last good version serving."""
 
+import os
 from dataclasses import dataclass, field
+from random import Random
 from typing import Any
 
 import pytest
@@ -390,3 +392,28 @@ def test_wrong_route_port_is_tried_on_a_new_task_and_rolled_back() -> None:
     site.commit(PutObject(replace(new, status=status)))
     site.run(1)
     assert (site.serving_tasks(), site.named().spec.web[0].port) == ([old], 80)
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SHOAL_RELEASE_SEEDS", "10"))))
+def test_good_version_survives_overlapping_bad_releases_and_cluster_events(seed: int) -> None:
+    random = Random(seed)
+    shape = random.choice([*SHAPES.values()]) | {"restart": "always"}
+    replicas = random.choice([1, 2])
+    site = start_site(shape, nodes=3, replicas=replicas)
+    for _ in range(6):
+        site.deploy(random.choice([*RELEASES]), shape, random.choice([0, 0.5, 2.25, 4, 12]), replicas=replicas)
+        event = random.choice(["none", "leader", "crash", "drain"])
+        if event == "leader":
+            site.change_leader()
+        elif event == "crash" and (tasks := site.serving_tasks()):
+            site.report(random.choice(tasks), TaskState.FAILED)
+        elif event == "drain" and "volumes" not in shape:
+            node = f"node{random.randrange(3)}"
+            site.set_node(node, availability="drain")
+            site.run(1)
+            site.set_node(node, availability="active")
+    site.run(60)
+    assert site.serving() == ["good"] * replicas
+
+    site.deploy("better", shape, replicas=replicas)
+    assert (site.serving(), site.update_state()) == (["better"] * replicas, "completed")
