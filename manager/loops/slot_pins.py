@@ -41,6 +41,8 @@ class SlotPinLoop:
                 return (f"slot:{task.service_id}.{task.slot}",)
             case Service() as service:
                 return self._track_service(service, change)
+            case Node() if _is_upgraded_manager(change.after) and not _is_upgraded_manager(change.before):
+                return [f"service:{id}" for id in sorted(self._service_ids)]  # it may have been the last outdated one
             case Node():
                 changed = _reported_volume_slots(change.before) ^ _reported_volume_slots(change.after)
                 return sorted({f"slot:{service_id}.{slot}" for service_id, slot, _ in changed})
@@ -123,6 +125,10 @@ def _has_progressed(before: Task | None, after: Task | None) -> bool:
     if after is None or not has_task_started(after):
         return False
     return before is None or not has_task_started(before) or before.status.up_since != after.status.up_since
+
+
+def _is_upgraded_manager(node: object) -> bool:
+    return isinstance(node, Node) and node.spec.role == "manager" and SLOT_PINS in node.description.features
 
 
 def _reported_volume_slots(node: object) -> set[tuple[str, int, str]]:

@@ -7,7 +7,6 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from common.compose.names import STACK_LABEL
 from common.model import Node, Service, ServiceSpec
 from common.model.shared import Mount
-from common.specs.volume_labels import LABEL_PREFIX
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.lookup import redact_if_hidden
 from manager.state.slot_pins import is_pinnable, written_local_paths
@@ -43,9 +42,8 @@ def _bind_mount_warnings(
         if _pin_reason(spec):
             yield f"service {key}: the writable bind mount {path} ties its data to one node. {advice}"
         elif _can_move(spec, nodes):
-            failover = ", and keeps its replicated volumes from failing over" if _has_replicated_volume(spec) else ""
             yield (
-                f"service {key}: the writable bind mount {path} pins it to one node{failover}. {advice}. If all nodes "
+                f"service {key}: the writable bind mount {path} pins it to one node. {advice}. If all nodes "
                 f"share the path, run `shoal swarm update --shared-paths {path}`"
             )
 
@@ -84,11 +82,6 @@ def _describe_other_stack(view: StoreView, stack: str, volume: str) -> str:
 def _mounts(spec: ServiceSpec) -> Sequence[Mount]:
     container = spec.task_template.container_spec
     return container.mounts if container else ()
-
-
-def _has_replicated_volume(spec: ServiceSpec) -> bool:
-    labels = (mount.volume_options.labels for mount in _mounts(spec) if mount.volume_options)
-    return any(each.get(f"{LABEL_PREFIX}copies", "0") != "0" for each in labels)
 
 
 def _format_service_names(services: Collection[str]) -> str:

@@ -9,7 +9,13 @@ from common.protocol.checkup import WARNING, DoctorFinding
 from common.specs.bind_mounts import is_within
 from common.specs.volume_labels import SLOT_TEMPLATE
 from manager.state.pin_groups import services_sharing_path
-from manager.state.slot_pins import current_slot_pins, inherited_volumes, is_pinnable, written_local_paths
+from manager.state.slot_pins import (
+    current_slot_pins,
+    describe_pinned_data,
+    inherited_volumes,
+    is_pinnable,
+    written_local_paths,
+)
 from manager.state.slots import should_task_run
 from manager.state.volumes import describe_nodes, find_volume_placement
 from manager.store.base import StoreView
@@ -18,6 +24,7 @@ from manager.store.base import StoreView
 def data_location_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:
     if is_pinnable(service.spec) and not service.pending_delete:
         yield from dict.fromkeys(_hidden_data_findings(view, service))
+        yield from _blocked_failover_findings(view, service)
         yield from _split_path_findings(view, service)
 
 
@@ -50,6 +57,25 @@ def _describe_protection(view: StoreView, volume: str) -> str:
         return ""
     kinds = {"replicas": bool(placement.spec.copies), "backups": placement.spec.backup is not None}
     return " and ".join(kind for kind, is_enabled in kinds.items() if is_enabled)
+
+
+def _blocked_failover_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:
+    """Report the first replicated volume that cannot fail over, because its service has other data on the primary."""
+    template = service.spec.task_template
+    if template.placement and template.placement.pinned:
+        return  # its deploy has reported that no replica can be created
+    for pin in current_slot_pins(view, service):
+        data = describe_pinned_data(view, pin, template)
+        for mount in template.container_spec.mounts if data and template.container_spec else ():
+            placement = find_volume_placement(view, SLOT_TEMPLATE.sub(str(pin.slot), mount.source))
+            if placement and placement.spec.copies:
+                text = (
+                    f"volume {placement.spec.name} does not fail over automatically, because service {service.spec.name} "
+                    f"also has data in {data} on node {pin.node_name}"
+                )
+                hint = "mount a named volume there instead, with `copies` or with `empty: allowed`"
+                yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)
+                return
 
 
 def _split_path_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:

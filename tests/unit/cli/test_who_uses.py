@@ -55,3 +55,13 @@ def test_unused_secret_succeeds_but_unknown_name_fails(tmp_path: Path, capsys: p
     assert capsys.readouterr() == ("", "Error response from daemon: no such resource: kye\n")
     assert run_who_uses(tmp_path, "-q", "--type", "secret", "key", services=SERVICES)[0] == 0
     assert capsys.readouterr().out == "web\n"
+
+
+def test_anonymous_volume_is_used_by_the_service_of_its_task(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    task = {"Id": "1", "Names": ["/cache.1.x"], "Labels": {"com.docker.swarm.service.name": "shop_cache"}}
+    responses = {"services": json_response([]), "containers__json": json_response([task])}
+    code, filters = run_who_uses(tmp_path, "-q", "3f9a" * 16, **responses)
+    assert (code, "shop_cache" in capsys.readouterr().out.split()) == (0, True)
+    assert {"ancestor": ["3f9a" * 16]} not in filters, "managers reject an ID as an image name"

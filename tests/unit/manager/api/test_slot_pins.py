@@ -173,6 +173,25 @@ async def test_image_volume_below_a_replicated_mount_is_reported(
     assert all("writes /pg/data to an anonymous volume" in text for text in (*findings, *warnings))
 
 
+async def test_host_path_that_blocks_a_failover_is_reported(manager: Api) -> None:
+    await deploy(manager, {"db": service("rows:/pg", "/srv/logs:/logs")}, volumes={"rows": {"x-shoal": {"copies": 1}}})
+    await start_tasks(manager)
+    (warning,) = (await manager.get(PINS_PATH, stack="shop"))["Warnings"]
+    assert warning.startswith("volume shop_rows does not fail over automatically")
+    assert "host path /srv/logs" in warning
+
+
+async def test_path_whose_users_run_on_several_nodes_is_reported(manager: Api) -> None:
+    await manager.call("POST", PINS_PATH, {"Paths": "/srv"})
+    await deploy(manager, {"web": service("/srv/media:/media", scale=2)})
+    await start_tasks(manager)
+    assert await manager.get(PINS_PATH) == {"Pins": [], "SharedPaths": ["/srv"], "Warnings": []}
+
+    await manager.call("POST", PINS_PATH, {"Paths": ""})
+    (warning,) = (await manager.get(PINS_PATH))["Warnings"]
+    assert "host path /srv/media, but the tasks that mount it run on nodes w1, w2" in warning
+
+
 async def test_plan_names_the_stack_that_already_mounts_a_volume(manager: Api) -> None:
     services, volumes = {"app": service("data:/data")}, {"data": {"name": "uploads"}}
     for _ in range(2):
