@@ -50,7 +50,7 @@ def _with_stack_filter(filters: dict[str, list[str]], stack: str) -> dict[str, l
 @filter_option("name=shop_web, mode=replicated")
 @list_format_option
 @quiet_option
-@name_argument("[STACK]", required=False)
+@name_argument("STACK", required=False)
 @grammar.pass_session
 def services(session: CliSession, filters: dict[str, list[str]], form: str, quiet: bool, name: str | None) -> None:
     name = require_current_project(session, "STACK") if name is None else name
@@ -63,7 +63,7 @@ def services(session: CliSession, filters: dict[str, list[str]], form: str, quie
 @command(usage="[STACK]")
 @filter_option("name=shop_web.1, desired-state=running")
 @task_list_options
-@name_argument("[STACK]", required=False)
+@name_argument("STACK", required=False)
 @grammar.pass_session
 def ps(session: CliSession, filters: dict[str, list[str]], name: str | None, **shown: Any) -> None:
     name = require_current_project(session, "STACK") if name is None else name
