@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from common.compose.names import STACK_LABEL
 from common.model import Node, Service, ServiceSpec
+from common.model.list_index import find_entries
 from common.model.shared import Mount
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.lookup import redact_if_hidden
@@ -73,10 +74,15 @@ def _describe_other_stack(view: StoreView, stack: str, volume: str) -> str:
     """Name the other stack that has mounted the volume longest, or return "". A stack that only borrows it does not count."""
     for service in view.find(Service, "volume", volume):
         other = service.spec.labels.get(STACK_LABEL, stack)
-        declares_volume = any(mount.source == volume and not mount.external for mount in _mounts(service.spec))
-        if other != stack and declares_volume and not service.pending_delete:
+        if other == stack or service.pending_delete:
+            continue
+        if any(not mount.external for mount in find_entries(_mounts(service.spec), _mount_source, volume)):
             return redact_if_hidden(view, service, f"stack {other}")
     return ""
+
+
+def _mount_source(mount: Mount) -> str:
+    return mount.source
 
 
 def _mounts(spec: ServiceSpec) -> Sequence[Mount]:

@@ -83,7 +83,8 @@ def _split_path_findings(view: StoreView, service: Service) -> Iterator[DoctorFi
     if _has_explicit_placement(service):
         return
     for path in written_local_paths(view, service.spec.task_template):
-        users = [user for user in services_sharing_path(view, path) if not _has_explicit_placement(user)]
+        others = services_sharing_path(view, path, (service.id,))
+        users = [service, *(other for other in others if not _has_explicit_placement(other))]
         tasks = [task for user in users for task in view.find(Task, "service", user.id) if should_task_run(task)]
         node_ids = {task.node_id for task in tasks} - {""}
         if len(node_ids) > 1:

@@ -8,7 +8,7 @@ A weaker link joins the services of a stack that meet on a node's loopback inter
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Container, Iterable, Iterator
 from typing import NamedTuple
 
 from common.compose.names import STACK_LABEL
@@ -39,11 +39,11 @@ def find_pin_group(view: StoreView, service: Service, also_linked: Collection[Se
 
     for member in queue:  # grows during the loop
         linked = [*also_linked] if member.id in also_linked_ids else []
-        written = written_local_paths(view, member.spec.task_template)
+        written = set(written_local_paths(view, member.spec.task_template))
         for path in mounted_local_paths(view, member.spec.task_template):
             if (path, path in written) not in visited_paths:
                 visited_paths[path, path in written] = None
-                linked += services_sharing_path(view, path, only_writers=path not in written)
+                linked += services_sharing_path(view, path, members, only_writers=path not in written)
         for name in placed_volume_names(member) if follows_volumes else ():
             if name not in volumes:
                 volumes[name] = None
@@ -73,10 +73,14 @@ def _uses_host_network(view: StoreView, service: Service) -> bool:
     return any(network is not None and network.spec.driver == "host" for network in networks)
 
 
-def services_sharing_path(view: StoreView, path: str, *, only_writers: bool = False) -> Iterator[Service]:
-    """Yield the services that mount the path, a directory above it or a path below it."""
+def services_sharing_path(
+    view: StoreView, path: str, excluded: Container[str], *, only_writers: bool = False
+) -> Iterator[Service]:
+    """Yield the services that mount the path, a directory above it or a path below it, except for the `excluded` IDs."""
     services = {service.id: service for key in overlap_keys(path) for service in view.find(Service, "host_path", key)}
-    for service in filter(_is_member, services.values()):
+    for service in services.values():
+        if service.id in excluded or not _is_member(service):
+            continue
         template = service.spec.task_template
         paths = written_local_paths(view, template) if only_writers else mounted_local_paths(view, template)
         if paths_overlap(path, paths):

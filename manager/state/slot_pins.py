@@ -8,7 +8,7 @@ nothing. Named volumes have their own record (manager/state/volumes.py).
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace
 
@@ -69,8 +69,8 @@ def mounted_local_paths(view: StoreView, template: TaskSpec) -> list[str]:
     return without_shared_paths(view, mounted_host_paths(template))
 
 
-def paths_overlap(path: str, others: Iterable[str]) -> bool:
-    return any(is_within(path, (other,)) or is_within(other, (path,)) for other in others)
+def paths_overlap(path: str, others: Collection[str]) -> bool:
+    return path in others or any(is_within(path, (other,)) or is_within(other, (path,)) for other in others)
 
 
 def pin_id(name: str) -> str:
