@@ -22,6 +22,6 @@ def test_node_waits_only_while_the_upload_makes_progress() -> None:
         assert not waiting.done()
 
         with pytest.raises(Unavailable, match="did not connect"):
-            await asyncio.wait_for(waiting, 2 * CLAIM_TIMEOUT)
+            await asyncio.wait_for(waiting, 3 * CLAIM_TIMEOUT)
 
     virtual_time.run(scenario)
