@@ -14,7 +14,12 @@ from cli.stack.request import build_deployment
 from common.composefile.load import MergedComposeFiles
 
 NODE: Any = SimpleNamespace(
-    client=None, registry="r:5000", is_only_node=True, confines_images=False, find_local_node=lambda _: None
+    client=None,
+    registry="r:5000",
+    is_only_node=True,
+    confines_images=False,
+    find_local_node=lambda _: None,
+    receives_project_paths=lambda *_: False,
 )
 DIGEST = "sha256:" + "1" * 64
 BUILT_IMAGE = ("r:5000/app:latest", DIGEST)
@@ -69,6 +74,14 @@ def test_deploying_only_the_consumer_uses_the_built_image() -> None:
     project = make_project({"image": "app"}, "app", only=("worker",))
     for body in (build_and_deploy(project), build_deployment(NODE, project, images.find_built_images(NODE, project))):
         assert (deployed_image(body, "worker"), body["Only"]) == (BUILT_IMAGE, ["worker"])
+
+
+def test_service_mounts_image_built_by_another() -> None:
+    project = make_project({"image": "app"}, "busybox", only=("worker",))
+    mounts = [{"type": "image", "source": name, "target": f"/{name}"} for name in ("app", "other")]
+    project.compose["services"]["worker"]["volumes"] = mounts
+    volumes = build_and_deploy(project)["Project"]["services"]["worker"]["volumes"]
+    assert [volume["source"] for volume in volumes] == ["@".join(BUILT_IMAGE), "other"]
 
 
 @pytest.mark.parametrize(("only", "updated"), [((), ["web", "worker"]), (("web",), ["web"])])
