@@ -307,12 +307,15 @@ async def test_forward_auth_delegates_access_to_login_service(testbed: ProxyTest
         service("s1", WebRoute(host="shop.example.com", login="https://login.example.com/verify")),
         service("s2", WebRoute(host="login.example.com"), tasks=TASK_ADDRESSES[1:]),
         service("s3", WebRoute(host="away.example.com", login=f"http://{LOOPBACK_ADDRESS}:1/")),
+        needs=ProxyInputs(settings=WebSettings(trusted=[f"{testbed.host.outside_address}/32"])),
     )
     refused = await testbed.get(SHOP_URL, "-H", "Remote-User: root")
     assert (refused.status, refused.headers["location"]) == (
         302,
         "https://login.example.com/?to=https://shop.example.com/",
     )
+    proxied = await testbed.get(SHOP_URL, "-H", "X-Forwarded-Host: public.example", outside=True)
+    assert proxied.headers["location"] == refused.headers["location"], "the login service receives the routed host"
     allowed = await testbed.get(f"{SHOP_URL}a?b", "-H", "Cookie: session=tom", "-H", "Remote-User: root")
     assert (allowed.echoed["path"], allowed.echoed["headers"]["remote-user"]) == ("/a?b", "tom")
     assert allowed.headers["set-cookie"] == "renewed=yes"

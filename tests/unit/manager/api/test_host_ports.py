@@ -7,12 +7,24 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.model import Endpoint, Node, NodeDescription, PortConfig, Service, ServiceSpec, Task, TaskState
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.model import (
+    Endpoint,
+    EndpointSpec,
+    Node,
+    NodeDescription,
+    PortConfig,
+    Service,
+    ServiceSpec,
+    Task,
+    TaskState,
+)
 from common.model.node import NodeStatus
 from common.model.task import TaskStatus
 from common.protocol import used_ports
 from manager.api.ports import listening_tcp_ports
 from manager.api.stacks import PATH as STACKS
+from manager.api.web import service_urls
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import NODE, Api
 
@@ -54,6 +66,19 @@ async def test_port_that_the_proxy_or_registry_releases_is_not_a_conflict(
             assert "is in use by another process" in message
         else:
             assert (await manager.post(f"{STACKS}/shop", project_with_port(port), headers))["Notes"] == []
+
+
+@pytest.mark.parametrize(("port", "urls"), [(18080, ["https://web.shop.localhost"]), (443, [])])
+async def test_automatic_route_is_not_listed_if_a_service_publishes_its_port(
+    manager: Api, port: int, urls: list[str]
+) -> None:
+    labels = {COMPOSE_MODE_LABEL: "", STACK_LABEL: "shop"}
+    ports = published_ports(port, publish_mode="ingress")
+    service = Service(
+        id="s1", spec=ServiceSpec(name="shop_web", labels=labels, endpoint_spec=EndpointSpec(ports=ports))
+    )
+    await manager.store.commit([PutObject(service)])
+    assert service_urls(manager.store.view(), service) == urls
 
 
 async def test_service_create_warns_about_port_in_use(manager: Api) -> None:
