@@ -59,5 +59,6 @@ class BareSession(ManagerSession):
                 stream_volume_states=_skip,
                 set_desired=lambda assignments: assignments,
                 free_space=_stub(smoothed_free_bytes=_ignore),
+                anonymous_volumes=_stub(refresh=_ignore),
             ),
         )
