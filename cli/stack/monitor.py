@@ -18,6 +18,7 @@ from cli.show.status_area import StatusLines
 from cli.show.units import humanize_duration
 from cli.stack.changes import StackWatch
 from common.compose.names import STACK_LABEL
+from common.text.update_failure import failed_task_id
 
 MIN_HEALTH_REFRESH_INTERVAL = 0.05  # seconds
 MAX_HEALTH_REFRESH_INTERVAL = 1.0  # seconds; health also changes as time passes, which the watch stream reports late
@@ -164,6 +165,12 @@ class DeploymentMonitor:
         for name, health in states.items():
             if health.failure_reason:  # for example, an optional dependency
                 echo(f"WARNING: service {name} has failed: {escape_control_chars(health.failure_reason)}", err=True)
+
+    def find_rolled_back_task(self, name: str) -> str:
+        """Return the ID of the task whose failure made the managers restore the service's previous version, or ""."""
+        update = self._services[name].get("UpdateStatus") or {}
+        is_restored = self._convergence[name].has_update_failed and update.get("State") == "rollback_completed"
+        return failed_task_id(update.get("Message", "")) if is_restored else ""
 
     def _is_rolling_back(self, states: dict[str, ServiceHealth]) -> bool:
         return any(self._convergence[name].is_rolling_back for name in states)

@@ -100,14 +100,15 @@ def stop_after_exit(client: DaemonClient, plan: Plan, awaited: str) -> int:
 
     Raises CliError if another service fails first.
     """
-    for states in DeploymentMonitor(client, plan).watch_health():
+    monitor = DeploymentMonitor(client, plan)
+    for states in monitor.watch_health():
         if not states or (awaited and awaited not in states):
             raise CliError(f"{f'service {awaited}' if awaited else 'the stack'} was removed before it exited")
         ended = [name for name, health in states.items() if health.has_ended]
-        exited = [name for name in ended if not is_pre_start_job(name)]
-        if decisive := [name for name in exited if awaited in ("", name)] or [
-            name for name in ended if states[name].failure_reason
-        ]:
+        rolled_back = {name: task_id for name in states if (task_id := monitor.find_rolled_back_task(name))}
+        exited = [name for name in (*ended, *rolled_back) if awaited in ("", name) and not is_pre_start_job(name)]
+        failed = [name for name in (*ended, *rolled_back) if states[name].failure_reason]
+        if decisive := exited or failed:
             break
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={plan['Name']}"]})
     services = {name: service for service in listed if (name := compose_service_name(service)) in states}
@@ -115,7 +116,20 @@ def stop_after_exit(client: DaemonClient, plan: Plan, awaited: str) -> int:
     try:
         if awaited not in ("", name):
             raise CliError(f"service {name} failed before {awaited} exited: {states[name].failure_reason}")
+        if name in rolled_back:
+            return _exit_code_of_failed_task(
+                client, rolled_back[name], f"service {name}: {states[name].failure_reason}"
+            )
         return next(filter(None, wait_task_exit_codes(client, [services[name]])), 0)
     finally:
         stop_services_in_order(client, [services[key] for key in services if key not in ended], None)
         time.sleep(LOG_DRAIN_DELAY)
+
+
+def _exit_code_of_failed_task(client: DaemonClient, task_id: str, cause: str) -> int:
+    """Return the exit code of a task that failed an update. Raises CliError with `cause` if it did not exit on its own."""
+    status = client.get(object_path("tasks", task_id))["Status"]
+    code = int((status.get("ContainerStatus") or {}).get("ExitCode", 0))
+    if status["State"] == "complete" or (status["State"] == "failed" and code):
+        return code
+    raise CliError(cause)

@@ -22,6 +22,7 @@ from common.model.web import TLS_OFF, TLS_PASSTHROUGH
 from common.notation.backups import BACKUP_LABEL
 from common.notation.renamed import MOUNT_LABELS, ROUTE_KEYS
 from common.notation.web import ROUTE_SETTINGS, WEB_LABEL
+from common.project_paths import DELIVERY_LABELS, PATH_KIND_LABEL
 from common.specs.volume_labels import LABEL_PREFIX, PLACEMENT_LABELS, volume_placement_labels
 from common.specs.volume_placement import has_volume_affinity
 from common.text.suggest import did_you_mean, is_near_miss
@@ -206,7 +207,7 @@ def _is_route_option(label: str) -> bool:
 
 def _mount_warnings(view: StoreView, spec: ServiceSpec, mount: Mount) -> Iterator[str]:
     labels = mount.volume_options.labels if mount.volume_options else {}
-    yield from _label_warnings("label", labels, _MOUNT_LABELS)
+    yield from _label_warnings("label", labels, (*_MOUNT_LABELS, PATH_KIND_LABEL, *DELIVERY_LABELS))
     if volume_placement_labels(labels) and not has_volume_affinity(spec.mode, mount):
         yield "replication and backup settings have no effect, because a global service has a separate volume on each node"
     elif (target := labels.get(BACKUP_LABEL, "").partition(" ")[0]) and is_backup_target_missing(view, target):

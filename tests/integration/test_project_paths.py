@@ -128,7 +128,9 @@ def test_data_survives_deploys_from_any_checkout(project: Project):
             "media/public/logo.txt": "logo",
         }
     )
-    assert "./postgres holds a database" in deploy(project)
+    messages = deploy(project)
+    assert "./postgres holds a database" in messages
+    assert "no effect" not in messages
     assert project.exec("db", "ls /data; echo row >/data/row; echo upload >/media/public/upload") == ""
     assert project.exec("web", "cat /public/upload /public/logo.txt") == "upload\nlogo"
     move_away(project, "db")

@@ -1,4 +1,4 @@
-"""The current code opens a two-node cluster that a release stored, and every feature's data is intact and usable.
+"""The current code opens a two-node cluster that each release stored, and every feature's data is intact and usable.
 
 tests/data/make_cluster.py wrote the fixture. The daemons' clocks are set to just after that moment, so certificates, tokens,
 schedules and retention behave the same on any date. Each test changes only objects that no other test reads.
@@ -13,9 +13,8 @@ import tarfile
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
-from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 import pytest
@@ -40,8 +39,7 @@ from tests.harness.services import SLEEP
 
 pytestmark = pytest.mark.slow
 
-FIXTURE = make_cluster.DATA / "cluster-de89a830"
-RECORDED = json.loads((FIXTURE / "recorded.json").read_text())
+RELEASES = ("de89a830", "796f150c")
 RECORD_KINDS = {
     *("Cluster", "Node", "Service", "Task", "Network", "Volume", "Secret", "Config"),
     *("Stack", "User", "Receiver", "WebCertificate", "VolumeHome", "BackupTarget", "RegistryAccount"),
@@ -62,6 +60,23 @@ VOLATILE_FIELDS = {
 }
 
 
+class Recording(NamedTuple):
+    """Holds a release's fixture: its directory, and the content of recorded.json."""
+
+    directory: Path
+    recorded: dict[str, Any]
+
+
+def read_recording(release: str) -> Recording:
+    directory = make_cluster.DATA / f"cluster-{release}"
+    return Recording(directory, json.loads((directory / "recorded.json").read_text()))
+
+
+@pytest.fixture(scope="module", params=RELEASES)
+def recording(request: pytest.FixtureRequest) -> Recording:
+    return read_recording(request.param)
+
+
 def find_differences(stored: Any, current: Any, path: str = "", ignored: frozenset[str] = frozenset()) -> list[str]:
     """List what `current` has lost or changed. It may have additional fields."""
     if isinstance(stored, dict) and isinstance(current, dict):
@@ -73,9 +88,9 @@ def find_differences(stored: Any, current: Any, path: str = "", ignored: frozens
     return [line for key, old, new in pairs for line in find_differences(old, new, f"{path}.{key}", ignored)]
 
 
-def assert_matches_recording(host: str, path: str, current: Any) -> None:
+def assert_matches_recording(recording: Recording, host: str, path: str, current: Any) -> None:
     ignored = frozenset().union(*(fields for prefix, fields in VOLATILE_FIELDS.items() if path.startswith(prefix)))
-    stored = RECORDED["responses"][host][path]
+    stored = recording.recorded["responses"][host][path]
     if path in ("/services", "/secrets", "/configs", "/nodes"):  # in no particular order
         stored, current = ({item["ID"]: item for item in items} for items in (stored, current))
     elif path == f"{CLUSTER_API}/volumes":  # the removals that were pending may be done
@@ -84,16 +99,16 @@ def assert_matches_recording(host: str, path: str, current: Any) -> None:
     assert not differences, "\n".join(differences)
 
 
-def read_backup_snapshot() -> bytes:
+def read_backup_snapshot(recording: Recording) -> bytes:
     return cluster_backup.unpack_backup(
-        cluster_backup.decrypt_backup((FIXTURE / "backup").read_bytes(), make_cluster.PASSPHRASE.encode())
+        cluster_backup.decrypt_backup((recording.directory / "backup").read_bytes(), make_cluster.PASSPHRASE.encode())
     ).state
 
 
 @pytest.fixture(params=["log", "snapshot", "backup"])
-def records(request: pytest.FixtureRequest, tmp_path: Path) -> list[tuple[str, Any, Any]]:
+def records(recording: Recording, request: pytest.FixtureRequest, tmp_path: Path) -> list[tuple[str, Any, Any]]:
     """The kind of each stored record, its stored MessagePack value, and the object that the current code decodes."""
-    with tarfile.open(FIXTURE / "manager1.tar.xz") as files:
+    with tarfile.open(recording.directory / "manager1.tar.xz") as files:
         for member in files:
             if member.isfile() and member.name.startswith(("./raft/", "./swarm/")):
                 (tmp_path / member.name).parent.mkdir(parents=True, exist_ok=True)
@@ -114,7 +129,7 @@ def records(request: pytest.FixtureRequest, tmp_path: Path) -> list[tuple[str, A
             )
             if value is not None
         ]
-    snapshot = stored.snapshot.data if request.param == "snapshot" else read_backup_snapshot()
+    snapshot = stored.snapshot.data if request.param == "snapshot" else read_backup_snapshot(recording)
     pairs = zip(msgspec.msgpack.decode(snapshot)[1], codec.decode_snapshot(snapshot).objects, strict=True)
     return [(kind, value, decoded) for (kind, value), (decoded, _) in pairs]
 
@@ -128,7 +143,8 @@ def test_records_are_decoded_without_loss(records: list[tuple[str, Any, Any]]) -
         assert find_differences(value, msgspec.msgpack.decode(msgspec.msgpack.encode(decoded)), kind) == []
 
 
-def test_fixture_has_every_kind_of_file() -> None:
+def test_fixture_has_every_kind_of_file(recording: Recording) -> None:
+    files = list_stored_files(recording)
     patterns = [
         *("format.json", "audit.log", "swarm/identity.json", "raft/birth", "raft/wal/*", "raft/snapshots/*", "usage/*"),
         *("images/blobs/sha256/*", "images/records/*", "images/tags.json", "images/parts/*", "images/leases/*"),
@@ -138,14 +154,13 @@ def test_fixture_has_every_kind_of_file() -> None:
         *("backups/targets.json", "backups/begun.json", "backups/plans.json", "backups/repositories/*/snapshots/*"),
         *("networks/*.json", "networks/cluster/*.json", "session/assignments", "session/promises"),
     ]
-    assert [pattern for pattern in patterns if not any(path.match(f"/{pattern}") for path in list_stored_files())] == []
+    assert [pattern for pattern in patterns if not any(path.match(f"/{pattern}") for path in files)] == []
 
 
-@cache
-def list_stored_files() -> list[Path]:
+def list_stored_files(recording: Recording) -> list[Path]:
     paths = []
     for name in ("manager1", "worker1"):
-        with tarfile.open(FIXTURE / f"{name}.tar.xz") as files:
+        with tarfile.open(recording.directory / f"{name}.tar.xz") as files:
             paths += [Path("/", member.name) for member in files if member.isfile()]
     return paths
 
@@ -168,8 +183,10 @@ class StoredCluster:
 
 
 @contextmanager
-def boot_hosts(workers: int, *flags: str) -> Iterator[VersionedLab]:
-    with lab_at_time(RECORDED["time"] + 10, [*make_cluster.DAEMON_FLAGS, *flags], managers=1, workers=workers) as lab:
+def boot_hosts(recording: Recording, workers: int, *flags: str) -> Iterator[VersionedLab]:
+    with lab_at_time(
+        recording.recorded["time"] + 10, [*make_cluster.DAEMON_FLAGS, *flags], managers=1, workers=workers
+    ) as lab:
         for host in lab.hosts:
             (host.root / "etc/resolv.conf").write_text(f"nameserver {OUTSIDE}\n")  # lookups stay in the lab
         yield lab
@@ -186,15 +203,15 @@ def read_volume_file(host: Host, volume: str, name: str) -> str:
 
 
 @pytest.fixture(scope="module")
-def stored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StoredCluster]:
+def stored(recording: Recording, tmp_path_factory: pytest.TempPathFactory) -> Iterator[StoredCluster]:
     directory = tmp_path_factory.mktemp("upstream")
-    run("tar", "-xJf", str(FIXTURE / "upstream.tar.xz"), "-C", str(directory))
+    run("tar", "-xJf", str(recording.directory / "upstream.tar.xz"), "-C", str(directory))
     with (
-        boot_hosts(1, "--hosts", f"unix://{SOCKET}", "--hosts", "tcp://0.0.0.0:2376") as lab,
+        boot_hosts(recording, 1, "--hosts", f"unix://{SOCKET}", "--hosts", "tcp://0.0.0.0:2376") as lab,
         make_cluster.serve_upstream(lab, directory) as upstream,
     ):
         for host in lab.hosts:
-            files = (FIXTURE / f"{host.name}.tar.xz").read_bytes()
+            files = (recording.directory / f"{host.name}.tar.xz").read_bytes()
             subprocess.run(host.command(*make_cluster.TAR, "-C", ROOT, "-xJ"), input=files, check=True)
             host.start()
         lab.cluster.until_ready()
@@ -216,16 +233,15 @@ def stored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StoredCluster]:
         responses = {
             (host.name, path): call_host_api(host, path)
             for host in lab.hosts
-            for path in RECORDED["responses"][host.name]
+            for path in recording.recorded["responses"][host.name]
         }
         yield StoredCluster(lab, *lab.hosts, upstream, responses)
 
 
-@pytest.mark.parametrize(
-    ("host", "path"), [(host, path) for host, paths in RECORDED["responses"].items() for path in paths]
-)
-def test_api_returns_what_the_release_returned(stored: StoredCluster, host: str, path: str) -> None:
-    assert_matches_recording(host, path, stored.responses[host, path])
+def test_api_returns_what_the_release_returned(recording: Recording, stored: StoredCluster) -> None:
+    assert stored.responses
+    for (host, path), response in stored.responses.items():
+        assert_matches_recording(recording, host, path, response)
 
 
 def test_containers_keep_their_files_logs_and_exit_codes(stored: StoredCluster) -> None:
@@ -243,14 +259,14 @@ def test_build_uses_the_stored_steps_and_cache_mount(stored: StoredCluster) -> N
     assert "cached by the release" in make_cluster.build_image(stored.manager, "reader", reader)
 
 
-def test_registry_serves_a_stored_image_to_another_node(stored: StoredCluster) -> None:
+def test_registry_serves_a_stored_image_to_another_node(recording: Recording, stored: StoredCluster) -> None:
     stored.worker.docker("pull", "localhost:5000/built:2")
     pulled = call_host_api(stored.worker, "/images/localhost:5000/built:2/json")
-    assert pulled["Id"] == RECORDED["responses"]["manager1"]["/images/committed/json"]["Id"]
+    assert pulled["Id"] == recording.recorded["responses"]["manager1"]["/images/committed/json"]["Id"]
 
 
-def test_interrupted_pull_keeps_its_complete_layer(stored: StoredCluster) -> None:
-    (stored.upstream.directory / RECORDED["interrupted_layers"][0].lstrip("/")).unlink()
+def test_interrupted_pull_keeps_its_complete_layer(recording: Recording, stored: StoredCluster) -> None:
+    (stored.upstream.directory / recording.recorded["interrupted_layers"][0].lstrip("/")).unlink()
     assert "Downloaded newer image" in make_cluster.pull_upstream_image(stored.manager, "interrupted")
 
 
@@ -344,22 +360,24 @@ def test_web_route_is_served_with_the_stored_certificate(stored: StoredCluster) 
         assert "Pebble" in certificate.issuer.rfc4514_string()  # no ACME server runs now, so it is the stored one
 
 
-def test_local_ca_is_unchanged(stored: StoredCluster) -> None:
-    assert stored.manager.shoal("web", "trust", "--print") == RECORDED["local_ca"]
+def test_local_ca_is_unchanged(recording: Recording, stored: StoredCluster) -> None:
+    assert stored.manager.shoal("web", "trust", "--print") == recording.recorded["local_ca"]
 
 
-def test_tokens_and_client_certificate_authenticate_with_their_roles(stored: StoredCluster, tmp_path: Path) -> None:
+def test_tokens_and_client_certificate_authenticate_with_their_roles(
+    recording: Recording, stored: StoredCluster, tmp_path: Path
+) -> None:
     def request_status(method: str, path: str, token: str = "", client_pem: Path | None = None) -> int:
         with connect_tls(stored, stored.manager, 2376, stored.manager.name, client_pem) as connection:
             connection.request(method, path, headers={"Authorization": f"Bearer {token}"} if token else {})
             return connection.getresponse().status
 
     assert request_status("GET", "/services/shop_web") == 401
-    for token in RECORDED["tokens"]:
+    for token in recording.recorded["tokens"]:
         assert request_status("GET", "/services/shop_web", token) == 200
         assert request_status("GET", "/services/api", token) == 404  # outside the user's stacks
     client_pem = tmp_path / "client.pem"
-    client_pem.write_text(RECORDED["client_pem"])
+    client_pem.write_text(recording.recorded["client_pem"])
     assert request_status("GET", "/services/api", client_pem=client_pem) == 200
     assert request_status("DELETE", "/services/api", client_pem=client_pem) == 403
 
@@ -370,22 +388,24 @@ def test_notification_reaches_the_stored_address(stored: StoredCluster) -> None:
 
 
 @pytest.mark.parametrize("section", ["Nodes", "Services"])
-def test_usage_history_has_the_stored_intervals(stored: StoredCluster, section: str) -> None:
+def test_usage_history_has_the_stored_intervals(recording: Recording, stored: StoredCluster, section: str) -> None:
     def index_points(usage: dict[str, Any]) -> dict[tuple[str, int], list[float]]:
         return {(item["ID"], point[0]): point for item in usage[section] for point in item.get("Points") or []}
 
     recorded, current = (
-        index_points(RECORDED["usage"]),
+        index_points(recording.recorded["usage"]),
         index_points(call_host_api(stored.manager, f"{CLUSTER_API}/usage/history")),
     )
     assert recorded
     assert recorded.keys() <= current.keys()
 
 
-def test_audit_trail_and_audit_log_are_continued(stored: StoredCluster) -> None:
-    trail = make_cluster.request_stream(stored.manager, "GET", f"{CLUSTER_API}/audit?since=1&until={RECORDED['time']}")
-    assert RECORDED["audit"]
-    assert find_differences(RECORDED["audit"], [json.loads(line) for line in trail.splitlines()]) == []
+def test_audit_trail_and_audit_log_are_continued(recording: Recording, stored: StoredCluster) -> None:
+    trail = make_cluster.request_stream(
+        stored.manager, "GET", f"{CLUSTER_API}/audit?since=1&until={recording.recorded['time']}"
+    )
+    assert recording.recorded["audit"]
+    assert find_differences(recording.recorded["audit"], [json.loads(line) for line in trail.splitlines()]) == []
     stored.manager.docker("tag", "base", "audited")
     log = stored.manager.root / ROOT[1:] / "audit.log"
     stored.wait_for("the request is logged", lambda: "/images/base/tag" in log.read_text())
@@ -415,21 +435,21 @@ def test_volume_is_restored_with_the_key_that_the_node_stored(stored: StoredClus
     assert read_volume_file(stored.worker, "restored-notes", "note") == "saved"
 
 
-def test_pending_volume_removals_are_completed(stored: StoredCluster) -> None:
-    assert Path("/volumes/removed-1/volume.json") in list_stored_files()
+def test_pending_volume_removals_are_completed(recording: Recording, stored: StoredCluster) -> None:
+    assert Path("/volumes/removed-1/volume.json") in list_stored_files(recording)
     stored.wait_for("the volumes are removed", lambda: "removed-" not in stored.worker.docker("volume", "ls"))
 
 
-def test_backup_is_restored_on_a_new_node() -> None:
-    with boot_hosts(0) as lab:
+def test_backup_is_restored_on_a_new_node(recording: Recording) -> None:
+    with boot_hosts(recording, 0) as lab:
         [host] = lab.hosts
         host.start()
         passphrase = lab.folder.path / "passphrase"
         passphrase.write_text(make_cluster.PASSPHRASE)
         options = ("--advertise-addr", host.ip, "--passphrase-file", str(passphrase))
-        host.shoal("cluster", "restore", *options, str(FIXTURE / "backup"))
-        for path in RECORDED["backup_requests"]:
-            assert_matches_recording("manager1", path, call_host_api(host, path))
+        host.shoal("cluster", "restore", *options, str(recording.directory / "backup"))
+        for path in recording.recorded["backup_requests"]:
+            assert_matches_recording(recording, "manager1", path, call_host_api(host, path))
         lab.load(busybox_archive())
         reader = (
             "--name",

@@ -35,12 +35,15 @@ CLUSTER_VOLUMES_PATH = "shoal/v1/cluster/volumes"
 @request_field_list_option(
     "DriverOpts", "-o", "--opt", type=DRIVER_OPTION, shape=pairs_to_dict, help="Driver option: type, device or o"
 )
-@grammar.argument("name", required=False, default="", metavar="[VOLUME]")
+@request_field_option("Name", "--name", help="Volume name, in place of the argument")
+@grammar.argument("volume", required=False, default="", metavar="[VOLUME]")
 @grammar.pass_session
-def create(session: CliSession, /, name: str, **_: object) -> None:
+def create(session: CliSession, /, volume: str, **_: object) -> None:
     request = build_request_body(grammar.current_invocation())
-    if name:
-        request["Name"] = name
+    if volume and request.get("Name"):
+        raise grammar.UsageError("specify the name either with --name or as an argument, not both")
+    if volume:
+        request["Name"] = volume
     print(session.client.post("/volumes/create", request)["Name"])
 
 

@@ -113,6 +113,7 @@ def test_every_stored_kind_has_a_visibility_rule() -> None:
         name = stored_name(kind)
         unowned = MagicMock(spec=kind)
         unowned.spec = MagicMock(ingress=False, driver="overlay")
+        unowned.repository = "unowned"
         visible = (
             name in needed_for_requests | visible_unless_owned
             or rows[f"{name.lower()}s"].others == role_permissions.SEE

@@ -1,0 +1,62 @@
+"""A project that the previous release deployed from a remote client keeps its data and its tasks after an upgrade."""
+
+import os
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from tests.harness.images import busybox_archive
+from tests.harness.release import PREVIOUS_RELEASE, booted_lab, install_release
+from tests.harness.wait import until
+from tests.projects.project import Project, Target
+
+pytestmark = pytest.mark.slow
+
+IDLE = "image: busybox, pull_policy: never, command: sleep 9999, stop_signal: SIGKILL, restart: always"
+COMPOSE = f"services: {{db: {{{IDLE}, volumes: ['./postgres:/data']}}, web: {{{IDLE}}}}}"
+
+
+def up_with_previous_client(project: Project) -> None:
+    source = install_release(PREVIOUS_RELEASE) / "source"
+    environment = {**os.environ, "PYTHONPATH": str(source), "HOME": str(project.home)}
+    command = [sys.executable, "-m", "shoal", "-H", project.target.hosts[0].url, "up", "-d", "-p", project.name]
+    subprocess.run(command, cwd=project.directory, env=environment, check=True, timeout=300)
+
+
+def test_data_in_a_project_directory_survives_the_upgrade() -> None:
+    with booted_lab(managers=1, workers=1) as lab, TemporaryDirectory(dir="/dev/shm") as home:
+        for host in lab.hosts:
+            host.install(PREVIOUS_RELEASE)
+            host.start()
+        lab.load(busybox_archive())
+        lab.cluster.form()
+        lab.cluster.ask("swarm", "update", "--dispatcher-heartbeat", "120s", timeout=60)  # tolerates a busy machine
+        project = Project(Target(lab.hosts, is_local=False), "shop", Path(home, "checkout"), Path(home))
+        project.write({"compose.yaml": COMPOSE})
+        up_with_previous_client(project)
+        project.exec("db", "echo precious >/data/row")
+        tasks = [project.running_task(service)["ID"] for service in ("db", "web")]
+        assert "run `shoal cluster upgrade` first" in project.try_shoal("up", "-d").stderr
+
+        for host in lab.hosts:
+            host.install_current()
+            host.stop()
+            host.start()
+        lab.cluster.until_ready()
+        until(lambda: "shop_db.1" in project.shoal("service", "pins"), "the database is pinned", every=0.2)
+        colleague = replace(project, directory=project.home / "colleague")
+        colleague.write({"compose.yaml": COMPOSE, "postgres/PG_VERSION": "17"})
+        for checkout in (project, colleague):
+            assert f"./postgres stays in {project.directory}/postgres" in checkout.try_shoal("up", "-d").stderr
+            assert [project.running_task(service)["ID"] for service in ("db", "web")] == tasks
+
+        node = project.host_of("db")
+        project.shoal("down", "--yes")
+        crowd = ("--replicas", "3", "--constraint", f"node.hostname=={node.name}", "--no-resolve-image", "--detach")
+        project.shoal("service", "create", *crowd, "--stop-signal", "SIGKILL", "busybox", "sleep", "9999")
+        colleague.compose("up", "-d")
+        assert colleague.exec("db", "cat /data/row") == "precious"
