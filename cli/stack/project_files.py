@@ -15,7 +15,6 @@ from cli.stack.node import DeployTargetNode
 from common.compose.names import Sections
 from common.composefile.project_paths import find_project_paths
 from common.project_paths import display_path
-from common.projectfiles.archive import archive_size, stream_archive
 from common.projectfiles.conflicts import check_no_conflicts, describe_kept_files
 from common.projectfiles.listing import DIRECTORY, encode_listing
 from common.projectfiles.mounts import FileDelivery, plan_project_paths
@@ -57,7 +56,7 @@ class ProjectFileSender:
         files = encode_listing(delivery.listing)
         response = self._client.post(f"{self._files_path}/check", {"Volume": delivery.checked_volume, "Files": files})
         check_no_conflicts(delivery, [*map(escape_control_chars, response.get("Conflicts", ()))])
-        self._plan.notes += describe_kept_files(delivery, response.get("Kept", ()))
+        self._plan.notes.extend(describe_kept_files(delivery, response.get("Kept", ())))
 
     def upload(self) -> None:
         for delivery in self._plan.deliveries:
@@ -65,6 +64,8 @@ class ProjectFileSender:
                 self._upload(delivery)
 
     def _upload(self, delivery: FileDelivery) -> None:
+        from common.projectfiles.archive import archive_size, stream_archive  # most deploys upload nothing
+
         shown = escape_control_chars(display_path(delivery.path))
         grammar.echo(f"Sending {shown} ({_describe_files(delivery)})", err=True)
         chunks = stream_archive(delivery.location, delivery.listing)

@@ -140,7 +140,7 @@ def send_deployment(
     if not sends_paths:
         return _with_notes(post(body, dry_run=dry_run), notes)
 
-    from cli.stack.project_files import ProjectFileSender  # it imports the model, which most deploys do not need
+    from cli.stack.project_files import ProjectFileSender  # a local deploy does not need it
 
     files = ProjectFileSender(node, project, body["Project"])
     body = {**body, "Project": files.project}

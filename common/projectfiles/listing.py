@@ -6,7 +6,6 @@ import hashlib
 import os
 import stat
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from common.fs.local_files import archive_permissions, open_scanned_file, to_posix_path
@@ -18,6 +17,7 @@ BINARY = "binary"
 SYMLINK = "symlink"
 CHUNK_SIZE = 1 << 18
 SKIPPED_DIRECTORIES = (".git", "__pycache__")
+_READ_FLAGS = os.O_RDONLY | getattr(os, "O_BINARY", 0)
 _DIGEST_LENGTH = 32  # hexadecimal digits
 _PLACEHOLDER_NAMES = (".gitkeep", ".keep", ".gitignore", ".DS_Store")
 # A directory with one of these entries belongs to a database server.
@@ -56,12 +56,11 @@ class LimitExceeded(Exception):
     """The path has more files or bytes than the scan allows."""
 
 
-@dataclass
-class ScannedPath:
+class ScannedPath(NamedTuple):
     """Holds the result of a scan. `databases` names the databases and unreadable directories that are not in `listing`."""
 
-    listing: dict[str, FileEntry] = field(default_factory=dict)
-    databases: list[str] = field(default_factory=list)
+    listing: dict[str, FileEntry]
+    databases: list[str]
 
 
 def scan_path(
@@ -81,7 +80,7 @@ class _Scanner:
         self._excluded = excluded
         self._skip_databases = skip_databases
         self._limits = limits
-        self._result = ScannedPath()
+        self._result = ScannedPath(listing={}, databases=[])
         self._total_size = 0
         self._pending_directories: list[tuple[str, str, os.stat_result]] = []
 
@@ -125,8 +124,9 @@ class _Scanner:
                 self._add(child_name, child.path, child.stat(follow_symlinks=False))
 
     def _add_file(self, name: str, path: str, status: os.stat_result) -> None:
-        with open(path, "rb", buffering=0, opener=open_scanned_file) as file:
-            head = file.read(CHUNK_SIZE)
+        descriptor = open_scanned_file(path, _READ_FLAGS)  # a file object would double the time for a small file
+        try:
+            head = os.read(descriptor, min(status.st_size, CHUNK_SIZE))
             if self._skip_databases and head.startswith(_SQLITE_HEADER):
                 self._result.databases.append(name)
                 return
@@ -135,8 +135,10 @@ class _Scanner:
             if self._limits and self._total_size > self._limits.size:
                 raise LimitExceeded
             digest = hashlib.sha256(head)
-            while status.st_size > len(head) and (chunk := file.read(CHUNK_SIZE)):
+            while status.st_size > len(head) and (chunk := os.read(descriptor, CHUNK_SIZE)):
                 digest.update(chunk)
+        finally:
+            os.close(descriptor)
         kind = BINARY if b"\0" in head else TEXT
         self._result.listing[name] = FileEntry(kind, _permissions(status), status.st_size, format_digest(digest))
 

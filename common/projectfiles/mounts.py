@@ -6,15 +6,12 @@ import os
 import posixpath
 import re
 from collections.abc import Collection
-from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from common.compose.errors import ComposeError
 from common.compose.keys import check_compose_keys
 from common.compose.names import EXTENSION_KEY, Sections
 from common.compose.values import as_bool, as_str
-from common.compose.volume_options import KEYS as VOLUME_OPTION_KEYS
-from common.compose.volume_options import parse_volume_options
 from common.composefile.bind_mounts import bound_device
 from common.composefile.project_paths import PATHS_KEY, ProjectPaths
 from common.project_paths import (
@@ -41,7 +38,6 @@ from common.projectfiles.listing import Listing, listing_digest
 
 MAX_VOLUME_NAME_LENGTH = 200  # leaves room in a file name for the suffixes of replicas and set-aside copies
 _MAX_TAG_NAME_LENGTH = 60
-_SETTING_KEYS = ("content", *VOLUME_OPTION_KEYS)
 
 
 class FileDelivery(NamedTuple):
@@ -62,13 +58,12 @@ class FileDelivery(NamedTuple):
     checked_volume: str
 
 
-@dataclass
-class ProjectPathPlan:
+class ProjectPathPlan(NamedTuple):
     """Holds the rewritten project, the files to send, and notes for the user."""
 
     project: dict[str, dict[str, dict[str, Any]]]
-    deliveries: list[FileDelivery] = field(default_factory=list)
-    notes: list[str] = field(default_factory=list)
+    deliveries: list[FileDelivery]
+    notes: list[str]
 
 
 def plan_project_paths(
@@ -103,7 +98,9 @@ class _MountPlanner:
         writable = [path for path in paths.writable if not nearest_ancestor(path, self._host_data)]
         self._layout = VolumeLayout(writable, deployed.volumes, paths.settings)
         self._contents: dict[str, PathContent] = {}
-        self._plan = ProjectPathPlan({section: dict(entries) for section, entries in project.items()})
+        self._plan = ProjectPathPlan(
+            {section: dict(entries) for section, entries in project.items()}, deliveries=[], notes=[]
+        )
 
     def plan(self, selected: Collection[str]) -> ProjectPathPlan:
         for path in self._paths.settings:
@@ -118,12 +115,11 @@ class _MountPlanner:
 
     def _check_settings(self, path: str) -> None:
         where = f"{PATHS_KEY}.{display_path(path)}"
-        settings = check_compose_keys(self._paths.settings[path], _SETTING_KEYS, where)
-        policy = as_str(settings.get("content"), f"{where}.content")
+        policy = as_str(self._paths.settings[path].get("content"), f"{where}.content")
         if policy not in ("", DATA, SEED, FILES):
             raise ComposeError(f"{where}.content", f"unknown value {policy!r}: use {DATA}, {SEED} or {FILES}")
 
-        has_volume_options = bool(parse_volume_options(self._volume_options(path), where))
+        has_volume_options = _check_volume_options(self._volume_options(path), where)
         root = self._layout.find_root(path)
         if host_root := nearest_ancestor(path, self._host_data):
             if has_volume_options:
@@ -308,3 +304,13 @@ class _MountPlanner:
         for key, volume in self._project["volumes"].items():
             if key not in mounted and bound_device(volume, f"volumes.{key}") in self._paths.by_source:
                 del self._plan.project["volumes"][key]
+
+
+def _check_volume_options(options: dict[str, Any], where: str) -> bool:
+    """Return whether any option takes effect. Raises ComposeError."""
+    if not options:
+        return False
+    from common.compose import volume_options  # it imports the model, which would double the time of a deploy
+
+    check_compose_keys(options, ("content", *volume_options.KEYS), where)
+    return bool(volume_options.parse_volume_options(options, where))

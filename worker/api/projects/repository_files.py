@@ -46,7 +46,7 @@ async def send_checkout_paths(
             request = CheckFilesRequest(volume=delivery.checked_volume, files=encode_listing(delivery.listing))
             response = await files.check(stack, request)
             check_no_conflicts(delivery, response.conflicts)
-            plan.notes += describe_kept_files(delivery, response.kept)
+            plan.notes.extend(describe_kept_files(delivery, response.kept))
     for delivery in plan.deliveries:
         if delivery.needs_upload:
             archive = _read_in_thread(stream_archive(delivery.location, delivery.listing))
