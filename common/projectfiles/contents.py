@@ -125,7 +125,8 @@ def _check_no_databases(source: PathSource, scanned: ScannedPath) -> None:
     if scanned.databases and source.policy == AUTOMATIC:
         name = relative_name(min(scanned.databases))
         problem = f"holds both files and {name}, which is a database or is not readable"
-        raise ambiguous_path_error(source.path, source.where, problem, (FILES, DATA, SEED))
+        choices = (FILES, DATA, SEED) if source.path == "." else (DATA, SEED, FILES)  # the likeliest one first
+        raise ambiguous_path_error(source.path, source.where, problem, choices)
 
 
 def _scan(source: PathSource, *, skip_databases: bool) -> ScannedPath:

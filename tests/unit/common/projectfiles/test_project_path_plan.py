@@ -143,7 +143,7 @@ def test_files_next_to_a_database_need_a_setting(tmp_path):
     checkout(tmp_path, mounts, {"data/key.pem": "key", "data/db.sqlite3-wal": "log"})
     create_sqlite_database(tmp_path / "data/db.sqlite3")
     with pytest.raises(
-        ComposeError, match=r"db.sqlite3, which is a database.*\{paths: \{./data: \{content: files\}\}\}"
+        ComposeError, match=r"db.sqlite3, which is a database.*\{paths: \{./data: \{content: data\}\}\}"
     ):
         plan(tmp_path)
 
