@@ -31,6 +31,13 @@ LARGE_UPLOAD_MB = 800
 _MOUNT_MODES = ("ro", "rw")
 _DISK_SIZE = 8 << 30  # bytes; only what is used takes memory
 _MAX_CONNECTIONS = 32
+# Runs a command and prints its peak memory in KiB. A direct child of the benchmark would inherit the benchmark's peak.
+_PEAK_SCRIPT = """
+import os, sys
+_, status, usage = os.wait4(os.posix_spawn(sys.argv[1], sys.argv[1:], os.environ), 0)
+print(usage.ru_maxrss)
+sys.exit(status != 0)
+"""
 
 
 def main() -> Iterator[BenchResult]:
@@ -130,15 +137,13 @@ def _peak_memory_mb(host: Host, megabytes: int) -> dict[str, float]:
 
         for process in servers.values():
             (process / "clear_refs").write_text("5")  # resets the peak
-        # A direct child would inherit this process's peak.
-        report = client.project_dir.with_name("peak")
-        timed = ["busybox", "time", "-f", "%M", "-o", str(report), str(Path(sys.executable).with_name("shoal"))]
-        up = [*timed, "-H", host.url, "up", "--wait"]
+        shoal = str(Path(sys.executable).with_name("shoal"))
+        up = [sys.executable, "-S", "-c", _PEAK_SCRIPT, shoal, "-H", host.url, "up", "--wait"]
         done = subprocess.run(up, cwd=client.project_dir, env=USER_ENV, capture_output=True, text=True, check=False)
         if done.returncode:
             raise RuntimeError(f"the upload of {megabytes} MB failed:\n{done.stderr[-2000:]}")
 
-        peaks_kib = {"client": int(report.read_text())}
+        peaks_kib = {"client": int(done.stdout.split()[-1])}
         peaks_kib |= {name: _read_peak_kib(process) for name, process in servers.items()}
         client.time_shoal(host.url, "down")
     return {name: kib * 1024 / 1e6 for name, kib in peaks_kib.items()}
