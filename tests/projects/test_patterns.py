@@ -134,6 +134,29 @@ def test_whole_project_is_mounted_and_edited(project: Project) -> None:
     assert project.exec("laravel.test", "cat /var/www/html/storage/logs/app.log") == "request"
 
 
+def test_file_of_the_whole_project_is_also_mounted_elsewhere(project: Project) -> None:
+    """Laravel Sail mounts `.` into the application, and one of its scripts into MySQL."""
+    compose_file = f"""
+        services:
+          app:
+            image: example/app
+            volumes: [".:/app"]
+            deploy: {{placement: {{constraints: [node.hostname=={project.target.hosts[-1].name}]}}}}
+          db:
+            image: example/app
+            volumes: ["./vendor/init.sh:/init.sh"]
+            deploy: {{placement: {{constraints: [node.hostname=={project.target.hosts[0].name}]}}}}
+    """
+    project.write({"compose.yaml": compose_file, "vendor/init.sh": "script"})
+    project.up()
+    project.exec("app", "echo request >/app/app.log")
+    tasks = [project.running_task(service)["ID"] for service in ("app", "db")]
+
+    project.up()
+    assert [project.running_task(service)["ID"] for service in ("app", "db")] == tasks
+    assert project.exec("app", "cat /app/vendor/init.sh; wget -qO- http://db/init.sh") == "scriptscript"
+
+
 def test_edit_reaches_a_directory_that_the_application_also_writes(project: Project) -> None:
     """SearXNG and mailcow generate files next to their settings."""
     compose_file = """
@@ -310,6 +333,26 @@ def test_external_volume_from_an_install_script(project: Project) -> None:
     assert project.exec("db", "cat /data/config.yml") == "schema"
 
 
+def test_shared_directory_joins_an_external_volume(project: Project) -> None:
+    """Sentry's GeoIP updater starts first, and shares a directory with services that have an external volume."""
+    compose_file = """
+        services:
+          geoip: {image: example/app, volumes: ["./geoip:/geoip"], depends_on: [cache]}
+          cache: {image: example/app, volumes: ["cache:/data"]}
+          web: {image: example/app, volumes: ["data:/data", "./geoip:/geoip:ro"], depends_on: [geoip]}
+        volumes:
+          cache: {external: true, name: "${COMPOSE_PROJECT_NAME}-cache"}
+          data: {external: true, name: "${COMPOSE_PROJECT_NAME}-data"}
+    """
+    project.write({"compose.yaml": compose_file})
+    for volume in ("cache", "data"):
+        project.shoal("volume", "create", f"{project.name}-{volume}")
+    project.up()
+
+    project.exec("geoip", "echo cities >/geoip/City.mmdb")
+    assert project.exec("web", "cat /geoip/City.mmdb") == "cities"
+
+
 # Names, networks and ports
 
 
@@ -346,7 +389,7 @@ def test_static_addresses_and_internal_networks(project: Project) -> None:
     project.write({"compose.yaml": compose_file})
     project.up()
     assert project.exec("web", "wget -qO- http://172.22.1.254/ http://db/") == "published\npublished"
-    assert project.exec("db", "wget -qO- -T 2 http://172.22.1.254/ || echo isolated") == "isolated"
+    assert project.exec("db", "timeout 2 wget -qO- http://172.22.1.254/ || echo isolated") == "isolated"
 
 
 def test_well_known_ports_are_free_next_to_another_project(project: Project) -> None:
