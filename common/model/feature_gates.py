@@ -60,6 +60,8 @@ IMAGE_COLLECTION = "image collection"  # an older manager would not record that 
 # An older manager would start a prepared task next to its predecessor, and an older node would give it empty anonymous volumes.
 PREPARED_UPDATES = "prepared updates"
 PROJECT_PATHS = "project paths"  # an older node would not copy a project's files into its volumes
+LITERAL_BRACES = "literal braces"  # an older node would parse an application's braces as a template
+DOCKER_SOCKET = "Docker's socket"  # an older node would not mount its own socket instead
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -90,6 +92,8 @@ SUPPORTED_FEATURES = [
     IMAGE_COLLECTION,
     PROJECT_PATHS,
     PREPARED_UPDATES,
+    LITERAL_BRACES,
+    DOCKER_SOCKET,
 ]
 # assumed for older nodes that join without a feature list
 LEGACY_FEATURES = (

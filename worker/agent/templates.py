@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import InvalidArgument
 from common.model import NodeDescription, Task
+from common.specs.compose_features import SWARM_FIELD, TEMPLATE_ACTION
 
 if TYPE_CHECKING:
     from common.template import TemplateRules
@@ -20,8 +21,6 @@ TEMPLATE_COST_LIMIT = 10_000_000  # for all of a task's templates; about 0.1 sec
 _LEGACY_ARGUMENT = re.compile(
     r"(\{\{-?\s*(?:index \.Service\.Labels|env|secret|config)\s+)(?:'([^'\"\\]*)'|([A-Za-z_][\w./-]*))(?=\s*(?:-\s*)?\}\})"
 )
-_ACTION = re.compile(r"\{\{(?!\{)(?:(?!\{\{|\}\}).)*\}\}", re.DOTALL)
-_SWARM_FIELD = re.compile(r"(?<![\w.)])\.(?:Service|Node|Task)\.")
 _BLOCK_OR_ASSIGNMENT = re.compile(r"\{\{-?\s*(?:(?:if|range|with)\b|\$\w+\s*:=)")
 
 
@@ -55,8 +54,8 @@ class ComposeTemplateContext(TaskTemplateContext):
     """Expands only Swarm's placeholders. Docker Compose has no templates, so other braces belong to the application."""
 
     def expand(self, text: str) -> str:
-        actions = _ACTION.findall(text)
-        placeholders = [action for action in actions if _SWARM_FIELD.search(action)]
+        actions = TEMPLATE_ACTION.findall(text)
+        placeholders = [action for action in actions if SWARM_FIELD.search(action)]
         if not placeholders:
             return text
 
@@ -64,10 +63,10 @@ class ComposeTemplateContext(TaskTemplateContext):
         if len(placeholders) == len(actions) or any(map(_BLOCK_OR_ASSIGNMENT.match, placeholders)):
             with suppress(InvalidArgument):
                 return super().expand(text)
-        return _ACTION.sub(self._expand_placeholder, text)
+        return TEMPLATE_ACTION.sub(self._expand_placeholder, text)
 
     def _expand_placeholder(self, action: re.Match[str]) -> str:
-        if _SWARM_FIELD.search(action[0]):
+        if SWARM_FIELD.search(action[0]):
             with suppress(InvalidArgument):  # an application's own field, such as {{.Task.Title}}
                 return super().expand(action[0])
         return action[0]

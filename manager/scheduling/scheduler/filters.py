@@ -11,11 +11,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import Protocol
 
+from common.compose.names import COMPOSE_MODE_LABEL
 from common.limits import MAX_NETWORK_TASKS
-from common.model import Node, PortConfig, Task, TaskSpec
+from common.model import Node, PortConfig, Service, Task, TaskSpec
 from common.model.feature_gates import required_features
 from common.model.service import NodePin, Placement
 from common.model.shared import Platform
+from common.specs.compose_features import required_compose_features
 from manager.scheduling.scheduler.constraints import fits_platform, normalize_architecture, parse_constraint
 from manager.scheduling.scheduler.devices import DeviceFilter, device_requests
 from manager.scheduling.scheduler.resources import ResourceFilter
@@ -261,13 +263,16 @@ def node_satisfies_placement(node: Node, spec: TaskSpec) -> bool:
     return all(filter.accepts_node(NodeLoad(node)) for filter in placement_filters(spec))
 
 
-def node_filters_for_task(task: Task, spec: TaskSpec) -> Iterator[NodeFilter]:
+def node_filters_for_task(task: Task, spec: TaskSpec, service: Service | None = None) -> Iterator[NodeFilter]:
     """Yield the filters for a new task, except for the `is_schedulable` check.
 
     Placement filters come first, because free resources are only worth reporting for nodes that are otherwise eligible.
     """
     yield from placement_filters(spec)
-    if features := required_features(spec, task.endpoint_ports):
+    features = required_features(spec, task.endpoint_ports)
+    if service is not None and COMPOSE_MODE_LABEL in service.spec.labels:
+        features |= required_compose_features(spec)
+    if features:
         yield NodeFeatureFilter(features)
     if (reservation := task_reservation(spec)) != NO_RESERVATION:
         yield ResourceFilter(reservation)

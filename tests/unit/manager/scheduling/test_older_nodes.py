@@ -6,9 +6,28 @@ import msgspec
 import pytest
 from msgspec.structs import fields
 
-from common.model import ContainerSpec, Node, NodeDescription, NodeStatus, PortConfig, ServiceSpec, Task, TaskSpec
-from common.model.feature_gates import CONTAINER_EXTENSIONS, EXTENSION_FIELDS, SUPPORTED_FEATURES, required_features
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.model import (
+    ContainerSpec,
+    Node,
+    NodeDescription,
+    NodeStatus,
+    PortConfig,
+    Service,
+    ServiceSpec,
+    Task,
+    TaskSpec,
+)
+from common.model.feature_gates import (
+    CONTAINER_EXTENSIONS,
+    DOCKER_SOCKET,
+    EXTENSION_FIELDS,
+    LITERAL_BRACES,
+    SUPPORTED_FEATURES,
+    required_features,
+)
 from common.model.service import NetworkAttachmentConfig
+from common.model.shared import Mount
 from manager.scheduling.scheduler.filters import NodeFilterPipeline, node_filters_for_task
 from manager.scheduling.scheduler.usage import NodeLoad
 
@@ -50,6 +69,27 @@ def test_task_needs_a_node_that_supports_its_fields() -> None:
     assert rejection_reason(older, privileged=True, runtime="runc") == (
         "no suitable node (1 node with an older release that does not support privileged, runtime)"
     )
+
+
+@pytest.mark.parametrize(
+    ("settings", "feature"),
+    [
+        ({"env": ["A={{.Task.Slot}}", "B={{ .Name }}"]}, LITERAL_BRACES),
+        ({"mounts": [Mount(type="bind", source="/var/run/docker.sock", target="/s")]}, DOCKER_SOCKET),
+        ({"env": ["A={{.Task.Slot}}", "B={{"]}, ""),
+    ],
+)
+def test_compose_semantics_need_a_node_that_has_them(settings: dict[str, Any], feature: str) -> None:
+    spec = TaskSpec(container_spec=ContainerSpec(image="x", **settings))
+    older = load(fields=[name for name in SUPPORTED_FEATURES if name != feature])
+
+    def fits(node: NodeLoad, labels: dict[str, str]) -> bool:
+        filters = node_filters_for_task(Task(id="t"), spec, Service(id="s", spec=ServiceSpec(labels=labels)))
+        return NodeFilterPipeline(filters, ()).fits(node)
+
+    assert fits(older, {COMPOSE_MODE_LABEL: "true"}) == (not feature)
+    assert fits(older, {})
+    assert fits(load(fields=SUPPORTED_FEATURES), {COMPOSE_MODE_LABEL: "true"})
 
 
 def test_port_with_host_ip_needs_a_node_that_supports_it() -> None:
