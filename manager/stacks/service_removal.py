@@ -13,6 +13,7 @@ from common.specs.anonymous_volumes import service_anonymous_volume_pattern
 from manager.loops.reaper import service_removal_changes
 from manager.stacks.plan import DeployPlanStep
 from manager.stacks.teardown import plan_stack_removal
+from manager.state.volumes import mounted_volume_names
 from manager.store.base import Change, PutObject, StoreView
 
 
@@ -44,6 +45,10 @@ def plan_service_removal(
     if volumes:
         others = [compose_service_key(name, other.spec.labels) for name, other in deployed.items() if name not in names]
         stack_changes, stack_steps = plan_stack_removal(view, stack, volumes=True, keep=others, ids=ids)
-        changes += [change for change in stack_changes if isinstance(change.object, Volume)]
-        steps += [step for step in stack_steps if step.kind == "volume"]
+        # If no other service remains, that plan includes the volumes of services that were removed earlier.
+        mounted = {volume for name in names for volume in mounted_volume_names(view, deployed[name])}
+        for change in stack_changes:
+            if isinstance(change.object, Volume) and change.object.spec.name in mounted:
+                changes.append(change)
+        steps += [step for step in stack_steps if step.kind == "volume" and step.name in mounted]
     return changes, steps

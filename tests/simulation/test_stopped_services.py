@@ -121,6 +121,13 @@ def test_create_does_not_rerun_an_exited_service(cluster: Simulation) -> None:
     assert len(cluster.tasks(web(cluster).id)) == 1
 
 
+def test_removing_the_last_service_keeps_the_volumes_of_those_removed_earlier(cluster: Simulation) -> None:
+    deploy(cluster, web=definition(volumes=("own:/a",)), db=definition(volumes=("shared:/b",)))
+    cluster.commit(*plan_service_removal(cluster.view, "shop", ["shop_db"])[0])
+    cluster.commit(*plan_service_removal(cluster.view, "shop", ["shop_web"], volumes=True)[0])
+    assert {volume.spec.name for volume in cluster.view.all(Volume)} == {"shop_own"}
+
+
 def test_removing_a_service_keeps_the_volumes_that_others_mount(cluster: Simulation) -> None:
     deploy(cluster, web=definition(volumes=("own:/a", "shared:/b")), db=definition(volumes=("shared:/b",)))
     changes, _ = plan_service_removal(cluster.view, "shop", ["shop_web"], volumes=True, anonymous_volumes=True)
