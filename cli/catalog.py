@@ -277,6 +277,7 @@ COMPOSE = {
     "run": CommandEntry(f"{_COMPOSE}.run:run", "Run a one-off command with a service's configuration"),
     "scale": CommandEntry(f"{_COMPOSE}.lifecycle:scale", "Set the number of replicas of services"),
     "start": CommandEntry(f"{_COMPOSE}.services:start", "Start stopped services"),
+    "stats": CommandEntry(f"{_COMPOSE}.info:stats", "Show the resource usage of the services' containers"),
     "stop": CommandEntry(f"{_COMPOSE}.services:stop", "Stop services without removing them"),
     "top": CommandEntry(f"{_COMPOSE}.info:top", "Show the processes of services"),
     "unpause": CommandEntry(f"{_COMPOSE}.lifecycle:unpause", "Resume the paused containers of services"),

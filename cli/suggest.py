@@ -12,8 +12,8 @@ from common.text.suggest import closest_match
 _PROGRAM_NAMES = ("docker", "shoal")  # typed before the command out of habit
 _COMMAND_ALIASES = {"list": "ls", "remove": "rm", "delete": "rm"}
 _ALTERNATIVE_COMMANDS = {
+    "shoal compose events": ["shoal events"],
     "shoal compose push": ["shoal compose build"],
-    "shoal compose stats": ["shoal stats SERVICE"],
     "shoal ls": ["shoal ps", "shoal service ls", "shoal images"],
     "shoal service restart": ["shoal service update --force SERVICE"],
     "shoal service start": ["shoal service scale SERVICE=1"],

@@ -71,6 +71,18 @@ def _without_dependents(dependents_first: Iterable[Service]) -> list[Service]:
     return free
 
 
+def find_dependents(services: Iterable[Service], candidates: Iterable[Service]) -> list[Service]:
+    """Return the other `candidates` that depend on one of `services`, directly or indirectly."""
+    names = {service["Spec"]["Name"] for service in services}
+    dependents = []
+    for candidate in sort_by_dependencies(candidates):
+        name = candidate["Spec"]["Name"]
+        if name not in names and not names.isdisjoint(_dependency_names(candidate)):
+            names.add(name)
+            dependents.append(candidate)
+    return dependents
+
+
 def _dependency_names(service: Service) -> list[str]:
     stack = service_stack_name(service)
     keys = [dependency["Service"] for dependency in service["Spec"].get("DependsOn") or ()]

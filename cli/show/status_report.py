@@ -86,7 +86,7 @@ class StatusReport:
         if not services:
             return ["", "No services are deployed. Run `shoal up` in a directory with a compose file."]
 
-        name_width = max(len("SERVICE"), *(len(self._short_name(service["Name"])) for service in services))
+        name_width = max(len("SERVICE"), *(len(self._short_name(service["DisplayName"])) for service in services))
         count_width = max(len("TASKS"), *(len(_format_task_count(service)) for service in services))
         header = f"{'SERVICE':<{name_width}}  {'TASKS':<{count_width}}  {'STATE':<9}  ADDRESS"
         indent = " " * header.index("ADDRESS")
@@ -94,7 +94,7 @@ class StatusReport:
         rows = []
         for service in services:
             state = self._paint(f"{service['State']:<9}", service["Level"])
-            start = f"{self._short_name(service['Name']):<{name_width}}  {_format_task_count(service):<{count_width}}  {state}  "
+            start = f"{self._short_name(service['DisplayName']):<{name_width}}  {_format_task_count(service):<{count_width}}  {state}  "
             rows.append(self._address_lines(start, indent, self._addresses.get(service["Name"], ())))
         if sum(map(len, rows)) > height - 2:
             rows = [row[:_MAX_CROWDED_ROW_LINES] for row in rows]

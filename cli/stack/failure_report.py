@@ -96,12 +96,18 @@ def _format_next_steps(client: DaemonClient, failed: DeployFailed) -> Iterator[s
     elif failed.heading:
         yield f"Next: the deploy continues in the background; follow it with `shoal status {failed.stack}`."
     else:
-        name = (first.service or {})["Spec"]["Name"]
-        yield f"Next: fix the cause, then run `shoal up` again. For all logs, run `shoal service logs {name}`."
+        yield f"Next: fix the cause, then run `shoal up` again. For all logs, run `{_logs_command(failed.stack, first)}`."
 
     is_restored = all(map(_was_rolled_back, deployed)) and not failed.updated
     if not is_restored and _has_good_revision(client, failed.stack):
         yield f"To return the whole stack to its last good revision, run `shoal rollback {failed.stack}`."
+
+
+def _logs_command(stack: str, failure: ServiceFailure) -> str:
+    name = (failure.service or {})["Spec"]["Name"]
+    if name == f"{stack}_{failure.key}":
+        return f"shoal service logs {name}"
+    return f"shoal compose -p {stack} logs {failure.key}"  # the derived name would mean nothing to the user
 
 
 def _has_good_revision(client: DaemonClient, stack: str) -> bool:

@@ -27,11 +27,13 @@ class StackLogs:
         self._client = client
         self._stack = stack
         self._since = since
+        self._explained_services: set[str] = set()
 
     def follow(self, monitor: DeploymentMonitor, *, restarts: bool = False) -> None:
         """Stream logs until the stack is removed or has nothing left to run. Service failures are printed among the log lines.
 
-        With `restarts`, keep streaming after all tasks have exited, because they may be restarted.
+        With `restarts`, keep streaming after all tasks have exited, because they may be restarted. Otherwise, each service's first
+        failure gets a full report.
         """
         initial = monitor.poll_health()
         reported, follow = (
@@ -50,10 +52,12 @@ class StackLogs:
         if not follow:
             for reader in readers:
                 reader.join()
+            self._explain_new_failures(monitor, initial)
             return
         for states in takewhile(bool, monitor.watch_health()):
+            explained = [] if restarts else self._explain_new_failures(monitor, states)
             for name, state in states.items():
-                if state.failure_reason and state.failure_reason != reported.get(name):
+                if state.failure_reason and state.failure_reason != reported.get(name) and name not in explained:
                     _print_status(f"service {name}: {state.failure_reason}")
                 reported[name] = state.failure_reason
             if not restarts and _have_all_ended(states):
@@ -62,6 +66,17 @@ class StackLogs:
 
     def follow_in_background(self, monitor: DeploymentMonitor) -> None:
         threading.Thread(target=self._follow_reporting_errors, args=(monitor,), daemon=True).start()
+
+    def _explain_new_failures(self, monitor: DeploymentMonitor, states: dict[str, ServiceHealth]) -> list[str]:
+        """Print the failure report for the failed services that have not had one, and return their names."""
+        failed = [name for name, state in states.items() if state.failure_reason]
+        names = [name for name in failed if name not in self._explained_services]
+        if names:
+            from cli.stack.failure_report import format_failure_report  # lazy: most deploys succeed
+
+            self._explained_services.update(names)
+            _print_status(format_failure_report(self._client, monitor.describe_failure(names, states)))
+        return names
 
     def _follow_reporting_errors(self, monitor: DeploymentMonitor) -> None:
         try:

@@ -127,9 +127,11 @@ class DeploymentMonitor:
         lines.finish()
 
         if failed and (strict or any(self._convergence[name].has_update_failed for name in failed)):
-            raise self._failure(failed, states)
+            raise self.describe_failure(failed, states)
         if pending and strict:
-            raise self._failure(pending, states, f"timed out after {timeout:g}s waiting for services to converge:")
+            raise self.describe_failure(
+                pending, states, f"timed out after {timeout:g}s waiting for services to converge:"
+            )
         return not failed and not pending
 
     def wait_until_started(self, lines: StatusLines) -> None:
@@ -159,9 +161,9 @@ class DeploymentMonitor:
         lines.finish()
 
         if failed:
-            raise self._failure(failed, states)
+            raise self.describe_failure(failed, states)
         if blocked:
-            raise self._failure(blocked, states, f"services could not start for {BLOCKED_START_TIMEOUT:g}s:")
+            raise self.describe_failure(blocked, states, f"services could not start for {BLOCKED_START_TIMEOUT:g}s:")
         for name, health in states.items():
             if health.failure_reason:  # for example, an optional dependency
                 echo(f"WARNING: service {name} has failed: {escape_control_chars(health.failure_reason)}", err=True)
@@ -175,7 +177,7 @@ class DeploymentMonitor:
     def _is_rolling_back(self, states: dict[str, ServiceHealth]) -> bool:
         return any(self._convergence[name].is_rolling_back for name in states)
 
-    def _failure(self, names: list[str], states: dict[str, ServiceHealth], heading: str = "") -> DeployFailed:
+    def describe_failure(self, names: list[str], states: dict[str, ServiceHealth], heading: str = "") -> DeployFailed:
         failures = [ServiceFailure(name, self._services.get(name), states.get(name, _REMOVED)) for name in names]
         updated = [name for name in self._updated_services if name not in names]
         return DeployFailed(self._stack, failures, updated, heading)

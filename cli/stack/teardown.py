@@ -8,12 +8,13 @@ from collections.abc import Mapping
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
-from cli.names.actions import stop_services_in_order
+from cli.names.actions import find_dependents, stop_services_in_order
 from cli.names.services import Service, compose_service_name
 from cli.show.status_area import StatusLines
 from cli.stack.plan import Plan, print_plan_notes
 from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL
+from common.compose.service_names import display_service_name, is_pre_start_job
 
 REMOVAL_POLL_INTERVAL = 0.3  # seconds
 VOLUME_REMOVAL_TIMEOUT = 10.0  # seconds to wait for an unused volume to be removed
@@ -32,12 +33,11 @@ def remove_stack(
     `scope` comes from `directory_scope`. If `timeout` is given, tasks are killed that many seconds after their stop signal.
     """
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
-    names = {service["ID"]: service["Spec"]["Name"] for service in listed}  # by ID, since the names may be reused
     # The removal itself stops all services concurrently, and has no timeout.
     if early := [service for service in listed if timeout is not None or service["Spec"].get("DependsOn")]:
         _stop_services(client, _select_in_scope(client, name, early, scope) if scope else early, timeout)
     plan = client.delete(stack_api_path(name), volumes=volumes or None, **(scope or {}))
-    _wait_for_removal(client, name, plan, names)
+    _wait_for_removal(client, name, plan, listed)
 
 
 def remove_services(
@@ -50,10 +50,10 @@ def remove_services(
     timeout: int | None = None,
 ) -> None:
     """Remove some of a stack's services and show the progress. `volumes` stands for the named ones that only they use."""
-    names = {service["ID"]: service["Spec"]["Name"] for service in services}
+    names = [service["Spec"]["Name"] for service in services]
     if timeout is not None or any(service["Spec"].get("DependsOn") for service in services):
         _stop_services(client, services, timeout)
-    query = {"service": [*names.values()], "volumes": volumes, "anonymous-volumes": anonymous_volumes}
+    query = {"service": names, "volumes": volumes, "anonymous-volumes": anonymous_volumes}
     try:
         plan = client.delete(stack_api_path(stack, "services"), **query)
     except ApiError as error:
@@ -62,13 +62,33 @@ def remove_services(
         raise CliError(
             f"cannot remove single services: {error.reason}. If the cluster runs an older release, upgrade it or use `shoal service rm`"
         ) from None
-    _wait_for_removal(client, stack, plan, names)
+    _wait_for_removal(client, stack, plan, services)
 
 
-def _wait_for_removal(client: DaemonClient, name: str, plan: Plan, names: Mapping[str, str]) -> None:
-    """Show the progress of the plan's steps in stack `name`. `names` holds the names of its services by ID."""
+def remove_with_dependents(
+    client: DaemonClient, stack: str, services: list[Service], *, volumes: bool, timeout: int | None
+) -> None:
+    """Remove services, their `pre_start` jobs and, first, the services that depend on them. Those keep their volumes."""
+    listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
+    services = _with_pre_start_jobs(services, listed)
+    if dependents := find_dependents(services, listed):
+        remove_services(client, stack, dependents, timeout=timeout)
+    remove_services(client, stack, services, volumes=volumes, anonymous_volumes=volumes, timeout=timeout)
+
+
+def _with_pre_start_jobs(services: list[Service], listed: list[Service]) -> list[Service]:
+    keys = [compose_service_name(service) for service in services]
+    others = (service for service in listed if compose_service_name(service) not in keys)
+    jobs = [job for job in others if any(is_pre_start_job(compose_service_name(job), key) for key in keys)]
+    return [*services, *jobs]
+
+
+def _wait_for_removal(client: DaemonClient, name: str, plan: Plan, listed: list[Service]) -> None:
+    """Show the progress of the plan's steps in stack `name`. `listed` holds its services from before the removal."""
     print_plan_notes(plan)
-    steps = plan["Steps"]
+    names = {service["ID"]: _display_name(service) for service in listed}  # by ID, since the names may be reused
+    shown = {("service", service["Spec"]["Name"]): _display_name(service) for service in listed}
+    steps = [step | {"Name": shown.get((step["Kind"], step["Name"]), step["Name"])} for step in plan["Steps"]]
     services = [step["Name"] for step in steps if step["Kind"] == "service"]
     lines = StatusLines(f"{step['Kind']} {step['Name']}" for step in steps)
     while services:
@@ -103,11 +123,16 @@ def _select_in_scope(
 
 
 def _stop_services(client: DaemonClient, services: list[Service], timeout: int | None) -> None:
-    lines = StatusLines(f"service {service['Spec']['Name']}" for service in services)
+    titles = {service["Spec"]["Name"]: f"service {_display_name(service)}" for service in services}
+    lines = StatusLines(titles.values())
     stop_services_in_order(
-        client, services, timeout, lambda name, status: lines.set_status(f"service {name}", status, "yellow")
+        client, services, timeout, lambda name, status: lines.set_status(titles[name], status, "yellow")
     )
     lines.finish()
+
+
+def _display_name(service: Service) -> str:
+    return display_service_name(service["Spec"]["Name"], service["Spec"].get("Labels") or {})
 
 
 def _wait_for_volume_removal(client: DaemonClient, volume: str) -> bool:

@@ -95,7 +95,7 @@ def recreate_unchanged_tasks(client: DaemonClient, plan: Plan, names: Collection
             step["Action"], plan["Changed"] = "update", True
 
 
-def stop_after_exit(client: DaemonClient, plan: Plan, awaited: str) -> int:
+def stop_after_exit(client: DaemonClient, plan: Plan, awaited: str, timeout: int | None) -> int:
     """Wait until the service `awaited` exits, or any service if it is "". Then stop the plan's services and return the exit code.
 
     Raises CliError if another service fails first.
@@ -122,7 +122,7 @@ def stop_after_exit(client: DaemonClient, plan: Plan, awaited: str) -> int:
             )
         return next(filter(None, wait_task_exit_codes(client, [services[name]])), 0)
     finally:
-        stop_services_in_order(client, [services[key] for key in services if key not in ended], None)
+        stop_services_in_order(client, [services[key] for key in services if key not in ended], timeout)
         time.sleep(LOG_DRAIN_DELAY)
 
 

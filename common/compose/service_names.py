@@ -51,6 +51,13 @@ def compose_service_key(name: str, labels: Mapping[str, str]) -> str:
     return name.removeprefix(f"{stack}_")
 
 
+def display_service_name(name: str, labels: Mapping[str, str]) -> str:
+    """Return `STACK_KEY` for a service with a derived name, and `name` for any other. Commands do not accept the former."""
+    stack = labels.get(STACK_LABEL, "")
+    key = compose_service_key(name, labels)
+    return f"{stack}_{key}" if cluster_service_name(stack, key) == name else name
+
+
 def is_pre_start_job(key: str, service: str = "") -> bool:
     """Return whether `key` names the job of a `pre_start` hook, of `service` if one is given."""
     owner, separator, index = key.rpartition("-pre_start-")

@@ -11,6 +11,7 @@ from aiohttp import web
 
 from common.api import http
 from common.auth import caller
+from common.compose.service_names import display_service_name
 from common.errors import NotFound
 from common.model import EPOCH, SECOND, Cluster, Node, Service, Stack, VolumePlacement, VolumeState
 from common.model.stack import FAILED
@@ -120,6 +121,7 @@ def _service_json(view: StoreView, service: Service, verdict: ServiceVerdict) ->
     return {
         "ID": service.id,
         "Name": service.spec.name,
+        "DisplayName": display_service_name(service.spec.name, service.spec.labels),
         "Stack": stack_name_of(service),
         "Level": _worst_level(levels),
         "State": _service_state(service, verdict),

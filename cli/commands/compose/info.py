@@ -1,4 +1,4 @@
-"""Implements `shoal compose version`, `ls`, `images`, `port` and `top`."""
+"""Implements `shoal compose version`, `ls`, `images`, `port`, `stats` and `top`."""
 
 from __future__ import annotations
 
@@ -9,9 +9,10 @@ from cli.api.errors import CliError
 from cli.api.urls import object_path
 from cli.commands.compose.containers import index_option, list_project_containers
 from cli.commands.container.port import service_port_bindings
+from cli.commands.container.stats import StatsCollector, print_stats
 from cli.flags import grammar
 from cli.flags.grammar import command
-from cli.flags.shared import name_argument, names_argument, quiet_option
+from cli.flags.shared import list_format_option, name_argument, names_argument, no_trunc_option, quiet_option
 from cli.names.containers import running_tasks
 from cli.names.services import service_stack_name
 from cli.session import CliSession
@@ -112,6 +113,24 @@ def port(session: CliSession, index: int, protocol: str, name: str, private: int
                 print(join_host_port(binding["HostIp"], binding["HostPort"]))
                 return
     raise CliError(f"service {name} does not publish port {private}/{protocol}: `shoal compose ps` lists its ports")
+
+
+@command(usage="[SERVICE...]", examples=["shoal compose stats --no-stream web"])
+@grammar.option("-a", "--all", "everything", is_flag=True, help="Also show stopped containers")
+@list_format_option
+@grammar.option("--no-stream", is_flag=True, help="Show one sample and exit")
+@no_trunc_option
+@names_argument("SERVICE", required=False)
+@grammar.pass_session
+def stats(
+    session: CliSession, everything: bool, form: str, no_stream: bool, no_trunc: bool, names: tuple[str, ...]
+) -> None:
+    containers = list_project_containers(session, names, include_exited=everything)
+    if not containers:
+        grammar.echo("No running containers", err=True)
+        return
+    collector = StatsCollector(session.client, tuple(container["Id"] for container in containers), everything)
+    print_stats(collector, form, no_stream=no_stream, trunc=not no_trunc)
 
 
 @command(usage="[SERVICE...]")

@@ -61,16 +61,21 @@ def stats(
         return
     if nodes:
         raise grammar.UsageError("--nodes requires --since: run `shoal node stats` for current usage")
-    collector = StatsCollector(session.client, names, everything, cluster)
+    print_stats(
+        StatsCollector(session.client, names, everything, cluster), form, no_stream=no_stream, trunc=not no_trunc
+    )
+
+
+def print_stats(collector: StatsCollector, form: str, *, no_stream: bool, trunc: bool) -> None:
     live = not no_stream
     collector.refresh_containers()
     while True:
         usage = collector.latest_usage(wait=no_stream)
         if live and sys.stdout.isatty():
             sys.stdout.write(_CLEAR_SCREEN)
-        print_list(usage, stats_columns(not no_trunc), DEFAULT_COLUMNS, form=form, trunc=not no_trunc)
+        print_list(usage, stats_columns(trunc), DEFAULT_COLUMNS, form=form, trunc=trunc)
         sys.stdout.flush()
-        if not live or (names and collector.all_streams_ended):
+        if not live or (collector.has_names and collector.all_streams_ended):
             return
         time.sleep(REFRESH_INTERVAL)
         collector.refresh_containers()
@@ -97,7 +102,7 @@ class StatsCollector:
     ) -> None:
         self._client = client
         self._container_ids = tuple(id for name in names for id in resolve_container_ids(client, name))
-        self._has_names = bool(names)
+        self.has_names = bool(names)
         self._cluster = cluster
         self._include_stopped = include_stopped
         self._usage: dict[str, ContainerUsage] = {}
@@ -111,7 +116,7 @@ class StatsCollector:
         """Start tracking new containers and drop those that are no longer listed."""
         ids = (
             self._container_ids
-            if self._has_names
+            if self.has_names
             else tuple(
                 container["Id"] for container in list_containers(self._client, self._cluster, all=self._include_stopped)
             )

@@ -14,7 +14,7 @@ from cli.stack.current import select_stack_services
 from cli.stack.image_removal import list_project_images, remove_project_images
 from cli.stack.options import origin_yes_option, project_options, project_options_from, remove_orphans_option
 from cli.stack.target import announce_target, confirm_origin
-from cli.stack.teardown import remove_services, remove_stack
+from cli.stack.teardown import remove_stack, remove_with_dependents
 
 
 @command(usage="[SERVICE...]", examples=["shoal down", "shoal down -v -p shop", "shoal down worker"])
@@ -42,7 +42,8 @@ def down(
 ) -> None:
     """Removes the stack's services, and its networks, secrets and configs once nothing else uses them.
 
-    Succeeds if the stack does not exist. If you name services, only they are removed, and with -v the volumes that only they use.
+    Succeeds if the stack does not exist. If you name services, they and their dependents are removed, and with -v the volumes that
+    only the named services use.
     """
     if names and rmi:
         raise CliError("--rmi applies to the whole stack and cannot be combined with service names")
@@ -56,7 +57,7 @@ def down(
         confirm_origin(session.client, name, files, names or services, "removes", prompt=not yes)
     if names:
         if selected := select_stack_services(session, options, names, skip_undeployed=True):
-            remove_services(session.client, name, selected, volumes=volumes, anonymous_volumes=volumes, timeout=timeout)
+            remove_with_dependents(session.client, name, selected, volumes=volumes, timeout=timeout)
         else:
             grammar.echo(f"Nothing to remove: stack {name} has not deployed {', '.join(names)}", err=True)
         return

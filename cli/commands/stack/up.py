@@ -78,6 +78,9 @@ EXIT_CHANGES_PENDING = 2  # returned by `shoal plan` if anything would change
     metavar="SERVICE",
     help="Stop all services when this one exits, and use its exit code",
 )
+@grammar.option(
+    "-t", "--timeout", type=int, metavar="SECONDS", help="With --abort-on-container-exit, kill tasks after this time"
+)
 @remove_orphans_option
 @grammar.option(
     "-V", "--renew-anon-volumes", "renew", is_flag=True, help="Recreate the anonymous volumes of replaced tasks"
@@ -111,6 +114,7 @@ def up(
     no_start: bool,
     abort: bool,
     exit_code_from: str,
+    timeout: int | None,
     remove_orphans: bool,
     renew: bool,
     detach: bool,
@@ -147,6 +151,8 @@ def up(
     project, client = load_and_announce_project(session, project_options_from(session, given)), session.client
     if abort:
         grammar.warn_ignored({"--wait-timeout": wait_timeout}, "while waiting for a service to exit")
+    else:
+        grammar.warn_ignored({"--timeout": timeout is not None}, "for updates: set stop_grace_period instead")
     if not (dry_run or as_json):
         grammar.warn_ignored({"--show-values": show_values}, "unless you also pass --dry-run or --json")
     if dry_run:
@@ -198,7 +204,7 @@ def up(
             return
         if abort:
             StackLogs(client, project.name, started_at).follow_in_background(DeploymentMonitor(client, plan))
-            raise SilentExit(stop_after_exit(client, plan, exit_code_from))
+            raise SilentExit(stop_after_exit(client, plan, exit_code_from, timeout))
         wait_only = wait or as_json
         monitor = wait_for_stack(client, plan, lines, timeout=wait_timeout, strict=wait_only)
         if not as_json:

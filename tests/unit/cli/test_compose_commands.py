@@ -15,6 +15,7 @@ from cli.compose.find import ComposeProjectOptions, load_compose_project
 from cli.main import run_command_line
 from cli.show.status_area import StatusLines
 from cli.show.style import ANSI_VARIABLE, PROGRESS_VARIABLE, should_use_color
+from cli.stack import teardown
 from cli.stack.build_config import plan_builds
 from cli.stack.up_flags import override_pull_policy
 from common.compose.names import STACK_LABEL
@@ -171,7 +172,7 @@ def test_ansi_and_progress_control_the_output(
     assert capsys.readouterr().err == "web  starting\n"
 
 
-@pytest.mark.parametrize("line", ["stop db", "rm -fs db", "down db", "ps -q db", "logs db"])
+@pytest.mark.parametrize("line", ["stop db", "rm -fs db", "down db", "ps -q db", "logs db", "stats db"])
 def test_service_that_is_defined_but_not_deployed_is_skipped(line: str, daemon: FakeDaemon) -> None:
     daemon.responses["GET /shoal/v1/containers"] = json_response({"Containers": [], "Warnings": []})
     assert run_command_line(["compose", *line.split()]) == 0
@@ -184,6 +185,24 @@ def test_older_cluster_does_not_remove_the_stack_instead_of_a_service(
     assert run_command_line(["compose", "down", "web"]) == 1
     assert "older release" in capsys.readouterr().err
     assert "/stacks/shop/services?service=shop_web" in daemon.lines[-1]
+
+
+def test_down_removes_dependents_first_and_keeps_their_volumes(
+    daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def service(key: str, *dependencies: str) -> dict[str, Any]:
+        depends_on = [{"Service": name} for name in dependencies]
+        return {"ID": key, "Spec": {"Name": f"shop_{key}", "Labels": {STACK_LABEL: "shop"}, "DependsOn": depends_on}}
+
+    def record(_: object, stack: str, services: list[dict[str, Any]], volumes: bool = False, **__: object) -> None:
+        removals.append(([each["ID"] for each in services], volumes))
+
+    removals: list[tuple[list[str], bool]] = []
+    monkeypatch.setattr(teardown, "remove_services", record)
+    databases = [service("db", "db-pre_start-0"), service("db-pre_start-0"), service("cache")]
+    daemon.responses["GET /services"] = json_response([service("proxy", "web"), service("web", "db"), *databases])
+    assert run_command_line(["compose", "down", "-v", "db"]) == 0
+    assert removals == [(["web", "proxy"], False), (["db", "db-pre_start-0"], True)]
 
 
 def test_older_cluster_does_not_start_services_for_create(

@@ -11,7 +11,9 @@ from cli.api.client import DaemonClient
 from cli.show.status_area import StatusLines
 from cli.stack import monitor
 from cli.stack.failure_report import format_failure_report
+from cli.stack.logs import StackLogs
 from cli.stack.monitor import DeployFailed, DeploymentMonitor
+from common.compose.names import STACK_LABEL
 from common.text.update_failure import format_update_failure
 from tests.unit.cli.fake import chunked_response, fake_daemon, frame, json_response
 
@@ -60,6 +62,22 @@ def test_rolled_back_update_fails_once_the_previous_version_serves(tmp_path: Pat
     assert "\033" not in last
     assert serving == "  Serving now: the previous version (1/1 tasks)"
     assert step.startswith("Next: fix the cause, then run `shoal up` again.")
+
+
+def test_foreground_up_reports_a_failed_first_deploy_once_and_continues(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    service = web("", "failing", 0)
+    service["Spec"]["Labels"] = {STACK_LABEL: "shop"}
+    monkeypatch.setattr(StackLogs, "_stream_service_logs", lambda *_: None)
+    monkeypatch.setattr(DeploymentMonitor, "watch_health", lambda self: (self.poll_health() for _ in range(3)))
+    with fake_daemon(tmp_path, LOGS | {"GET /services": json_response([service])}) as daemon:
+        client = DaemonClient(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://")))
+        StackLogs(client, "shop", 0).follow(DeploymentMonitor(client, PLAN))
+    cause, *_, serving, step = lines = capfd.readouterr().err.splitlines()
+    assert (cause, serving) == ("service web: exit 1", "  Serving now: nothing, the service is down")
+    assert step.startswith("Next: ")
+    assert lines.count(cause) == 1
 
 
 def test_outage_suggests_a_rollback_even_without_logs(tmp_path: Path) -> None:

@@ -9,6 +9,8 @@ import pytest
 from cli.main import run_command_line
 from cli.show.status_report import StatusReport
 from cli.stack.status import STATUS_PATH
+from common.compose.names import STACK_LABEL
+from common.compose.service_names import cluster_service_name, display_service_name, service_key_labels
 from tests.unit.cli.fake import fake_daemon, json_response
 
 AT = "2020-01-01T00:00:00Z"
@@ -16,7 +18,8 @@ AT = "2020-01-01T00:00:00Z"
 
 def service(name: str, level: str = "ok") -> dict[str, Any]:
     state = "running" if level == "ok" else "failing"
-    return {"Name": name, "Level": level, "State": state, "Ready": 1, "Desired": 1, "URLs": [], "Ports": []}
+    names = {"Name": name, "DisplayName": name}
+    return {**names, "Level": level, "State": state, "Ready": 1, "Desired": 1, "URLs": [], "Ports": []}
 
 
 def volume(name: str) -> dict[str, Any]:
@@ -59,6 +62,14 @@ def test_report_shows_addresses_lag_and_backup() -> None:
         "VOLUME  NODE  COPIES  LAG  LAST BACKUP",
         "data    db1   1/2     4 s  never",
     ]
+
+
+def test_service_with_a_derived_name_is_listed_under_its_key() -> None:
+    name = cluster_service_name("shop", "laravel.test")
+    labels = {STACK_LABEL: "shop", **service_key_labels("shop", "laravel.test")}
+    status = report(Services=[service(name) | {"DisplayName": display_service_name(name, labels)}])
+    assert StatusReport(status, {name: ["db1:22"]}).lines()[-1] == "laravel.test  1/1    running    db1:22"
+    assert display_service_name("standalone", {}) == "standalone"
 
 
 @pytest.mark.parametrize(("level", "code"), [("ok", 0), ("error", 1), ("warning", 2)])
