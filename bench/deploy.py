@@ -51,6 +51,7 @@ def main() -> Iterator[BenchResult]:
 def _single_host(release: str) -> Iterator[VersionedHost]:
     with booted_lab(managers=1, workers=0) as lab:
         (host,) = lab.hosts
+        assert isinstance(host, VersionedHost)
         if release:
             host.install(release)
         host.start()

@@ -126,7 +126,7 @@ def _describe_connect_error(endpoint: Endpoint, error: OSError) -> str:
     else:
         hint = (
             f"Is shoald running? {_suggest_daemon_start()}. To use servers instead, set them up with "
-            "`shoal cluster create USER@HOST`, or select one with -H or `shoal context use`"
+            "`shoal cluster create`, or select one with -H or `shoal context use`"
         )
     return f"Cannot connect to the Shoal daemon at {endpoint.url}: {error.strerror or error}. {hint}"
 

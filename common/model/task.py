@@ -81,7 +81,8 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     up_since: datetime | None = None  # extension: when the task became RUNNING
     closed_ports: ClosedPorts | None = None  # extension: see worker/agent/port_watch.py
     web_port: int = 0  # extension: the image's only exposed TCP port, or 0 if it has none or several
-    stateless: bool = False  # extension: the container has no writable mount; reported only for routed and `shoal up` tasks
+    # extension: the container has no writable mount; reported only for routed and `shoal up` tasks
+    stateless: bool = False
 
 
 class NetworkAttachment(Spec, frozen=True, kw_only=True):

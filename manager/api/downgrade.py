@@ -33,5 +33,9 @@ def _downgrade_changes(view: StoreView) -> tuple[Sequence[Change], dict[str, str
         "Forgotten": describe_unreadable_objects(view, (USERS, RECEIVERS, WEB)),
         "Left": describe_unreadable_objects(view, (CONTAINER_EXTENSIONS[0], VOLUME_PLACEMENTS, SLOT_PINS)),
     }
-    records = (*view.all(Stack), *view.all(VolumePlacement), *view.all(SlotPin))
+    records: list[Stack | VolumePlacement | SlotPin] = [
+        *view.all(Stack),
+        *view.all(VolumePlacement),
+        *view.all(SlotPin),
+    ]
     return [*map(DeleteObject, records)], response

@@ -81,7 +81,7 @@ class ReplicatedServiceLoop:
         return [*map(remove_task, islice(tasks, MAX_TASKS_PER_RECONCILE))]
 
     def _is_converged(self, view: StoreView, service: Service, desired: int) -> bool:
-        """Return whether exactly `desired` slots are filled or finished, and no other is left. Reads only the slots that have no live task."""
+        """Return whether exactly `desired` slots are filled or finished, and no other is left. Reads only the vacant slots."""
         slots = self._slot_index.for_service(service.id)
         vacant = group_by_slot(
             t for slot in slots.vacant_slots for t in view.find(Task, "slot", f"{service.id}.{slot}")

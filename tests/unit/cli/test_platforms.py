@@ -9,9 +9,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from cli import local_files
 from cli.copy import paths
 from cli.copy.paths import CopyDestination, CopyPath, PathExistence
+from common.fs import local_files
 
 REPOSITORY = Path(__file__).parents[3]
 IMPORT_EVERY_MODULE = """

@@ -254,7 +254,7 @@ class _ModuleScanner:
             case ast.Name(name):
                 return self._locals[name] if name in (self._locals or ()) else self._globals.get(name, _UNKNOWN)
             case ast.Attribute(owner, name) if isinstance(module := self._evaluate(owner), ModuleType):
-                if module.__name__.partition(".")[0] in PACKAGES:
+                if module.__name__.partition(".")[0] in PACKAGES and name != "__file__":  # it depends on the checkout
                     return vars(module).get(name, _UNKNOWN)
             case ast.FormattedValue(value):
                 return self._evaluate(value)

@@ -7,7 +7,6 @@ import pytest
 
 from common.auth import caller
 from common.auth.caller import Caller
-from common.model import Deployment
 from worker.api.projects import compose_file
 
 
@@ -16,13 +15,13 @@ async def test_compose_file_reads_are_serialized_per_user(monkeypatch: pytest.Mo
     peak = dict.fromkeys(("anna", "bert"), 0)
     barrier = asyncio.Barrier(2)
 
-    async def read(*_: object) -> Deployment:
+    async def read(*_: object, **__: object) -> dict[str, object]:
         name = caller.current_caller().name
         readers.append(name)
         peak[name] = max(peak[name], readers.count(name))
         await barrier.wait()  # different users must not block each other
         readers.remove(name)
-        return Deployment()
+        return {}
 
     async def read_as_user(name: str) -> None:
         caller.set_caller(Caller(name, "deploy", ("shop",)))

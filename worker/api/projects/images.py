@@ -130,6 +130,7 @@ class _ImageResolver:
         if lookup is None or not is_compose_mode(request.service):
             return await self._resolve_like_swarm(request)
 
+        pin: PinnedImage | None
         if request.given is not None:
             pin = await self._add_platforms(request.image, request.given, lookup)
         else:
