@@ -7,9 +7,12 @@ once the cluster has built an image, or its build inputs have changed, every dep
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from concurrent.futures import ThreadPoolExecutor, wait
+from enum import Enum, auto
 from functools import cached_property
 from typing import Any, NamedTuple
 
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.compose.find import ComposeProject
 from cli.image_digest import resolve_image_digest
@@ -33,6 +36,8 @@ from common.compose.images import UNBUILT_DIGEST
 from common.notation.references import split_image_reference
 
 _LOCAL_POLICIES = ("never", "missing", "if_not_present")
+_MAX_CONCURRENT_LOOKUPS = 8  # by default, sshd allows 10 sessions on a shared login
+_QUIET_PERIOD = 2.0  # seconds before a slow lookup is reported
 
 
 class ProjectImages(NamedTuple):
@@ -40,6 +45,12 @@ class ProjectImages(NamedTuple):
 
     built: dict[str, tuple[str, str]]
     build_inputs: dict[str, str]
+
+
+class _Source(Enum):
+    BUILD = auto()
+    EXISTING = auto()
+    REGISTRY_OR_BUILD = auto()  # depends on whether the registry has the image
 
 
 class _DeployedImage(NamedTuple):
@@ -54,7 +65,7 @@ def prepare_project_images(
     node: DeployTargetNode, project: ComposeProject, lines: StatusLines, flags: BuildFlags
 ) -> ProjectImages:
     """Build or find the images of the services that do not use a published one. Raises CliError."""
-    selection = _ImageSelection(node, project, flags)
+    selection = _ImageSelection(node, project, flags, lines)
     remaining = selection.project_without_published_builds()
     if flags.no_build:
         return ProjectImages(find_built_images(node, remaining), {})
@@ -69,7 +80,7 @@ def prepare_project_images(
 
 def plan_without_building(node: DeployTargetNode, project: ComposeProject, flags: BuildFlags) -> Plan:
     """Return the project's plan without building. An image counts as changed if its build inputs have. Raises CliError."""
-    selection = _ImageSelection(node, project, flags)
+    selection = _ImageSelection(node, project, flags, StatusLines(()))
     if flags.no_build:
         built = find_built_images(node, selection.project_without_published_builds())
         return _request_plan(node, project, built, flags)
@@ -101,13 +112,18 @@ def _request_plan(
 class _ImageSelection:
     """Determines which of the selected services with `build` run a published image."""
 
-    def __init__(self, node: DeployTargetNode, project: ComposeProject, flags: BuildFlags) -> None:
+    def __init__(self, node: DeployTargetNode, project: ComposeProject, flags: BuildFlags, lines: StatusLines) -> None:
         self._node = node
         self._project = project
         self._flags = flags
         self._revision: Mapping[str, Any] | None = None
         self.builds = plan_builds(project)
-        self.published = [name for name in self.builds if self._uses_published_image(name)]
+
+        sources = {name: self._choose_source(name) for name in self.builds}
+        services = project.compose["services"]
+        lookups = {name: str(services[name]["image"]) for name in sources if sources[name] is _Source.REGISTRY_OR_BUILD}
+        found = _find_published(node.client, lookups, lines)
+        self.published = [name for name in sources if sources[name] is _Source.EXISTING or name in found]
 
     @cached_property
     def inputs(self) -> dict[str, str]:
@@ -133,32 +149,31 @@ class _ImageSelection:
             return deployed.name == target and bool(deployed.digest)
         return split_image_reference(deployed.name)[0] == split_image_reference(target)[0]  # its tag is its ID
 
-    def _uses_published_image(self, name: str) -> bool:
+    def _choose_source(self, name: str) -> _Source:
         service = self._project.compose["services"][name]
         image = str(service.get("image") or "")
         policy = self._flags.pull or str(service.get("pull_policy") or "")
         if not image or self._flags.build or (policy == "build" and not self._flags.no_build):
-            return False
+            return _Source.BUILD
         target = target_image_name(self._node, self._project, name)
         if self._node.registry and normalize_image_name(image) == normalize_image_name(target):
-            return False  # only a build publishes this name
+            return _Source.BUILD  # only a build publishes this name
 
         always_pulls = policy not in ("", "build", *_LOCAL_POLICIES)
         deployed = self._find_deployed(name)
         if deployed.name == image:
             if always_pulls or not self._have_inputs_changed(name):
-                return True
-            return self._flags.no_build and not has_built_image(self._node, target)
+                return _Source.EXISTING
+            is_only_choice = self._flags.no_build and not has_built_image(self._node, target)
+            return _Source.EXISTING if is_only_choice else _Source.BUILD
         if not always_pulls and (self._is_build_of(deployed, target) or has_built_image(self._node, target)):
-            return False
-        return self._exists(image, policy)
+            return _Source.BUILD
 
-    def _exists(self, image: str, policy: str) -> bool:
-        """Return whether tasks can get the image. By default, a copy on one of several nodes is not enough."""
+        # By default, a copy on one of several nodes is not enough.
         accepts_local = self._node.is_only_node or self._flags.no_build or policy in _LOCAL_POLICIES
         if accepts_local and has_local_image(self._node, image):
-            return True
-        return policy != "never" and bool(resolve_image_digest(self._node.client, image))
+            return _Source.EXISTING
+        return _Source.BUILD if policy == "never" else _Source.REGISTRY_OR_BUILD
 
     def _have_inputs_changed(self, name: str) -> bool:
         recorded = self._find_deployed(name).build_inputs
@@ -171,6 +186,26 @@ class _ImageSelection:
         pin = self._revision.get("Images", {}).get(name, {})
         inputs = self._revision.get("BuildInputs", {}).get(name, "")
         return _DeployedImage(service.get("image") or "", pin.get("Digest", ""), inputs)
+
+
+def _find_published(client: DaemonClient, images: Mapping[str, str], lines: StatusLines) -> set[str]:
+    """Return the services whose image is in its registry. `images` maps service names to images. Raises ConnectError.
+
+    The lookups run concurrently, because each takes until its timeout if the registry is unreachable.
+    """
+    names = [*dict.fromkeys(images.values())]
+    pool = ThreadPoolExecutor(_MAX_CONCURRENT_LOOKUPS)
+    try:
+        lookups = {image: pool.submit(resolve_image_digest, client, image) for image in names}
+        _, slow = wait(lookups.values(), _QUIET_PERIOD)
+        if slow:
+            waiting = ", ".join(image for image in names if lookups[image] in slow)
+            lines.print_above(
+                f"Waiting for the registry to report whether these images exist: {waiting}. Pass --build to skip this check."
+            )
+        return {service for service, image in images.items() if lookups[image].result()}
+    finally:
+        pool.shutdown(wait=False, cancel_futures=True)
 
 
 def _fetch_current_revision(node: DeployTargetNode, stack: str) -> Mapping[str, Any]:

@@ -1,6 +1,7 @@
 """Tests whether a service with `image` and `build` is built or runs the published image."""
 
 from pathlib import Path
+from threading import Barrier
 from types import SimpleNamespace
 from typing import Any
 
@@ -126,3 +127,30 @@ def test_registry_outage_does_not_start_a_build(cluster: FakeCluster) -> None:
     cluster.up()
     cluster.in_registry.clear()
     assert cluster.up() == PUBLISHED
+
+
+def test_slow_lookups_run_concurrently_and_are_reported(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    names = {"web": "example.com/web", "api": "example.com/api", "worker": "example.com/api"}
+    everyone_waits = Barrier(3, timeout=60)  # two lookups and the report
+
+    def resolve_slowly(_: object, image: str) -> dict[str, str]:
+        everyone_waits.wait()
+        return {"Digest": DIGEST} if image == names["api"] else {}
+
+    class Lines(StatusLines):
+        def print_above(self, text: str) -> None:
+            super().print_above(text)
+            everyone_waits.wait()
+
+    monkeypatch.setattr(image_sources, "resolve_image_digest", resolve_slowly)
+    monkeypatch.setattr(image_sources, "_QUIET_PERIOD", 0)
+    services = {name: {"image": image, "build": str(cluster.dockerfile.parent)} for name, image in names.items()}
+    project = ComposeProject("shop", MergedComposeFiles({"services": services}, ""), [])
+    prepared = image_sources.prepare_project_images(cluster.node, project, Lines(names), BuildFlags())
+
+    assert [*prepared.built] == ["web"]
+    waiting, *statuses = capsys.readouterr().err.splitlines()
+    assert all(text in waiting for text in ("Waiting for the registry", names["web"], names["api"], "--build"))
+    assert sorted(status.split()[0] for status in statuses) == ["api", "worker"]
