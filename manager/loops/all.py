@@ -27,6 +27,7 @@ from manager.loops.root_rotation import RootCARotationLoop
 from manager.loops.scheduler import Scheduler
 from manager.loops.schedules import CronLoop
 from manager.loops.slot_pins import SlotPinLoop
+from manager.loops.socket_groups import SocketGroupLoop
 from manager.loops.stack_gc import StackGarbageCollector
 from manager.loops.traefik_middlewares import TraefikMiddlewareLoop
 from manager.loops.updater import RollingUpdateLoop
@@ -60,6 +61,7 @@ def create_control_loops(
         TaskRestartLoop(ids),
         NetworkAllocationLoop(),
         TaskRebalancer(usage, ids),
+        SocketGroupLoop(usage),
         Scheduler(usage),
         OrphanedTaskLoop(),
         TaskReaper(),

@@ -29,6 +29,7 @@ from manager.scheduling.scheduler.replicas import (
 from manager.state.disruption import find_unhealthy_sibling_task
 from manager.state.lookup import node_name
 from manager.state.slots import should_task_run, shut_down_task
+from manager.state.socket_groups import find_socket_group_volumes
 from manager.state.specs import task_spec
 from manager.state.volume_lineage import changed_volume_names, describe_placement_conflict
 from manager.state.volume_losses import record_volume_loss
@@ -131,7 +132,8 @@ class VolumePlacementLoop:
                 target_id = volume_moves.choose_volume_move_target(view, group)
                 targets = {member.move_target for member in group if member.move_target}
                 blockers = {target: volume_moves.find_volume_move_blockers(view, group, target) for target in targets}
-                replicas = Counter(node_id for member in group for node_id in member.replicas)
+                neighbors = {p.id: p for p in (*group, *find_socket_group_volumes(view, placement.spec.name))}
+                replicas = Counter(node_id for other in neighbors.values() for node_id in other.replicas)
                 for member in group:
                     preferred = replicas - Counter(member.replicas)
                     yield from self._reconcile_volume(

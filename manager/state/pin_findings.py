@@ -8,6 +8,7 @@ from common.model import Node, Service, Task
 from common.protocol.checkup import WARNING, DoctorFinding
 from common.specs.bind_mounts import is_within
 from common.specs.volume_labels import SLOT_TEMPLATE
+from manager.state.lookup import summarize_names
 from manager.state.pin_groups import services_sharing_path
 from manager.state.slot_pins import (
     current_slot_pins,
@@ -17,6 +18,7 @@ from manager.state.slot_pins import (
     written_local_paths,
 )
 from manager.state.slots import should_task_run
+from manager.state.socket_groups import find_service_socket_group, find_task_nodes
 from manager.state.volumes import describe_nodes, find_volume_placement
 from manager.store.base import StoreView
 
@@ -26,6 +28,7 @@ def data_location_findings(view: StoreView, service: Service) -> Iterator[Doctor
         yield from dict.fromkeys(_hidden_data_findings(view, service))
         yield from _blocked_failover_findings(view, service)
         yield from _split_path_findings(view, service)
+        yield from _split_socket_group_findings(view, service)
 
 
 def _hidden_data_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:
@@ -97,6 +100,26 @@ def _split_path_findings(view: StoreView, service: Service) -> Iterator[DoctorFi
                 "if all nodes share the path"
             )
             yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)
+
+
+def _split_socket_group_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:
+    """Report the services that a watcher's socket does not list, unless their placement settings ask for that."""
+    group = find_service_socket_group(view, service)
+    if group is None or all(watcher.id != service.id for watcher in group.watchers):
+        return
+    own_nodes = {*find_task_nodes(view, (service,))}
+    unplaced = [other for other in group.services if not _has_explicit_placement(other)]
+    hidden = [other.spec.name for other in unplaced if not own_nodes.issuperset(find_task_nodes(view, (other,)))]
+    if own_nodes and hidden:
+        text = (
+            f"service {service.spec.name} mounts the Docker socket of {describe_nodes(view, own_nodes)}, which does not "
+            f"list the containers of {summarize_names(hidden)} on other nodes"
+        )
+        hint = (
+            "move their data with `shoal volume move` or `shoal service repin`, check that the node has enough free "
+            "resources, and run `shoal up --force-recreate`"
+        )
+        yield DoctorFinding(level=WARNING, topic="services", text=text, next=hint)
 
 
 def _has_explicit_placement(service: Service) -> bool:

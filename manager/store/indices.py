@@ -35,6 +35,7 @@ from common.model import (
 )
 from common.model.registry import repository_object_id
 from common.project_paths import stack_of_project_volume
+from common.specs.docker_socket import is_docker_socket_mount
 from common.web.service_routes import (
     defined_traefik_middlewares,
     explicit_web_routes,
@@ -223,6 +224,13 @@ def _loopback_keys(service: Service) -> Iterable[str]:
     return _optional_key(service.spec.labels.get(STACK_LABEL, "")) if is_loopback else ()
 
 
+def _docker_socket_keys(service: Service) -> Iterable[str]:
+    """Return the service's stack if it mounts Docker's socket."""
+    container = service.spec.task_template.container_spec
+    has_socket = container is not None and any(map(is_docker_socket_mount, container.mounts))
+    return _optional_key(service.spec.labels.get(STACK_LABEL, "")) if has_socket else ()
+
+
 def placement_node_ids(placement: VolumePlacement) -> Iterable[str]:
     """Return the IDs of the nodes that have, had or will have the volume's data."""
     return dict.fromkeys(
@@ -284,6 +292,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "volume": _index_on("spec")(_volume_keys),
         "host_path": _index_on("spec")(service_host_path_keys),
         "loopback": _index_on("spec")(_loopback_keys),
+        "docker_socket": _index_on("spec")(_docker_socket_keys),
         "web": _index_on("spec")(
             lambda service: dict.fromkeys(address.host_path for address in explicit_web_routes(service.spec))
         ),

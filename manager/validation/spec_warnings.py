@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from common.compose.names import COMPOSE_MODE_LABEL
-from common.model import Node, ServiceSpec
-from common.specs.docker_socket import is_docker_socket_mount
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.model import ServiceSpec
 from manager.scheduling.scheduler.placement import spread_preference_warnings
 from manager.scheduling.scheduler.volume_topology import replication_warnings
 from manager.state.slot_pins import has_pinned_ports
-from manager.state.slots import desired_replicas
-from manager.state.volumes import shared_volume_warnings
+from manager.state.socket_groups import find_data_nodes, find_socket_group, has_constraints
+from manager.state.volumes import describe_nodes, shared_volume_warnings
 from manager.store.base import StoreView
 from manager.validation.ignored_settings import ignored_setting_warnings
 from manager.validation.traefik import traefik_label_warnings
@@ -30,16 +29,16 @@ def spec_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
 
 
 def _docker_socket_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
-    """Warn if a service may expect its project's containers on its own node. Constraints and global mode show that it does not."""
-    template = spec.task_template
-    mounts = template.container_spec.mounts if template.container_spec else ()
-    if COMPOSE_MODE_LABEL not in spec.labels or not any(map(is_docker_socket_mount, mounts)):
+    """Warn if the service mounts Docker's socket, but data on several nodes keeps its stack from sharing a node."""
+    group = find_socket_group(view, spec.labels.get(STACK_LABEL, ""))
+    if group is None or group.watchers[0].spec.name != spec.name:
         return
-    is_placed = bool(template.placement and template.placement.constraints) or desired_replicas(spec.mode) is None
-    if not is_placed and sum(view.sizes(Node, "role").values()) > 1:
+    node_ids = find_data_nodes(view, (service for service in group.services if not has_constraints(service)))
+    if len(node_ids) > 1:
         yield (
-            "the Docker socket lists only the containers of the task's own node: give this service and those that it "
-            "watches the same constraint under deploy.placement, or use node.role==manager if it reads Swarm services"
+            "the Docker socket lists only the containers of its own node, but the stack cannot run on one node, because "
+            f"it has data on {describe_nodes(view, node_ids)}: bring the data together with `shoal volume move` or "
+            "`shoal service repin`"
         )
 
 

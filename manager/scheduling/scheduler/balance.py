@@ -180,8 +180,9 @@ def _plan_service_moves(
 
 
 def _is_pinned(view: StoreView, service: Service, task: Task) -> bool:
-    """Return whether the task has data that its spec does not show, such as a volume that its image declares."""
-    return find_node_affinity(view, service, task.slot, service.spec.task_template).required is not None
+    """Return whether the task has data that its spec does not show, or belongs to a socket group."""
+    affinity = find_node_affinity(view, service, task.slot, service.spec.task_template)
+    return affinity.required is not None or affinity.is_socket_group_node
 
 
 def _is_movable(service: Service, task: Task) -> bool:
@@ -217,7 +218,9 @@ def _best_move(
                 done.add(branch)  # later nodes in this branch are no better
                 if not branch:
                     break
-            elif all(f.accepts_node(target) for f in (*node_filters_for_task(task, template), DiskPressureFilter())):
+            elif all(
+                f.accepts_node(target) for f in (*node_filters_for_task(task, template, service), DiskPressureFilter())
+            ):
                 return TaskMove(service, task, target.node.id)
     return None
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import chain, filterfalse
 
-from common.model import Node, Task, TaskSpec
+from common.model import Node, Service, Task, TaskSpec
 from common.specs.bind_mounts import writable_host_paths
 from manager.scheduling.scheduler.devices import has_idle_gpus, requests_gpu_count
 from manager.scheduling.scheduler.filters import (
@@ -51,7 +51,8 @@ class NodeChooser:
         self._ready, self._locality, self._faulty_nodes = ready, locality, faulty_nodes
         self._affinity = affinity
         pinned = [PinnedNodeFilter(affinity.required)] if affinity.required else []
-        self._filters = (*pinned, *node_filters_for_task(first, spec), *([locality] if locality.volume_nodes else ()))
+        task_filters = node_filters_for_task(first, spec, view.get(Service, first.service_id))
+        self._filters = (*pinned, *task_filters, *([locality] if locality.volume_nodes else ()))
         self._pressure = DiskPressureFilter()
         self._pipeline = NodeFilterPipeline((*self._filters, self._pressure), filterfalse(is_schedulable, loads))
         has_local_data = bool(local_volume_names(first, spec) or writable_host_paths(spec))
@@ -92,7 +93,9 @@ class NodeChooser:
         return all(filter.accepts_node(load) for filter in self._filters)
 
     def _find_preferred_node(self) -> NodeLoad | None:
-        ids = self._affinity.preferred - self._faulty_nodes
+        ids = self._affinity.preferred
+        if not self._affinity.is_socket_group_node:
+            ids -= self._faulty_nodes
         return self._build_tree([load for load in self._ready if load.node.id in ids]).best_node(self._passes_filters)
 
     def _find_node_with_data(self, task: Task) -> NodeLoad | None:

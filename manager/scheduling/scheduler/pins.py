@@ -5,8 +5,8 @@
 3. The node of the services with which it shares a host path, unless its placement excludes that node.
 4. The node on which its slot has published a node-local port, unless that node was removed or its placement excludes it.
 
-A task that is not pinned prefers the node with its empty anonymous volumes, or else that of the other loopback ports of its
-stack, or else one that suits its whole group.
+A task that is not pinned prefers the node of its socket group (manager/state/socket_groups.py), or else the node with its empty
+anonymous volumes, or else that of the other loopback ports of its stack, or else one that suits its whole group.
 """
 
 from __future__ import annotations
@@ -35,6 +35,7 @@ from manager.state.slot_pins import (
     repin_command,
 )
 from manager.state.slots import should_task_run
+from manager.state.socket_groups import SocketGroup, find_service_socket_group, find_socket_group_node, has_constraints
 from manager.state.volumes import find_volume_placement, services_pinned_to_volume
 from manager.store.base import StoreView
 
@@ -44,6 +45,7 @@ class NodeAffinity(NamedTuple):
 
     required: NodePin | None = None
     preferred: frozenset[str] = frozenset()
+    is_socket_group_node: bool = False  # the preferred node applies even if the service keeps failing there
 
 
 NO_AFFINITY = NodeAffinity()
@@ -60,6 +62,7 @@ def has_slot_affinity(view: StoreView, service: Service) -> bool:
         or any(mount.anonymous for mount in (container.mounts if container else ()))
         or view.size(SlotPin, "service", service.spec.name)
         or view.size(Node, "anonymous_volume", service.spec.name)
+        or find_service_socket_group(view, service)
     )
 
 
@@ -92,6 +95,8 @@ def find_node_affinity(
         return _require_data(view, service, shared, f"host path {path}")
     if pin and _keeps_ports(view, service, pin, template):
         return _require_ports(view, service, pin)
+    if socket_group := find_service_socket_group(view, service):
+        return _prefer_socket_group_node(view, socket_group, assigned or {})
 
     volume_node = find_node_with_anonymous_volumes(view, service.spec.name, slot)
     if pin and (pin.id or volume_node):
@@ -109,6 +114,21 @@ def find_volume_anchor(view: StoreView, volume: str, node_id: str) -> SlotPin | 
             if pin and describe_pinned_data(view, pin, service.spec.task_template):
                 return pin
     return None
+
+
+def without_excluded_services(view: StoreView, group: SocketGroup) -> SocketGroup:
+    """Drop the services with constraints from the group if no node satisfies all of them."""
+    constrained = [service.spec.task_template for service in group.services if has_constraints(service)]
+    if any(all(node_satisfies_placement(node, spec) for spec in constrained) for node in view.all(Node)):
+        return group
+    return group._replace(services=[service for service in group.services if not has_constraints(service)])
+
+
+def _prefer_socket_group_node(view: StoreView, group: SocketGroup, assigned: Mapping[str, str]) -> NodeAffinity:
+    group = without_excluded_services(view, group)
+    if node_id := find_socket_group_node(view, group, assigned):
+        return NodeAffinity(preferred=frozenset((node_id,)), is_socket_group_node=True)
+    return NodeAffinity(preferred=_nodes_for_whole_group(view, group))
 
 
 def _prefer_group_node(view: StoreView, group: PinGroup, assigned: Mapping[str, str]) -> NodeAffinity:
@@ -212,7 +232,7 @@ def _location(view: StoreView, service_name: str, node_id: str) -> Iterator[Slot
         yield SlotPin(id="", spec=SlotPinSpec(), service_name=service_name, node_id=node.id, node_name=node_name(node))
 
 
-def _nodes_for_whole_group(view: StoreView, group: PinGroup) -> frozenset[str]:
+def _nodes_for_whole_group(view: StoreView, group: PinGroup | SocketGroup) -> frozenset[str]:
     templates = [member.spec.task_template for member in group.services]
     return frozenset(
         node.id

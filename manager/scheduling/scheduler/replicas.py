@@ -17,6 +17,7 @@ from manager.scheduling.scheduler.pins import find_volume_anchor
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.scheduling.scheduler.volume_topology import find_sole_manager
 from manager.state.lookup import node_name, summarize_names
+from manager.state.socket_groups import find_socket_group_volumes
 from manager.state.volume_lineage import find_replica_states
 from manager.state.volumes import colocated_volumes, is_node_ready, services_pinned_to_volume
 from manager.store.base import StoreView
@@ -135,13 +136,15 @@ def next_replica_check(view: StoreView, placement: VolumePlacement) -> datetime 
 def select_next_primary(view: StoreView, group: Sequence[VolumePlacement], excluded: Container[str]) -> str:
     """Return the ID of the best node, apart from the `excluded` IDs, to move these volumes to, or "" if none fits.
 
-    Their current primaries are preferred, largest volume first, followed by nodes that have a replica.
+    Their current primaries are preferred, largest volume first, followed by the destination of their socket group and by nodes that
+    have a replica.
     """
     group = sorted(group, key=volume_size, reverse=True)
     primaries = (view.get(Node, p.primary) for p in group)
     preferred = {id for other in colocated_volumes(view, group[0]) if other is not group[0] for id in other.replicas}
     for node in (
         *(node for node in primaries if node and can_host_volumes(node)),
+        *_socket_group_destinations(view, group[0]),
         *_rank_candidates(view, group[0], (), preferred),
     ):
         if node.id not in excluded and all(
@@ -149,6 +152,17 @@ def select_next_primary(view: StoreView, group: Sequence[VolumePlacement], exclu
         ):
             return node.id
     return ""
+
+
+def _socket_group_destinations(view: StoreView, placement: VolumePlacement) -> list[Node]:
+    """Return the nodes to which the volume's socket group should move. The order is the same for all volumes of the group."""
+    volumes = sorted(find_socket_group_volumes(view, placement.spec.name), key=volume_size, reverse=True)
+    if len(volumes) < 2:
+        return []
+    chosen = (view.get(Node, volume.move_target or volume.primary) for volume in volumes)
+    replicas = {id for volume in volumes for id in volume.replicas}
+    ranked = _rank_candidates(view, volumes[0], (), replicas)
+    return [*(node for node in chosen if node and can_host_volumes(node)), *ranked]
 
 
 def failover_candidates(view: StoreView, placement: VolumePlacement) -> Iterator[Node]:

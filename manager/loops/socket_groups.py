@@ -1,0 +1,99 @@
+"""Moves stateless tasks to the node of their socket group (manager/state/socket_groups.py).
+
+The scheduler keeps a group together. Running tasks end up elsewhere if the socket is added to a stack that is already spread, or if
+the group's data moves or its node returns. As in a drain, such a task is shut down, and its replacement is scheduled as usual.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from common.compose.names import STACK_LABEL
+from common.model import Node, Service, Task, TaskState
+from manager.loops.base import Requeue
+from manager.scheduling.scheduler.filters import DiskPressureFilter, is_schedulable, node_filters_for_task
+from manager.scheduling.scheduler.pins import find_node_affinity, without_excluded_services
+from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
+from manager.state.slots import awaits_dependencies, service_mode_name, should_task_run, shut_down_task
+from manager.state.socket_groups import find_data_nodes, find_socket_group, find_socket_group_node
+from manager.state.volumes import pinned_volume_names
+from manager.store.base import Change, ObjectChange, StoreView
+
+
+class SocketGroupLoop:
+    """Keys are stack names. The scheduler shares and maintains the `usage` cache."""
+
+    name = "socket-groups"
+    serial = True
+    kinds = (Service, Node, Task)
+
+    def __init__(self, usage: NodeLoadCache) -> None:
+        self._usage = usage
+        self._stacks: dict[str, str] = {}  # by service ID, only for members of a group
+
+    def keys(self, change: ObjectChange) -> Iterable[str]:
+        subject = change.object
+        if isinstance(subject, Task):
+            stack = self._stacks.get(subject.service_id)
+            return (stack,) if stack and subject.status.state is TaskState.RUNNING else ()
+        if isinstance(subject, Service):
+            self._stacks.pop(subject.id, None)
+            stack = subject.spec.labels.get(STACK_LABEL)
+            return (stack,) if stack else ()
+        has_returned = _accepts_tasks(change.after) and not _accepts_tasks(change.before)
+        return sorted({*self._stacks.values()}) if has_returned else ()
+
+    def start(self, view: StoreView) -> Iterable[str]:
+        self._stacks = {}
+        return [*view.sizes(Service, "docker_socket")]
+
+    def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
+        group = find_socket_group(view, key)
+        if group is None:
+            return []
+        self._stacks |= {service.id: key for service in group.services}
+
+        group = without_excluded_services(view, group)
+        node_id = find_socket_group_node(view, group, {})
+        if not node_id or len(find_data_nodes(view, group.services)) > 1:
+            return []  # moving tasks would not bring the group together
+        tasks = (self._find_task_to_move(view, service, node_id) for service in group.services)
+        return [shut_down_task(task) for task in tasks if task]
+
+    def _find_task_to_move(self, view: StoreView, service: Service, node_id: str) -> Task | None:
+        """Return a task whose replacement would start on the node. A service's tasks move one at a time."""
+        tasks = [task for task in view.find(Task, "service", service.id) if should_task_run(task)]
+        if not _is_settled(service, tasks):
+            return None
+        for task in tasks:
+            is_misplaced = task.node_id != node_id and _is_free_to_move(view, service, task)
+            if is_misplaced and self._fits(view, service, task, node_id):
+                return task
+        return None
+
+    def _fits(self, view: StoreView, service: Service, task: Task, node_id: str) -> bool:
+        load = next((load for load in self._usage.node_loads(view) if load.node.id == node_id), None)
+        if load is None:
+            return False
+        filters = (*node_filters_for_task(task, service.spec.task_template), DiskPressureFilter())
+        return all(filter.accepts_node(load) for filter in filters)
+
+
+def _is_settled(service: Service, tasks: Iterable[Task]) -> bool:
+    """Return whether all tasks of a replicated service are running, and no update is in progress."""
+    if service_mode_name(service) != "replicated" or service.stopped or service.canary_state:
+        return False
+    if awaits_dependencies(service) or (service.update_status and service.update_status.completed_at is None):
+        return False
+    return all(task.status.state is TaskState.RUNNING for task in tasks)
+
+
+def _is_free_to_move(view: StoreView, service: Service, task: Task) -> bool:
+    template = service.spec.task_template
+    if not task.status.stateless or pinned_volume_names(view, service, task, template):
+        return False
+    return find_node_affinity(view, service, task.slot, template).is_socket_group_node
+
+
+def _accepts_tasks(node: object) -> bool:
+    return isinstance(node, Node) and is_schedulable(NodeLoad(node))
