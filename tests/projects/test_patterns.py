@@ -459,6 +459,36 @@ def test_docker_socket_lists_containers_by_compose_labels(project: Project) -> N
     assert labels["com.docker.compose.service"] == "watchdog"
 
 
+def test_docker_socket_lists_all_containers_of_the_project(project: Project) -> None:
+    """The FastAPI template's Traefik finds its backends through Docker's socket."""
+    compose_file = """
+        services:
+          backend: {image: example/app, deploy: {replicas: 3}}
+          db: {image: example/app, volumes: ["data:/data"]}
+        volumes: {data: {}}
+    """
+    override = """
+        services:
+          proxy: {image: example/app, volumes: ["/var/run/docker.sock:/var/run/docker.sock:ro"]}
+    """
+    project.write({"compose.yaml": compose_file})
+    project.up()
+    db = project.running_task("db")
+
+    def lists_all_containers() -> bool:
+        label = f"label=com.docker.compose.project={project.name}"
+        return len(project.host_of("proxy").docker("ps", "--quiet", "--filter", label).split()) == 5
+
+    project.write({"compose.override.yaml": override})
+    project.up()
+    until(lists_all_containers, "the running services have joined the proxy")
+    assert project.running_task("db")["ID"] == db["ID"]
+
+    project.compose("down", "--volumes")
+    project.up()
+    assert lists_all_containers()
+
+
 # Images, variables and startup
 
 
