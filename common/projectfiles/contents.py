@@ -24,6 +24,7 @@ from common.projectfiles.listing import (
     EMPTY_DIRECTORY,
     EMPTY_FILE,
     TEXT,
+    FileEntry,
     LimitExceeded,
     Listing,
     ScanLimits,
@@ -116,9 +117,20 @@ def _empty_file(location: str) -> Listing | None:
 
 
 def _path_kind(source: PathSource, listing: Listing) -> str:
-    entry = listing[CONTENT_NAME]
-    is_config_file = entry.kind == TEXT and _MIN_CONFIG_FILE_SIZE <= entry.size <= MAX_CONFIG_FILE_SIZE
-    return CONFIG_FILE if is_config_file and source.policy != SEED else DATA_PATH
+    return CONFIG_FILE if _is_config_entry(listing[CONTENT_NAME]) and source.policy != SEED else DATA_PATH
+
+
+def is_config_file(location: str) -> bool:
+    try:
+        if not os.path.isfile(location) or os.path.getsize(location) > MAX_CONFIG_FILE_SIZE:
+            return False
+        return _is_config_entry(scan_path(location).listing[CONTENT_NAME])
+    except OSError:
+        return False
+
+
+def _is_config_entry(entry: FileEntry) -> bool:
+    return entry.kind == TEXT and _MIN_CONFIG_FILE_SIZE <= entry.size <= MAX_CONFIG_FILE_SIZE
 
 
 def _check_no_databases(source: PathSource, scanned: ScannedPath) -> None:

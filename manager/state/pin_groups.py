@@ -17,7 +17,7 @@ from common.specs.volume_placement import has_volume_affinity
 from manager.state.slot_pins import is_pinnable, mounted_local_paths, paths_overlap, written_local_paths
 from manager.state.slots import desired_replicas
 from manager.store.base import StoreView
-from manager.store.host_path_keys import ANY_PATH_KEY, overlap_keys
+from manager.store.host_path_keys import overlap_keys
 
 
 class PinGroup(NamedTuple):
@@ -34,7 +34,6 @@ def find_pin_group(view: StoreView, service: Service, also_linked: Collection[Se
     queue = [service]
     visited_paths: dict[tuple[str, bool], None] = {}
     volumes: dict[str, None] = {}
-    follows_volumes = bool(also_linked or view.size(Service, "host_path", ANY_PATH_KEY))
     also_linked_ids = {other.id for other in also_linked}
 
     for member in queue:  # grows during the loop
@@ -44,7 +43,7 @@ def find_pin_group(view: StoreView, service: Service, also_linked: Collection[Se
             if (path, path in written) not in visited_paths:
                 visited_paths[path, path in written] = None
                 linked += services_sharing_path(view, path, members, only_writers=path not in written)
-        for name in placed_volume_names(member) if follows_volumes else ():
+        for name in placed_volume_names(member):
             if name not in volumes:
                 volumes[name] = None
                 linked += [other for other in view.find(Service, "volume", name) if _is_member(other)]

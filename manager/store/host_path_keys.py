@@ -8,15 +8,13 @@ from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Service
 from common.specs.bind_mounts import mounted_host_paths, parent_directories
 
-ANY_PATH_KEY = "*"  # every object that has a path
-
 
 def host_path_keys(paths: Iterable[str]) -> Iterable[str]:
     """Return the keys under which an object with these paths is indexed. A templated path differs for each task, and is skipped."""
     keys: list[str] = []
     for path in paths:
         if "{{" not in path:
-            keys += [ANY_PATH_KEY, f"at:{path}"]
+            keys.append(f"at:{path}")
             keys += [f"below:{parent}" for parent in parent_directories(path)]
     return dict.fromkeys(keys)
 

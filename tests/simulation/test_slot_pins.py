@@ -26,7 +26,7 @@ from common.model import (
 from common.model.feature_gates import SLOT_PINS
 from common.model.node import EngineDescription
 from common.model.service import NetworkAttachmentConfig, Placement, Replicated
-from common.model.shared import Driver, Mount, VolumeOptions
+from common.model.shared import EXTERNAL_LABEL, Driver, Mount, VolumeOptions
 from common.model.slot_pin import AnonymousVolume
 from manager.scheduling.scheduler.balance import plan_rebalance_moves
 from manager.scheduling.scheduler.usage import NodeLoadCache
@@ -446,3 +446,15 @@ def test_volume_moves_with_its_repinned_service(cluster: Simulation) -> None:
         volume.run_round()
     cluster.advance(30)
     assert nodes_of(cluster) == {volume.placement.primary} == {target}
+
+
+@pytest.mark.parametrize("holder", ["node0", "node1", "node2"])
+def test_shared_volume_starts_on_the_node_that_its_other_users_need(cluster: Simulation, holder: str) -> None:
+    for node in [*cluster.view.all(Node)]:
+        describe_node(cluster, node.id, volumes=["old"] if node.id == holder else [])
+    shared = Mount(type="volume", source="shared", target="/shared")
+    external = Mount(
+        type="volume", source="old", target="/old", volume_options=VolumeOptions(labels={EXTERNAL_LABEL: ""})
+    )
+    deploy(cluster, service("a", shared), service("web", shared, external))
+    assert nodes_of(cluster, "a") == nodes_of(cluster, "web") == {holder}

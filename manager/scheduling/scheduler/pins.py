@@ -20,7 +20,8 @@ from common.model import Node, Service, SlotPin, SlotPinSpec, Task, TaskSpec
 from common.model.service import NodePin
 from common.specs.bind_mounts import mounted_host_paths
 from common.specs.volume_labels import SLOT_TEMPLATE
-from manager.scheduling.scheduler.filters import node_satisfies_placement
+from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
+from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.lookup import node_name
 from manager.state.pin_groups import PinGroup, find_loopback_services, find_path_pins, find_pin_group
 from manager.state.slot_pins import (
@@ -140,9 +141,14 @@ def _prefer_group_node(view: StoreView, group: PinGroup, assigned: Mapping[str, 
             locations = (pin.node_id for pin in _member_locations(view, extended, assigned))
             in_use = next((id for id in locations if id in suitable), "")
             return NodeAffinity(preferred=frozenset((in_use,)) if in_use else suitable)
-    if group.written_paths and len(group.services) > 1:
+    others = group.services[1:]
+    if others and (group.written_paths or any(map(_needs_certain_nodes, others))):
         return NodeAffinity(preferred=_nodes_for_whole_group(view, group))
     return NO_AFFINITY
+
+
+def _needs_certain_nodes(service: Service) -> bool:
+    return has_constraints(service) or bool(external_volumes(service.spec.task_template))
 
 
 def _require_data(view: StoreView, service: Service, pin: SlotPin, data: str) -> NodeAffinity:
@@ -234,8 +240,10 @@ def _location(view: StoreView, service_name: str, node_id: str) -> Iterator[Slot
 
 def _nodes_for_whole_group(view: StoreView, group: PinGroup | SocketGroup) -> frozenset[str]:
     templates = [member.spec.task_template for member in group.services]
+    external = ExternalVolumeFilter(name for spec in templates for name in external_volumes(spec))
     return frozenset(
         node.id
         for node in view.all(Node)
-        if not node.description.disk_pressure and all(node_satisfies_placement(node, spec) for spec in templates)
+        if not node.description.disk_pressure and external.accepts_node(NodeLoad(node))
+        if all(node_satisfies_placement(node, spec) for spec in templates)
     )

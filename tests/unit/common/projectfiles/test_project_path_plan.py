@@ -300,3 +300,13 @@ def test_a_file_that_changes_during_the_upload_fails_it(tmp_path):
     (tmp_path / "a").write_text("two")
     with pytest.raises(InvalidArgument, match="changed while it was being sent"):
         list(stream_archive(delivery.location, delivery.listing))
+
+
+def test_a_file_inside_a_mounted_project_keeps_its_own_volume(tmp_path):
+    mounts = {"app": [".:/app"], "db": ["./sql/init.sh:/init.sh", "./my.cnf:/my.cnf:ro"]}
+    first = plan(checkout(tmp_path, mounts, {"sql/init.sh": "echo ready", "my.cnf": "[mysqld]"}))
+    assert plan(tmp_path, after(first)).project == first.project
+    assert plan(tmp_path, DeployedPaths(volumes=["."])).project == first.project
+
+    edited = plan(checkout(tmp_path, mounts, {"app.php": "new"}), after(first))
+    assert edited.project["services"]["db"] == first.project["services"]["db"]
