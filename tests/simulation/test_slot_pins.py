@@ -456,5 +456,7 @@ def test_shared_volume_starts_on_the_node_that_its_other_users_need(cluster: Sim
     external = Mount(
         type="volume", source="old", target="/old", volume_options=VolumeOptions(labels={EXTERNAL_LABEL: ""})
     )
-    deploy(cluster, service("a", shared), service("web", shared, external))
+    specs = (service(shared, name="a"), service(shared, external, name="web"))
+    cluster.commit(*(PutObject(Service(id=spec.name, spec=spec, spec_version=Version(index=1))) for spec in specs))
+    cluster.advance(30)
     assert nodes_of(cluster, "a") == nodes_of(cluster, "web") == {holder}
