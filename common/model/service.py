@@ -466,11 +466,13 @@ class UpdateFallback(Spec, frozen=True, kw_only=True):
     """Describes the working version that an unfinished update replaces. `healthy` is false if its tasks fail their health check.
 
     `open_ports` are the ingress ports on which it accepts connections, such as "8080/tcp". New tasks must open them too.
+    `renamed` means that the version belonged to a removed service, so none of its tasks is running (manager/stacks/renames.py).
     """
 
     spec_version: int
     healthy: bool = True
     open_ports: list[str] = []
+    renamed: bool = False
 
 
 class JobRun(Spec, frozen=True, kw_only=True):

@@ -16,7 +16,12 @@ from msgspec.structs import replace
 from common.errors import ShoalError
 from common.model import EPOCH, Service, Task
 from manager.loops.base import Requeue
-from manager.state.dependencies import first_unmet_dependency, is_rollout_settled, resolve_dependency
+from manager.state.dependencies import (
+    first_unmet_dependency,
+    has_failed_condition,
+    is_rollout_settled,
+    resolve_dependency,
+)
 from manager.state.fallback import rolls_back_by_default
 from manager.state.slots import awaits_dependencies, current_generation, is_job
 from manager.state.specs import force_new_version
@@ -93,17 +98,26 @@ def _reconcile_service(view: StoreView, service: Service) -> Iterator[Change]:
 
 
 def _roll_back_with_dependency(view: StoreView, service: Service) -> Service | None:
-    """Return the service rolled back, if a required dependency was rolled back while the service's update waited for it."""
+    """Return the service rolled back, if a required dependency was rolled back while the service's update waited for it.
+
+    A renamed service has no old tasks that could serve while it waits, so any failure of the dependency rolls it back.
+    """
     own = service.update_status
     if own is None or not rolls_back_by_default(service):
         return None
+    is_renamed = service.fallback is not None and service.fallback.renamed
     for dependency in service.spec.depends_on:
         target = resolve_dependency(view, service, dependency) if dependency.required else None
         status = target.update_status if target else None
         if status and status.state.startswith("rollback") and (status.started_at or EPOCH) >= (own.started_at or EPOCH):
-            message = f"update rolled back because its dependency {dependency.service} was rolled back"
-            with suppress(ShoalError):  # the update then continues, and reports its own result
-                return admit_automatic_rollback(view, service, message)
+            outcome = "was rolled back"
+        elif is_renamed and target and has_failed_condition(view, target, dependency.condition):
+            outcome = "failed"
+        else:
+            continue
+        message = f"update rolled back because its dependency {dependency.service} {outcome}"
+        with suppress(ShoalError):  # the update then continues, and reports its own result
+            return admit_automatic_rollback(view, service, message)
     return None
 
 

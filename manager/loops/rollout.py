@@ -202,7 +202,7 @@ class Rollout:
         if slot.old:
             timeout = max(timeout, timedelta_from_ns(self.config.monitor))
         elif self._has_no_task_left:
-            timeout = LAST_RESORT_TIMEOUT
+            timeout = LAST_RESORT_TIMEOUT + _predecessor_stop_time(self._service)
         if slot.old and self._has_reservation and expects_freed_resources(self._view, slot.serving_task):
             timeout = max(timeout, CONTENDED_TIMEOUT)
         return pending_deadline(slot.unschedulable_since, timeout, self._view.now)
@@ -395,6 +395,14 @@ def _last_stop_time(view: StoreView, tasks: Sequence[Task]) -> datetime | None:
     if not all(is_task_stopped(view, task) for task in retired):
         return None
     return max((task.status.timestamp for task in retired), default=EPOCH)
+
+
+def _predecessor_stop_time(service: Service) -> timedelta:
+    """Return the configured time for which the tasks from before a rename can keep their ports and volumes while they stop."""
+    if service.fallback is None or not service.fallback.renamed or service.previous_spec is None:
+        return timedelta()
+    container = service.previous_spec.task_template.container_spec
+    return timedelta_from_ns(container.stop_grace_period or 0) if container else timedelta()
 
 
 def _is_preparing_replacement(slot_tasks: list[Task]) -> bool:

@@ -32,6 +32,7 @@ from manager.stacks.partial_deploy import (
 )
 from manager.stacks.plan import DeployPlan, DeployPlanStep, DeployRejected
 from manager.stacks.project_directories import keep_foreign_services, record_project_directory
+from manager.stacks.renames import with_rename_fallbacks
 from manager.stacks.revisions import append_stack_revision, find_stack
 from manager.stacks.secrets_configs import plan_secret_or_config, secret_and_config_kinds
 from manager.stacks.services import DesiredService, MissingReference, plan_service
@@ -165,6 +166,7 @@ class _DeployPlanner:
             for key, request in requests.items():
                 self._plan_secret_or_config(section, key, request)
         self._plan_services(services, spared)
+        self.changes = with_rename_fallbacks(view, self._planned_view, name, self.changes, vault)
         if deployment.only or spared:
             return
         self._remove_orphans(Network, translated.networks.values())

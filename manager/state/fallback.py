@@ -18,7 +18,7 @@ from common.text.listening_ports import MAX_LISTED_PORTS
 from manager.state.canary import IN_PROGRESS_MESSAGE, is_update_paused
 from manager.state.dependencies import resolve_dependency
 from manager.state.slots import desired_replicas, is_job, should_task_run
-from manager.state.specs import changes_target_port, is_version_outdated
+from manager.state.specs import changes_target_port, force_new_version, is_version_outdated
 from manager.store.base import StoreView
 from manager.store.indices import port_key
 
@@ -36,15 +36,26 @@ def with_fallback(view: StoreView, before: Service, after: Service) -> Service:
     if before.fallback:
         after = replace(after, previous_spec=before.previous_spec)
     elif after.spec_version != before.spec_version and not before.canary_state:
-        after = replace(after, fallback=_describe_working_version(view, before))
+        after = replace(after, fallback=describe_working_version(view, before))
     return _with_update_status(view, before, after) if after.fallback else after
+
+
+def with_inherited_fallback(view: StoreView, created: Service, spec: ServiceSpec, fallback: UpdateFallback) -> Service:
+    """Return the new service `created` as an update from `spec`, which admission checks only if a rollback restores it."""
+    return replace(
+        force_new_version(replace(created, spec=spec)),
+        spec=created.spec,
+        previous_spec=spec,
+        fallback=replace(fallback, spec_version=created.spec_version.index, renamed=True),
+        update_status=UpdateStatus(state="updating", started_at=view.now, message=IN_PROGRESS_MESSAGE),
+    )
 
 
 def needs_new_tasks_to_verify(view: StoreView, service: Service, spec: ServiceSpec) -> bool:
     """Return whether `spec` sends a working service's traffic to another port, which must be tried like any new version."""
     if COMPOSE_MODE_LABEL not in spec.labels or is_job(service) or service.canary_state or service.fallback:
         return False
-    return changes_target_port(service.spec, spec) and _describe_working_version(view, service) is not None
+    return changes_target_port(service.spec, spec) and describe_working_version(view, service) is not None
 
 
 def rolls_back_by_default(service: Service) -> bool:
@@ -68,9 +79,9 @@ def _with_update_status(view: StoreView, before: Service, after: Service) -> Ser
     return replace(after, update_status=status)
 
 
-def _describe_working_version(view: StoreView, service: Service) -> UpdateFallback | None:
+def describe_working_version(view: StoreView, service: Service) -> UpdateFallback | None:
     """Return the service's current version, or None unless it has worked and is still meant to run."""
-    if _is_awaited_to_complete(view, service):
+    if is_awaited_to_complete(view, service):
         return None  # restoring a migration would run it again
     version = service.spec_version.index
     state = service.update_status.state if service.update_status else ""
@@ -105,7 +116,7 @@ def _open_ports(view: StoreView, service: Service, task: Task) -> list[str]:
     return [port_key(port) for port in ingress if port.target_port not in closed]
 
 
-def _is_awaited_to_complete(view: StoreView, service: Service) -> bool:
+def is_awaited_to_complete(view: StoreView, service: Service) -> bool:
     for dependent in view.find(Service, "depends_on", service.spec.name.lower()):
         awaited = (dependency for dependency in dependent.spec.depends_on if dependency.condition == "completed")
         targets = (resolve_dependency(view, dependent, dependency) for dependency in awaited)

@@ -43,6 +43,12 @@ def seal_service_credentials(vault: Vault, service_id: str, header: str) -> byte
     return vault.seal(credentials_seal_id(service_id), header.encode()) if header else b""
 
 
+def transfer_credentials(vault: Vault, sealed: bytes, source_id: str, target_id: str) -> bytes:
+    """Return one service's encrypted credentials, encrypted for another service. Raises Unavailable."""
+    header = vault.unseal(credentials_seal_id(source_id), sealed).decode() if sealed else ""
+    return seal_service_credentials(vault, target_id, header)
+
+
 def credentials_after_update(
     vault: Vault, service: Service, header: str = "", *, is_rollback: bool = False
 ) -> tuple[bytes, bytes]:

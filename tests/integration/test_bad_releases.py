@@ -41,6 +41,14 @@ class Shop:
         services = {
             name: {"image": "busybox", "pull_policy": "never", **shape, **release} for name, shape in SHAPES.items()
         }
+        self._deploy(services)
+
+    def up_one(self, name: str, command: list[str]) -> None:
+        """Deploy only a service with a published port and a named volume."""
+        shape = {**SHAPES["port"], "volumes": ["data:/data"]}
+        self._deploy({name: {"image": "busybox", "pull_policy": "never", "command": command, **shape}})
+
+    def _deploy(self, services: dict[str, Any]) -> None:
         self._file.write_text(json.dumps({"name": "shop", "services": services, "volumes": {"data": {}}}))
         self._lab.managers[0].shoal("up", "--wait", "-f", str(self._file))
 
@@ -83,3 +91,13 @@ def test_bad_releases_leave_the_last_good_version_serving(tmp_path: Path) -> Non
             shop.up(command=serve("v3", delay=1))
         assert [result.responses.keys() for result in results] == [{"ok v1", "ok v3"}] * 2
         assert [shop.fetch(name) for name in SHAPES] == ["v3", "v3", "v1v3"]
+
+
+def test_failed_rename_restores_the_removed_services_version(tmp_path: Path) -> None:
+    with lab(managers=1, workers=0) as cluster_lab:
+        shop = Shop(cluster_lab, tmp_path)
+        shop.up_one("web", serve("v1"))
+
+        with pytest.raises(LabError, match=r"(?s)service app: .*ImportError.*Serving now: the previous version \(1/1"):
+            shop.up_one("app", ["sh", "-c", "echo ImportError; exit 3"])
+        shop.wait_for_versions(port="v1")
