@@ -141,6 +141,8 @@ def test_updating_and_rolling_back(page, services):
     dialog.get_by_label("Replicas", exact=True).fill("2")
     plan = dialog.locator(".plan")
     expect(plan).to_contain_text("environment.MODE")
+    expect(plan).to_contain_text("replicas")  # the preview has both edits, and will not be replaced
+    dialog.get_by_label("Show values").check()
     expect(plan.locator("ins").filter(has_text="<b>bold</b>")).to_be_visible()
     expect(plan).to_contain_text("1 task restarts: environment.MODE")
     button(dialog, "Update").click()
@@ -150,6 +152,7 @@ def test_updating_and_rolling_back(page, services):
     assert desired_replicas(services, "web") == 2
 
     button(page, "Roll back").click()
+    dialog.get_by_label("Show values").check()
     expect(dialog.get_by_text("fast")).to_be_visible()
     button(dialog, "Roll back").click()
     expect(dialog).to_be_hidden()

@@ -66,6 +66,8 @@ def test_stack_is_planned_deployed_updated_and_rolled_back(page: Page, shoald: D
 
     show_plan(page, "shop", COMPOSE_FILE.replace("red", "blue"))
     expect(steps).to_have_count(1)
+    expect(steps.locator("ins")).to_have_text("***")
+    page.get_by_label("Show values").check()
     expect(steps.locator("del")).to_have_text("<b>red</b>")
     expect(steps.locator("ins")).to_have_text("<b>blue</b>")
     expect(steps).to_contain_text("1 task restarts: environment.COLOUR")
@@ -73,6 +75,7 @@ def test_stack_is_planned_deployed_updated_and_rolled_back(page: Page, shoald: D
 
     page.get_by_label("Revision").select_option(value="1")
     button(page, "Preview rollback").click()
+    page.get_by_label("Show values").check()
     expect(steps.locator("ins")).to_have_text("<b>red</b>")
     deploy(page, "shop")
     assert "COLOUR=<b>red</b>" in shoald.docker(*INSPECT, "shop_web")

@@ -1,5 +1,13 @@
 import { expect, test } from "vitest";
-import { type Plan, parseComposeErrors, changedFields, changedSteps, summarizePlan, formatFieldValue } from "./steps";
+import {
+  type Plan,
+  parseComposeErrors,
+  changedFields,
+  changedSteps,
+  summarizePlan,
+  formatFieldValue,
+  maskValues,
+} from "./steps";
 import { toComposeYaml } from "./yaml";
 
 const plan: Plan = {
@@ -45,6 +53,24 @@ test("a renamed field is displayed under its current name", () => {
   expect(changedFields({ Kind: "service", Name: "x", Action: "update", Fields })[0]?.Name).toBe(
     "x-shoal.ordered_start",
   );
+});
+
+test("environment values are masked, also where a command repeats them", () => {
+  const Fields = [
+    { Name: "environment.PASSWORD", New: "hunter22" },
+    { Name: "command", Old: "serve", New: "serve -p hunter22" },
+    { Name: "image", Old: "a", New: "b" },
+  ];
+  const masked = maskValues({
+    ...plan,
+    Steps: [{ Kind: "service", Name: "x", Action: "update", Fields, Shown: Fields }],
+  });
+  expect(JSON.stringify(masked)).not.toContain("hunter22");
+  expect(changedFields(masked.Steps[0]!).map(({ Old, New }) => [Old, New])).toEqual([
+    ["", "***"],
+    ["serve", "serve -p ***"],
+    ["a", "b"],
+  ]);
 });
 
 test("field values are escaped and digests are shortened", () => {

@@ -1,7 +1,18 @@
+import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
 import { Status, type Tone } from "../ui/status";
 import { formatCount } from "../ui/units";
 import "./deploy.css";
-import { type Plan, type PlanStep, changedFields, changedSteps, summarizePlan, formatFieldValue } from "./steps";
+import {
+  type Plan,
+  type PlanStep,
+  changedFields,
+  changedSteps,
+  summarizePlan,
+  formatFieldValue,
+  maskValues,
+  variableValues,
+} from "./steps";
 
 const ACTIONS: Record<string, [sign: string, label: string]> = {
   create: ["+", "Create"],
@@ -18,12 +29,37 @@ export function PlanView({ plan }: { plan: Plan }) {
       {plan.Notes.map((note) => (
         <Note key={note} tone="warn" text={note} />
       ))}
-      <ul>
-        {changedSteps(plan).map((step) => (
-          <StepView key={`${step.Kind} ${step.Name}`} step={step} />
-        ))}
-      </ul>
+      <Masked
+        plan={plan}
+        render={(shown) => (
+          <ul>
+            {changedSteps(shown).map((step) => (
+              <StepView key={`${step.Kind} ${step.Name}`} step={step} />
+            ))}
+          </ul>
+        )}
+      />
     </div>
+  );
+}
+
+/** Renders the plan without the values of environment variables, until the user asks for them. */
+export function Masked({ plan, render }: { plan: Plan; render: (shown: Plan) => ComponentChildren }) {
+  const [showsValues, setShowsValues] = useState(false);
+  return (
+    <>
+      {render(showsValues ? plan : maskValues(plan))}
+      {variableValues(plan).length > 0 && (
+        <label class="inline">
+          <input
+            type="checkbox"
+            checked={showsValues}
+            onChange={(event) => setShowsValues(event.currentTarget.checked)}
+          />
+          Show values
+        </label>
+      )}
+    </>
   );
 }
 

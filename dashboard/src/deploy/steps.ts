@@ -69,6 +69,39 @@ export function changedFields(step: PlanStep): FieldChange[] {
   return (step.Shown ?? step.Fields ?? []).map((field) => ({ ...field, Name: field.DisplayName ?? field.Name }));
 }
 
+const MASK = "***";
+const VARIABLE_FIELD = /^(environment\..+|.+\.Env)$/; // of the container, or of a hook
+const COMMAND_FIELD = /^(command|entrypoint|healthcheck\.Test|.+\.Command)$/;
+const MIN_SECRET_LENGTH = 6; // shorter values, such as "1" or "true", occur in commands by chance
+
+/** Returns the values of the environment variables that the plan changes, longest first. */
+export function variableValues(plan: Plan): string[] {
+  const fields = plan.Steps.flatMap((step) => step.Fields ?? []).filter(({ Name }) => VARIABLE_FIELD.test(Name));
+  const values = fields.flatMap(({ Old = "", New = "" }) => [Old, New]).filter(Boolean);
+  return values.sort((a, b) => b.length - a.length);
+}
+
+/** Hides the variables' values, including where a command repeats them. cli/stack/plan_masking.py has the same rules. */
+export function maskValues(plan: Plan): Plan {
+  const secrets = variableValues(plan).filter((value) => value.length >= MIN_SECRET_LENGTH);
+  const mask = (name: string, value = ""): string => {
+    if (value && VARIABLE_FIELD.test(name)) return MASK;
+    if (!COMMAND_FIELD.test(name)) return value;
+    return secrets.reduce((text, secret) => text.replaceAll(secret, MASK), value);
+  };
+  const maskField = (field: FieldChange): FieldChange => ({
+    ...field,
+    Old: mask(field.Name, field.Old),
+    New: mask(field.Name, field.New),
+  });
+  const maskStep = (step: PlanStep): PlanStep => ({
+    ...step,
+    ...(step.Fields && { Fields: step.Fields.map(maskField) }),
+    ...(step.Shown && { Shown: step.Shown.map(maskField) }),
+  });
+  return { ...plan, Steps: plan.Steps.map(maskStep) };
+}
+
 /** Formats a field value. Digests are shortened because image references usually differ at the end. */
 export function formatFieldValue(text = ""): string {
   return escapeInvisible(text.replace(/@sha256:([0-9a-f]{12})[0-9a-f]*/g, "@$1")) || "none";

@@ -1,6 +1,6 @@
 import { useEffect, useState } from "preact/hooks";
 import { ApiError, sendJson } from "../api";
-import { StepView } from "../deploy/plan";
+import { Masked, StepView } from "../deploy/plan";
 import type { Plan } from "../deploy/steps";
 import type { ServiceDetails } from "./requests";
 import type { ServiceSpec } from "./fields";
@@ -45,10 +45,15 @@ export function UpdatePreview({ plan }: { plan: Plan | string | null }) {
   if (!plan) return <p class="hint">Loading preview…</p>;
   const [step] = plan.Steps;
   return plan.Changed && step ? (
-    <ul class="plan">
-      <StepView step={step} />
-      {!step.Restarts && <li class="hint">No tasks will restart.</li>}
-    </ul>
+    <Masked
+      plan={plan}
+      render={(shown) => (
+        <ul class="plan">
+          <StepView step={shown.Steps[0]!} />
+          {!step.Restarts && <li class="hint">No tasks will restart.</li>}
+        </ul>
+      )}
+    />
   ) : (
     <p class="hint">No changes.</p>
   );
