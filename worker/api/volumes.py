@@ -12,8 +12,9 @@ from common import limits
 from common.api import http
 from common.api.filters import QueryFilters
 from common.compose.names import STACK_LABEL
-from common.errors import Unavailable, Unsupported
+from common.errors import NotFound, Unavailable, Unsupported
 from common.model.base import EngineSpec
+from common.project_paths import stack_of_project_volume
 from common.protocol.references import PruneCandidate, ReferenceQuery
 from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
 from worker.host.events import EventBus
@@ -126,7 +127,8 @@ class _VolumeEndpoints:
 
     async def _find_unused(self, volumes: Sequence[VolumeInfo]) -> set[str]:
         """Return the names of the volumes that no container and no service references. Raises Unavailable without a manager."""
-        idle = {info.name: info for info in volumes if not self._volumes.containers_using(info.name)}
+        prunable = (info for info in volumes if not self._holds_project_data(info.name))
+        idle = {info.name: info for info in prunable if not self._volumes.containers_using(info.name)}
         candidates = [candidate for info in idle.values() if (candidate := _as_candidate(info))]
         referenced = await fetch_referenced_names(self._manager, ReferenceQuery(kind="volume", candidates=candidates))
         if referenced is None:
@@ -138,6 +140,13 @@ class _VolumeEndpoints:
                 if name not in primaries and {STACK_LABEL, SLOT_LABEL}.isdisjoint(info.labels or {})
             }
         return idle.keys() - referenced
+
+    def _holds_project_data(self, name: str) -> bool:
+        """Return whether the volume stands in for a project's directory, which Docker never prunes."""
+        try:
+            return bool(stack_of_project_volume(name)) and not self._volumes.is_empty(name)
+        except NotFound:  # removed since it was listed
+            return False
 
 
 def _as_candidate(info: VolumeInfo) -> PruneCandidate | None:
