@@ -20,11 +20,16 @@ from manager.state.slots import (
 )
 from manager.store.base import PutObject, StoreView
 from manager.validation.admission import advance_job_iteration
+from manager.validation.slot_pins import check_host_paths_located
 
 
 def start_service(view: StoreView, service: Service, ids: IdGenerator) -> Sequence[PutObject]:
-    """Return the changes that start a stopped service or rerun its finished tasks. New tasks wait for the service's dependencies."""
+    """Return the changes that start a stopped service or rerun its finished tasks. New tasks wait for the service's dependencies.
+
+    Raises Conflict if the node with its data is unknown.
+    """
     if service.stopped:
+        check_host_paths_located(view, service, service.spec)
         return (PutObject(replace(service, stopped=False, unblocked_generation=(0, 0))),)
     tasks = finished_tasks(view, service)
     return rerun_tasks(view, service, tasks, ids) if tasks else ()

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from common.compose.names import STACK_LABEL
+from common.compose.service_names import compose_service_key
 from common.errors import Conflict
-from common.model import Node, Service, ServiceSpec, SlotPin, Task, TaskSpec, VolumePlacement
+from common.model import Node, Service, ServiceSpec, SlotPin, Stack, Task, TaskSpec, VolumePlacement
 from common.model.service import Placement
 from common.one_off import ONE_OFF_LABEL
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.lookup import node_name
-from manager.state.pin_groups import find_path_pins, placed_volume_names
+from manager.state.pin_groups import find_path_pins, find_pin_group, placed_volume_names
 from manager.state.slot_pins import (
     current_slot_pins,
     describe_pinned_data,
@@ -19,7 +21,7 @@ from manager.state.slot_pins import (
     repin_command,
     written_local_paths,
 )
-from manager.state.slots import should_task_run
+from manager.state.slots import desired_replicas, is_job, should_task_run
 from manager.state.volumes import describe_nodes, find_volume_placement, task_mounts_volume
 from manager.store.base import StoreView
 
@@ -30,7 +32,10 @@ def check_data_placement(view: StoreView, spec: ServiceSpec, current: Service | 
         return
     service = replace(current, spec=spec) if current else Service(id="", spec=spec)
     old = current.spec.task_template if current else TaskSpec()
-    if current is not None and old == spec.task_template:
+    is_same_template = current is not None and old == spec.task_template
+    if current is not None and not (is_same_template and current.spec.mode == spec.mode):
+        check_host_paths_located(view, current, spec)
+    if is_same_template:
         return
 
     pins = [pin for pin in current_slot_pins(view, service) if describe_pinned_data(view, pin, spec.task_template)]
@@ -40,6 +45,37 @@ def check_data_placement(view: StoreView, spec: ServiceSpec, current: Service | 
     _check_added_paths(view, spec, old, pins, volumes)
     if ONE_OFF_LABEL in spec.labels:
         _check_volumes_stay(view, spec, volumes)
+
+
+def check_host_paths_located(view: StoreView, service: Service, spec: ServiceSpec) -> None:
+    """Raise Conflict if the service would start with `spec` on any of several nodes, although only one has its host paths.
+
+    Earlier releases stored no pins, and deleted the tasks of a service that was stopped or scaled to zero.
+    """
+    if not is_pinnable(spec) or is_job(service) or not desired_replicas(spec.mode):
+        return
+    earlier = written_local_paths(view, service.spec.task_template)
+    paths = [path for path in written_local_paths(view, spec.task_template) if path in earlier]
+    if not paths or view.size(Task, "service", service.id) or not _has_earlier_release_revision(view, service):
+        return
+
+    group = find_pin_group(view, replace(service, spec=spec))
+    has_volume = any(find_volume_placement(view, name) for name in group.volumes)
+    if has_volume or find_path_pins(view, paths) or any(current_slot_pins(view, member) for member in group.services):
+        return
+    if sum(_allows_node(spec.task_template, node) for node in view.all(Node)) > 1:
+        raise Conflict(
+            f"service {spec.name} last ran under an earlier release, which did not record the node with its host path "
+            f"{paths[0]}. Add `node.hostname == NODE` to its deploy.placement.constraints, and run `shoal up`",
+            ("service", spec.name),
+        )
+
+
+def _has_earlier_release_revision(view: StoreView, service: Service) -> bool:
+    key = compose_service_key(service.spec.name, service.spec.labels)
+    stacks = view.find(Stack, "name", service.spec.labels.get(STACK_LABEL, ""))
+    revisions = (revision for stack in stacks for revision in stack.revisions)
+    return any(not revision.status and key in revision.project.get("services", {}) for revision in revisions)
 
 
 def _check_pin_allowed(view: StoreView, spec: ServiceSpec, old: TaskSpec, pin: SlotPin) -> None:
