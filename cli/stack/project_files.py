@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.api.errors import CliError
+from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject
@@ -15,10 +15,13 @@ from cli.stack.node import DeployTargetNode
 from common.compose.names import Sections
 from common.composefile.project_paths import find_project_paths
 from common.project_paths import display_path
-from common.projectfiles.conflicts import check_no_conflicts, describe_kept_files
+from common.projectfiles.conflicts import check_no_conflicts, check_not_on_nodes, describe_kept_files
 from common.projectfiles.listing import DIRECTORY, encode_listing
 from common.projectfiles.mounts import FileDelivery, plan_project_paths
 from common.text.sizes import format_size
+
+_FIND_DIRECTORIES_PATH = "/shoal/v1/directories/nodes"  # common/protocol/project_files_api.py imports the model
+_DIRECTORIES_PER_REQUEST = 16  # keeps the URL within the daemon's limit
 
 
 class ProjectFileSender:
@@ -38,6 +41,8 @@ class ProjectFileSender:
         with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
             paths = find_project_paths(project.compose)
             self._plan = plan_project_paths(project.name, sections, project.only, paths, deployed, node.registry)
+            if self._plan.new_volumes and not node.sees_project_files(project.compose):
+                self._check_new_volumes()
             for delivery in self._plan.deliveries:
                 self._check(delivery)
 
@@ -49,6 +54,19 @@ class ProjectFileSender:
     @property
     def has_uploads(self) -> bool:
         return any(delivery.needs_upload for delivery in self._plan.deliveries)
+
+    def _check_new_volumes(self) -> None:
+        """Look for data on the nodes. Earlier releases kept no record of a stack's directories after `shoal down`."""
+        for start in range(0, len(self._plan.new_volumes), _DIRECTORIES_PER_REQUEST):
+            sources = self._plan.new_volumes[start : start + _DIRECTORIES_PER_REQUEST]
+            try:
+                nodes = self._client.get(_FIND_DIRECTORIES_PATH, directory=[source.location for source in sources])
+            except ApiError as error:
+                if error.status in (403, 404):  # a deploy user, who cannot mount a node's directory, or an older daemon
+                    return
+                raise
+            for source in sources:
+                check_not_on_nodes(source, [*map(escape_control_chars, nodes.get(source.location, ()))])
 
     def _check(self, delivery: FileDelivery) -> None:
         if not delivery.checked_volume:

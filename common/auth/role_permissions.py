@@ -46,6 +46,7 @@ cluster state                 -       -       -    -    /shoal/v1/cluster/migrat
 disaster recovery             -       -       -    -    /shoal/v1/cluster/recover
 downgrade preparation         -       -       -    -    /shoal/v1/cluster/forget
 node administration           -       -       -    -    /shoal/v1/address /shoal/v1/doctor /shoal/v1/file-stamp /shoal/v1/usage
+directory lookups on nodes    -       -       -    -    /shoal/v1/directories
 image lookups between nodes   -       -       -    -    /shoal/v1/image-presence
 data held by a node           -       -       -    -    /shoal/v1/cluster/node-data /shoal/v1/node-data
 users                         -       -       -    -    /shoal/v1/cluster/users

@@ -14,6 +14,7 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/checkup": "check the nodes",
     "/commit": "commit containers",
     "/distribution": "inspect images in registries",
+    "/directories": "inspect the node's files",
     "/doctor": "repair the nodes",
     "/file-stamp": "inspect the node's files",
     "/forget": "prepare the cluster for a downgrade",

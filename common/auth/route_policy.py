@@ -234,6 +234,8 @@ POST   /shoal/v1/build/agent                         deploy
 POST   /shoal/v1/checkup                                    view
 GET    /shoal/v1/containers                          deploy view         lists
 POST   /shoal/v1/doctor
+GET    /shoal/v1/directories                                             tunnel
+GET    /shoal/v1/directories/nodes
 GET    /shoal/v1/file-stamp
 GET    /shoal/v1/image-presence                                          tunnel
 GET    /shoal/v1/node-data

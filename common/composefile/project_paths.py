@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import posixpath
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -16,7 +16,7 @@ from common.compose.values import as_bool, as_list, as_str
 from common.composefile.bind_mounts import bound_device
 from common.composefile.load import MergedComposeFiles
 from common.fs.local_files import to_posix_path
-from common.project_paths import display_path
+from common.project_paths import display_path, path_below
 from common.text.suggest import did_you_mean
 
 PATHS_KEY = f"{EXTENSION_KEY}.paths"
@@ -73,12 +73,16 @@ def _project_path(source: str, compose: MergedComposeFiles) -> str | None:
     return posixpath.normpath(to_posix_path(source))
 
 
+def _overlaps(path: str, others: Iterable[str]) -> bool:
+    return any(path_below(path, other) is not None or path_below(other, path) is not None for other in others)
+
+
 def _parse_settings(compose: MergedComposeFiles, by_source: dict[str, str]) -> dict[str, dict[str, Any]]:
     settings = {}
     for source, options in require_compose_map(compose.extension.get("paths"), PATHS_KEY).items():
         where = f"{PATHS_KEY}.{source}"
-        path = by_source.get(compose.resolve_path(source))
-        if path is None:
+        path = by_source.get(compose.resolve_path(source)) or _project_path(source, compose)
+        if path is None or not _overlaps(path, by_source.values()):  # an outer or inner path may still have a volume
             hint = did_you_mean(source, [display_path(path) for path in by_source.values()])
             raise ComposeError(where, f"no service mounts the project path {source}{hint}")
         settings[path] = require_compose_map(options, where)

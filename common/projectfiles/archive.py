@@ -33,6 +33,8 @@ def stream_archive(source: str, listing: Listing) -> Iterator[bytes]:
             header.type = tarfile.SYMTYPE
             header.linkname = entry.content
             yield _encode_header(header)
+        elif not entry.size:  # it may be a mount point, in place of the project's file
+            yield _encode_header(header)
         else:
             path = os.path.normpath(os.path.join(root, relative_name(name)))
             yield from _stream_file(path, header, entry)

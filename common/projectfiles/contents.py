@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from common.compose.errors import ComposeError
@@ -48,14 +48,14 @@ _POLICY_DESCRIPTIONS = {
 class PathSource(NamedTuple):
     """Describes a path to decide on. `location` is where it is on this machine, and `where` is its key in the compose file.
 
-    `nested` holds the relative paths inside it that have their own volumes.
+    `nested` maps the relative paths inside it that have their own volumes to their mount points.
     """
 
     path: str
     location: str
     where: str
     policy: str
-    nested: Collection[str]
+    nested: Mapping[str, FileEntry]
     deployed: DeployedContent
 
 
@@ -107,6 +107,13 @@ def choose_volume_content(source: PathSource) -> PathContent:
     if has_subdirectories and not source.deployed.image:
         return PathContent(listing=scanned.listing, policy=source.policy)
     return unchanged  # a fresh checkout has only the placeholders of a directory that is not in version control
+
+
+def choose_mount_point(location: str, deployed: DeployedContent) -> FileEntry:
+    """Return what a path's volume is mounted on. A checkout may lack a file that is deployed."""
+    was_file = deployed.kind == CONFIG_FILE or deployed.policy == DATA  # a directory of data has no labeled policy
+    is_file = os.path.isfile(location) if os.path.exists(location) else was_file
+    return EMPTY_FILE if is_file else EMPTY_DIRECTORY
 
 
 def _empty_file(location: str) -> Listing | None:

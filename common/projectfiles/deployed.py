@@ -26,6 +26,7 @@ class DeployedPaths(NamedTuple):
 
     - `project`: the mounts and volumes of the current revision.
     - `volumes`: the paths that have a volume, also after `shoal down`.
+    - `unplaced`: the other paths of which nodes have a volume, such as unchanged config files. Empty without `volumes`.
     - `tags`: the tags of the stack's file images that need no upload.
     - `host_paths`: the directories on nodes in which the stack's services have kept data, also after `shoal down`.
     - `outdated_manager`: the name of a manager that does not support project paths, if any.
@@ -36,10 +37,13 @@ class DeployedPaths(NamedTuple):
     tags: Collection[str] = ()
     host_paths: Collection[str] = ()
     outdated_manager: str = ""
+    unplaced: Collection[str] = ()
 
     @classmethod
     def from_json(cls, body: Mapping[str, Any]) -> DeployedPaths:
-        return cls(body["Project"], body["Volumes"], body["Tags"], body["HostPaths"], body["OutdatedManager"])
+        return cls(
+            body["Project"], body["Volumes"], body["Tags"], body["HostPaths"], body["OutdatedManager"], body["Unplaced"]
+        )
 
     def to_json(self) -> dict[str, Any]:
         return {
@@ -48,6 +52,7 @@ class DeployedPaths(NamedTuple):
             "Tags": sorted(self.tags),
             "HostPaths": sorted(self.host_paths),
             "OutdatedManager": self.outdated_manager,
+            "Unplaced": sorted(self.unplaced),
         }
 
     def contents(self) -> dict[str, DeployedContent]:

@@ -15,16 +15,21 @@ class VolumeLayout:
     """Assigns paths to volumes. A volume is identified by its root, the path that it holds.
 
     `existing` lists the roots of the volumes that exist. `configured` lists the paths that have settings of their own.
+    `unplaced` lists those whose volume has no primary, such as config files. They do not fall into an existing outer volume.
     """
 
-    def __init__(self, writable: Iterable[str], existing: Collection[str], configured: Collection[str]) -> None:
+    def __init__(
+        self, writable: Iterable[str], existing: Collection[str], configured: Collection[str], unplaced: Collection[str]
+    ) -> None:
         self._existing = existing
+        self._unplaced = unplaced
         self._roots: set[str] = set()
         for path in sorted(writable, key=_depth):
             self._roots.add(self._choose_root(path, is_configured=path in configured))
 
     def _choose_root(self, path: str, *, is_configured: bool) -> str:
-        if existing := nearest_ancestor(path, self._existing):
+        existing = nearest_ancestor(path, self._existing)
+        if existing and path not in self._unplaced:
             return existing
         ancestor = nearest_ancestor(path, self._roots)
         # A mount of the whole project holds source code, and the directories inside it that are mounted separately hold data.
@@ -39,7 +44,7 @@ class VolumeLayout:
 
     def nested_roots(self, path: str) -> dict[str, str]:
         """Map the roots of the volumes inside `path` to their relative paths. A mount of `path` includes those volumes."""
-        relative_paths = {root: path_below(path, root) for root in sorted(self._roots, key=_depth)}
+        relative_paths = {root: path_below(path, root) for root in sorted({*self._roots, *self._existing}, key=_depth)}
         return {root: relative for root, relative in relative_paths.items() if relative}
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import stat
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from common.fs.local_files import archive_permissions, open_scanned_file, to_posix_path
@@ -24,10 +24,13 @@ _PLACEHOLDER_NAMES = (".gitkeep", ".keep", ".gitignore", ".DS_Store")
 _DATABASE_MARKERS = frozenset(
     {
         *("PG_VERSION", "ibdata1", "aria_log_control", "mysql.ibd", "WiredTiger", "mastlog.ldf", "influxd.bolt"),
-        *("dump.rdb", "appendonlydir", "appendonly.aof", "node.lock", "chunks_head", ".minio.sys", "meta.properties"),
+        *("node.lock", "chunks_head", ".minio.sys", "meta.properties"),
         *(".erlang.cookie", "mnesia", "preprocessed_configs", "_dbs.couch", "data.ms", "raft_state.json"),
     }
 )
+# Redis writes these to its working directory, which on a developer's machine is often the source tree.
+_REDIS_NAMES = ("dump.rdb", "appendonlydir", "appendonly.aof")
+_REDIS_DIRECTORY_SUFFIXES = (*_REDIS_NAMES, *_PLACEHOLDER_NAMES, ".rdb", ".aof", ".conf", ".acl", ".log", ".pid")
 _SQLITE_HEADER = b"SQLite format 3\0"
 _SQLITE_JOURNAL_SUFFIXES = ("-wal", "-shm", "-journal")
 
@@ -113,14 +116,18 @@ class _Scanner:
                 raise
             self._result.databases.append(name)  # database images make their directory private to their own user
             return
-        if self._skip_databases and not _DATABASE_MARKERS.isdisjoint(child.name for child in children):
+        if self._skip_databases and _is_database_directory({child.name for child in children}):
             self._result.databases.append(name)
             return
 
         self._result.listing[name] = FileEntry(DIRECTORY, _permissions(status))
         for child in children:
             child_name = f"{name}/{child.name}"
-            if child_name not in self._excluded and child.name not in SKIPPED_DIRECTORIES:
+            if child_name in self._excluded or child.name in SKIPPED_DIRECTORIES:
+                continue
+            if self._skip_databases and child.name in _REDIS_NAMES:
+                self._result.databases.append(child_name)
+            else:
                 self._add(child_name, child.path, child.stat(follow_symlinks=False))
 
     def _add_file(self, name: str, path: str, status: os.stat_result) -> None:
@@ -143,6 +150,12 @@ class _Scanner:
         self._result.listing[name] = FileEntry(kind, _permissions(status), status.st_size, format_digest(digest))
 
 
+def _is_database_directory(names: set[str]) -> bool:
+    if not names.isdisjoint(_DATABASE_MARKERS):
+        return True
+    return not names.isdisjoint(_REDIS_NAMES) and all(name.endswith(_REDIS_DIRECTORY_SUFFIXES) for name in names)
+
+
 def _permissions(status: os.stat_result) -> int:
     return archive_permissions(status.st_mode) & 0o1777  # without setuid and setgid, because the owner changes
 
@@ -163,10 +176,17 @@ def has_files(listing: Listing) -> bool:
     )
 
 
-def with_mount_points(listing: Listing, relative_paths: Iterable[str]) -> dict[str, FileEntry]:
-    """Add a directory for each path, with its parents. A runtime cannot create a mount point in a read-only mount."""
+def has_any_file(location: str) -> bool:
+    """Return whether the path is or contains a file other than a placeholder, without listing all of it."""
+    names = (name for _, _, files in os.walk(location) for name in files)
+    return os.path.isfile(location) or any(name not in _PLACEHOLDER_NAMES for name in names)
+
+
+def with_mount_points(listing: Listing, mount_points: Mapping[str, FileEntry]) -> dict[str, FileEntry]:
+    """Add the mount points, by relative path, with their parents. A runtime cannot create one in a read-only mount."""
     completed = dict(listing)
-    for relative in relative_paths:
+    for relative, entry in mount_points.items():
+        completed.setdefault(f"{CONTENT_NAME}/{relative}", entry)
         name = CONTENT_NAME
         for component in relative.split("/"):
             name = f"{name}/{component}"

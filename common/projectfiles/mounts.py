@@ -34,14 +34,20 @@ from common.project_paths import (
 from common.projectfiles.contents import (
     PathContent,
     PathSource,
+<<<<<<< HEAD
     choose_read_only_content,
     choose_volume_content,
     is_config_file,
+=======
+    choose_mount_point,
+    choose_read_only_content,
+    choose_volume_content,
+>>>>>>> 0b21761f (wip)
 )
 from common.projectfiles.deployed import PATH_KEY, DeployedContent, DeployedPaths, Mount, host_source, service_mounts
 from common.projectfiles.host_data import find_host_data
 from common.projectfiles.layout import VolumeLayout, nearest_ancestor
-from common.projectfiles.listing import Listing, listing_digest
+from common.projectfiles.listing import FileEntry, Listing, listing_digest
 
 MAX_VOLUME_NAME_LENGTH = 200  # leaves room in a file name for the suffixes of replicas and set-aside copies
 _MAX_TAG_NAME_LENGTH = 60
@@ -66,11 +72,15 @@ class FileDelivery(NamedTuple):
 
 
 class ProjectPathPlan(NamedTuple):
-    """Holds the rewritten project, the files to send, and notes for the user."""
+    """Holds the rewritten project, the files to send, and notes for the user.
+
+    `new_volumes` lists the paths that get their first volume although no setting asks for one.
+    """
 
     project: dict[str, dict[str, dict[str, Any]]]
     deliveries: list[FileDelivery]
     notes: list[str]
+    new_volumes: list[PathSource]
 
 
 def plan_project_paths(
@@ -80,19 +90,14 @@ def plan_project_paths(
     paths: ProjectPaths,
     deployed: DeployedPaths,
     registry: str,
-    *,
-    root: str = "",
 ) -> ProjectPathPlan:
-    """Plan the paths that the `selected` services mount, or those of all services if it is empty. Blocking. Raises ComposeError.
-
-    `root` is the directory that was the file system's root when the project was read, if that was not "/".
-    """
-    return _MountPlanner(stack, project, paths, deployed, registry, root).plan(selected or project["services"])
+    """Plan the paths that the `selected` services mount, or those of all services if it is empty. Blocking. Raises ComposeError."""
+    return _MountPlanner(stack, project, paths, deployed, registry).plan(selected or project["services"])
 
 
 class _MountPlanner:
     def __init__(
-        self, stack: str, project: Sections, paths: ProjectPaths, deployed: DeployedPaths, registry: str, root: str
+        self, stack: str, project: Sections, paths: ProjectPaths, deployed: DeployedPaths, registry: str
     ) -> None:
         self._stack = stack
         self._project = project
@@ -100,13 +105,17 @@ class _MountPlanner:
         self._deployed = deployed
         self._registry = registry
         self._deployed_contents = deployed.contents()
-        self._locations = {path: root + source for source, path in paths.by_source.items()}
+        self._locations = {path: source for source, path in paths.by_source.items()}
         self._host_data = find_host_data(project, paths, deployed)
         writable = [path for path in paths.writable if not nearest_ancestor(path, self._host_data)]
+<<<<<<< HEAD
         self._layout = VolumeLayout(writable, self._existing_roots(writable), paths.settings)
+=======
+        self._layout = VolumeLayout(writable, deployed.volumes, paths.settings, deployed.unplaced)
+>>>>>>> 0b21761f (wip)
         self._contents: dict[str, PathContent] = {}
         self._plan = ProjectPathPlan(
-            {section: dict(entries) for section, entries in project.items()}, deliveries=[], notes=[]
+            {section: dict(entries) for section, entries in project.items()}, deliveries=[], notes=[], new_volumes=[]
         )
 
     def _existing_roots(self, writable: Collection[str]) -> set[str]:
@@ -139,6 +148,12 @@ class _MountPlanner:
         if host_root := nearest_ancestor(path, self._host_data):
             if has_volume_options:
                 raise ComposeError(where, f"these options need a volume, but {self._describe_host_data(host_root)}")
+            if policy == FILES and os.path.exists(self._find_location(path)):
+                raise ComposeError(
+                    where, f"`content: {FILES}` needs a volume, but {self._describe_host_data(host_root)}"
+                )
+        elif not root and path not in self._locations:
+            raise ComposeError(where, f"no service mounts the project path {display_path(path)}")
         elif root and root != path:
             raise ComposeError(
                 where, f"its data is in the volume of {display_path(root)}: set the options for that path"
@@ -213,6 +228,7 @@ class _MountPlanner:
         return {**image_mount, "target": mount.get("target"), "read_only": True}
 
     def _is_separate_file(self, path: str, root: str, where: str) -> bool:
+<<<<<<< HEAD
         """Return whether `path` is a file that is sent by itself instead of with the directory that contains it.
 
         That is the case if nothing is sent for the directory, or if it is the whole project, whose files change with every deploy.
@@ -220,6 +236,10 @@ class _MountPlanner:
         if root == "." and path not in self._paths.writable:
             return path in self._deployed_contents or is_config_file(self._locations[path])
         if path in self._deployed_contents:
+=======
+        """Return whether `path` is a file that must be sent by itself, because nothing is sent for the directory that contains it."""
+        if path in self._deployed_contents or path in self._deployed.unplaced:
+>>>>>>> 0b21761f (wip)
             return not self._choose_content(root, where, is_volume=True).image
         has_volume = root in self._deployed.volumes and path in self._paths.writable
         if has_volume or not os.path.isfile(self._locations[path]):
@@ -268,7 +288,7 @@ class _MountPlanner:
             location=self._find_location(path),
             where=where,
             policy=self._paths.settings.get(path, {}).get("content") or AUTOMATIC,
-            nested=[*self._layout.nested_roots(path).values()],
+            nested=self._find_mount_points(path),
             deployed=self._deployed_contents.get(path, DeployedContent()),
         )
         content = choose_volume_content(source) if is_volume else choose_read_only_content(source)
@@ -276,6 +296,8 @@ class _MountPlanner:
             content = content._replace(image=self._record_delivery(source, content.listing, content.policy))
 
         has_volume = path in self._deployed.volumes
+        if is_volume and content.kind == DATA_PATH and source.policy == AUTOMATIC and not has_volume:
+            self._plan.new_volumes.append(source)
         if content.reason and not has_volume:
             self._plan.notes.append(f"{display_path(path)} {content.reason}")
         if has_volume and source.policy == SEED and source.deployed.policy != SEED:
@@ -283,10 +305,21 @@ class _MountPlanner:
         self._contents[path] = content
         return content
 
+    def _find_mount_points(self, path: str) -> dict[str, FileEntry]:
+        mount_points = {}
+        for root, relative in self._layout.nested_roots(path).items():
+            deployed = self._deployed_contents.get(root, DeployedContent())
+            mount_points[relative] = choose_mount_point(self._find_location(root), deployed)
+        return mount_points
+
     def _find_location(self, path: str) -> str:
-        """Return where the path is on this machine. The root of an existing volume may be mounted only through paths inside it."""
+        """Return where the path is on this machine, or "". An existing volume may be mounted only through outer or inner paths."""
         if path in self._locations:
             return self._locations[path]
+        if outer := nearest_ancestor(path, self._locations):
+            directory = os.path.realpath(self._locations[outer])
+            location = os.path.normpath(os.path.join(directory, str(path_below(outer, path))))
+            return location if os.path.realpath(location) == location else ""  # only a mount's source is followed
         inner = next(inner for inner in self._locations if path_below(path, inner))
         steps_up = [os.pardir for _ in str(path_below(path, inner)).split("/")]
         return os.path.normpath(os.path.join(self._locations[inner], *steps_up))

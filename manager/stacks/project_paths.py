@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from common.compose.errors import ComposeError
 from common.compose.names import Sections
-from common.model import RegistryContent, RegistryManifest, RegistryTag, SlotPin, VolumePlacement
+from common.model import Node, RegistryContent, RegistryManifest, RegistryTag, SlotPin, VolumePlacement
 from common.model.feature_gates import PROJECT_PATHS
 from common.model.registry import repository_object_id
 from common.project_paths import DATA_PATH, display_path, files_repository, path_of_volume
@@ -19,11 +19,14 @@ from manager.validation.version_skew import find_outdated_manager
 
 def describe_deployed_paths(view: StoreView, name: str) -> DeployedPaths:
     project = _mounts_and_volumes(_current_project(view, name))
-    declared = {path for path, content in DeployedPaths(project).contents().items() if content.kind == DATA_PATH}
+    kinds = {path: content.kind for path, content in DeployedPaths(project).contents().items() if content.kind}
+    volumes = {path for path, kind in kinds.items() if kind == DATA_PATH} | _placed_paths(view, name)
+    unplaced = {*kinds, *_reported_paths(view, name)} - volumes if volumes else set()
     tags = view.find(RegistryTag, "repository", files_repository(name))
     return DeployedPaths(
         project=project,
-        volumes=declared | _placed_paths(view, name),
+        volumes=volumes,
+        unplaced=unplaced,
         tags=[tag.tag for tag in tags if _is_retained(view, tag)],
         host_paths={path for pin in view.find(SlotPin, "stack", name) for path in pin.host_paths},
         outdated_manager=find_outdated_manager(view, PROJECT_PATHS) or "",
@@ -66,6 +69,11 @@ def _mounts_and_volumes(project: Sections) -> Sections:
 def _placed_paths(view: StoreView, name: str) -> set[str]:
     placements = view.find(VolumePlacement, "project", name)
     paths = (path_of_volume(name, placement.spec.name) for placement in placements if not placement.pending_removal)
+    return {path for path in paths if path is not None}
+
+
+def _reported_paths(view: StoreView, name: str) -> set[str]:
+    paths = (path_of_volume(name, volume) for node in view.all(Node) for volume in node.description.volumes or ())
     return {path for path in paths if path is not None}
 
 

@@ -1,6 +1,7 @@
 """Tests reading a compose project from a git repository without exposing files or variables of the host that reads it."""
 
 import asyncio
+import os
 from pathlib import Path
 from typing import Any
 
@@ -11,9 +12,10 @@ from aiohttp.test_utils import TestServer
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import InvalidArgument
 from common.model import GitOpsSource
+from common.projectfiles.deployed import host_source, service_mounts
 from common.protocol.gitops_api import FetchGitProjectRequest, FetchGitProjectResponse
 from tests.harness.git_repository import GitRepository
-from worker.api.projects.compose_file import load_compose_file
+from worker.api.projects.compose_file import load_compose_file, load_compose_file_with_paths
 from worker.api.projects.repository import checkout_git_project
 
 COMPOSE_FILE = """
@@ -180,3 +182,18 @@ async def test_missing_branch_is_reported(repository: HttpRepository, tmp_path: 
     await asyncio.to_thread(repository.git, "update-server-info")
     with pytest.raises(InvalidArgument, match="ref 'main' not found"):
         await repository.read_project(tmp_path)
+
+
+@pytest.mark.parametrize("directory", [".", "deploy"])
+async def test_relative_mounts_are_distinct_from_absolute_ones(tmp_path: Path, directory: str) -> None:
+    on_node = os.path.normpath(f"/{directory}/data")
+    (tmp_path / directory).mkdir(exist_ok=True)
+    (tmp_path / directory / "c.yaml").write_text(
+        f"services: {{a: {{image: x, volumes: ['./data:/a', '{on_node}:/b', '/:/host:ro', '.:/app', 'db:/db']}}}}\n"
+        "volumes: {db: {driver_opts: {type: none, o: bind, device: ./db}}}"
+    )
+    tmp_path.chmod(0o755)
+    deployment, paths = await load_compose_file_with_paths(tmp_path, f"{directory}/c.yaml", "shop")
+    sources = [host_source(deployment.project, mount) for _, mount in service_mounts(deployment.project)]
+    assert [paths.by_source.get(source, source) for source in sources] == ["data", on_node, "/", ".", "db"]
+    assert sources[0] == str(tmp_path / directory / "data")

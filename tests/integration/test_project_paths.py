@@ -157,3 +157,13 @@ def test_data_survives_deploys_from_any_checkout(project: Project):
         shutil.copy(project.directory / "compose.yaml", visible)
         deploy(replace(project, directory=Path(visible)))
     assert project.exec("db", "cat /data/row") == "row"
+
+
+def test_a_directory_that_an_earlier_release_left_on_a_node_stops_the_deploy(project: Project):
+    project.write({"compose.yaml": f"services: {{db: {{{IDLE}, volumes: ['./postgres:/data']}}}}"})
+    hosts = project.target.hosts[:2]
+    for host in hosts:
+        host.run("sh", "-c", 'mkdir -p "$0" && touch "$0/PG_VERSION"', str(project.directory / "postgres"))
+    refused = project.try_shoal("up", "-d")
+    assert refused.returncode == 15
+    assert f"on node {hosts[0].name}, {hosts[1].name} has files" in refused.stderr

@@ -12,10 +12,12 @@ from common.errors import Forbidden
 from common.protocol.project_files_api import (
     CHECK_FILES_PATH,
     CHECK_LOCAL_FILES_PATH,
+    FIND_DIRECTORIES_PATH,
+    LOCAL_DIRECTORIES_PATH,
     UPLOAD_FILES_PATH,
     CheckFilesRequest,
 )
-from worker.api.projects.files import ProjectFileStore, check_local_volume
+from worker.api.projects.files import ProjectFileStore, check_local_volume, find_local_directories
 from worker.api.uploads import stream_request_body
 from worker.volumes.local import LocalVolumeStore
 
@@ -32,17 +34,30 @@ def routes(files: ProjectFileStore) -> list[web.RouteDef]:
         body = await http.read_json(request, CheckFilesRequest)
         return http.json_response(await files.check(stack, body))
 
-    return [web.post(UPLOAD_FILES_PATH, upload), web.post(CHECK_FILES_PATH, check)]
+    async def find_directories(request: web.Request) -> web.Response:
+        return http.json_response(await files.find_directories(request.query.getall("directory", [])))
+
+    return [
+        web.post(UPLOAD_FILES_PATH, upload),
+        web.post(CHECK_FILES_PATH, check),
+        web.get(FIND_DIRECTORIES_PATH, find_directories, allow_head=False),
+    ]
 
 
 def node_routes(volumes: LocalVolumeStore) -> list[web.RouteDef]:
-    """Return the route that other nodes reach through the tunnel."""
+    """Return the routes that other nodes reach through the tunnel."""
 
     async def check(request: web.Request) -> web.Response:
         body = await http.read_json(request, CheckFilesRequest)
         return http.json_response(await check_local_volume(volumes, body))
 
-    return [web.post(CHECK_LOCAL_FILES_PATH, check)]
+    async def find_directories(request: web.Request) -> web.Response:
+        return http.json_response(await find_local_directories(request.query.getall("directory", [])))
+
+    return [
+        web.post(CHECK_LOCAL_FILES_PATH, check),
+        web.get(LOCAL_DIRECTORIES_PATH, find_directories, allow_head=False),
+    ]
 
 
 def _authorized_stack(request: web.Request) -> str:

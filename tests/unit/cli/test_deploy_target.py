@@ -15,6 +15,7 @@ from cli.main import run_command_line
 from cli.stack import target
 from common.fs.file_stamp import FILE_STAMP_PATH, read_file_stamp
 from common.projectfiles.deployed import DeployedPaths
+from common.protocol.project_files_api import FIND_DIRECTORIES_PATH
 from tests.unit.cli.fake import fake_daemon, json_response
 
 STACK_PATH = "/shoal/v1/cluster/stacks/shop"
@@ -38,11 +39,12 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureF
     """Provide a function that runs a command, and returns its exit code, stdout, stderr and requests."""
 
     def run(
-        command: str, origin: Any = None, stamp: str = "", paths: DeployedPaths = NO_PATHS
+        command: str, origin: Any = None, stamp: str = "", paths: DeployedPaths = NO_PATHS, directories: Any = None
     ) -> tuple[int, str, str, list[str]]:
         bodies = {"GET /info": INFO, "GET /services": [], f"GET {FILE_STAMP_PATH}": {"Stamp": stamp}}
         bodies |= {f"GET {STACK_PATH}": {"Origin": origin}, f"POST {STACK_PATH}": PLAN, f"DELETE {STACK_PATH}": PLAN}
         bodies[f"GET {STACK_PATH}/paths"] = paths.to_json()
+        bodies[f"GET {FIND_DIRECTORIES_PATH}"] = directories or {}
         with fake_daemon(
             Path(mkdtemp(dir=tmp_path)), {key: json_response(body) for key, body in bodies.items()}
         ) as daemon:
@@ -100,6 +102,18 @@ def test_project_paths_are_refused_by_a_cluster_that_would_mount_empty_directori
     code, _, err, requests = run("up -d", paths=DeployedPaths(outdated_manager="old"))
     assert (code, [line for line in requests if line.startswith("POST")]) == (1, [])
     assert "manager old cannot receive" in err
+
+
+def test_a_new_volume_never_hides_a_directory_on_a_node(project: Path, run: Run) -> None:
+    file = project / "compose.yaml"
+    file.write_text("name: shop\nservices: {db: {image: app, volumes: ['./postgres:/data']}}\n")
+    directories = {f"{project}/postgres": ["node2"]}
+    code, _, err, requests = run("up -d", directories=directories)
+    assert (code, [line for line in requests if line.startswith("POST")]) == (15, [])
+    assert f"{project}/postgres on node node2 has files" in err
+
+    file.write_text(file.read_text() + "x-shoal: {paths: {./postgres: {content: data}}}")
+    assert run("up --dry-run", directories=directories)[0] == 0
 
 
 def test_token_implies_verified_tls(tmp_path: Path) -> None:

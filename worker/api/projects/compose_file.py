@@ -53,7 +53,7 @@ async def load_compose_file(directory: Path, path: str, stack: str, deployed: Se
 
 
 async def load_compose_file_with_paths(directory: Path, path: str, stack: str) -> tuple[Deployment, ProjectPaths]:
-    """Like `load_compose_file`, but let the services mount paths under `directory`. Their sources treat `directory` as "/"."""
+    """Like `load_compose_file`, but let the services mount paths under `directory`."""
     async with _caller_locks[stack]:
         deployment, paths = await _load_in_child(directory, path, stack, (), with_paths=True)
     return convert_json_object(deployment, Deployment), msgspec.convert(paths, ProjectPaths)

@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import urlencode
 
 import msgspec
 
-from common.errors import InvalidArgument, Unavailable
+from common.errors import InvalidArgument, ShoalError, Unavailable
 from common.net.registry_address import local_registry_domain
-from common.net.tunnel_api import NodeLocation
+from common.net.tunnel_api import LOCATE_PATH, NodeLocation
 from common.project_paths import files_repository, path_of_volume
-from common.projectfiles.listing import as_valid_unicode, decode_listing
+from common.projectfiles.listing import as_valid_unicode, decode_listing, has_any_file
 from common.protocol.project_files_api import (
     CHECK_LOCAL_FILES_PATH,
+    LOCAL_DIRECTORIES_PATH,
     MAX_REPORTED_NAMES,
     VOLUME_PRIMARY_PATH,
     CheckFilesRequest,
@@ -32,6 +35,8 @@ from worker.images.store import LocalImageStore
 from worker.membership.manager_api import LocalManagerClient
 from worker.volumes.local import LocalVolumeStore
 from worker.volumes.project_content import check_delivery
+
+DIRECTORY_LOOKUP_TIMEOUT = 5.0  # seconds per node
 
 
 @dataclass(eq=False)
@@ -80,6 +85,24 @@ class ProjectFileStore:
             raise Unavailable(
                 f"cannot compare the project's files with the data in volume {request.volume}: {error.message}"
             ) from None
+
+    async def find_directories(self, paths: list[str]) -> dict[str, list[str]]:
+        """Return the names of the nodes with files in each directory. Nodes that do not respond are skipped."""
+        nodes = msgspec.json.decode(await self.manager.call("GET", LOCATE_PATH), type=list[NodeLocation])
+        local_id = self.local_node_id()
+        others = [node for node in nodes if node.address and node.node_id != local_id]
+        target = f"{LOCAL_DIRECTORIES_PATH}?{urlencode({'directory': paths}, doseq=True)}"
+        results = await self.pool.get_json_from_nodes(others, target, DIRECTORY_LOOKUP_TIMEOUT)
+        local = await find_local_directories(paths)
+        results += [(node, local) for node in nodes if node.node_id == local_id]
+
+        answers = [(node.host, found) for node, found in results if not isinstance(found, ShoalError)]
+        return {path: sorted(host for host, found in answers if path in found) for path in paths}
+
+
+async def find_local_directories(paths: list[str]) -> list[str]:
+    """Return the paths that are directories with files on this node."""
+    return await asyncio.to_thread(lambda: [path for path in paths if os.path.isdir(path) and has_any_file(path)])
 
 
 async def check_local_volume(volumes: LocalVolumeStore, request: CheckFilesRequest) -> CheckFilesResponse:

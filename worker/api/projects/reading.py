@@ -19,6 +19,7 @@ import resource
 import signal
 import sys
 from collections.abc import Collection, Iterator, Sequence
+from copy import copy
 from typing import Any
 
 import msgspec
@@ -29,7 +30,7 @@ from common.compose.errors import ComposeError
 from common.compose.names import is_external_resource
 from common.compose.project import translate_project
 from common.composefile import yaml_hints
-from common.composefile.bind_mounts import first_relative_bind_source
+from common.composefile.bind_mounts import bound_device, first_relative_bind_source, resolve_mounts, resolve_volumes
 from common.composefile.contents import SECTIONS, read_secrets_and_configs
 from common.composefile.dotenv import read_dotenv
 from common.composefile.load import MergedComposeFiles, load_compose
@@ -58,14 +59,17 @@ _PRELOADED_ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-
 
 def read_compose_project(path: str, stack: str, deployed: Collection[str] = ()) -> Deployment:
     """Return the deployment that `shoal up` would send, without image digests. Raises InvalidArgument with each error's location."""
-    deployment, _ = _read_project(path, stack, deployed, with_paths=False)
+    deployment, _ = _read_project(path, stack, deployed, checkout="")
     return deployment
 
 
 def _read_project(
-    path: str, stack: str, deployed: Collection[str], *, with_paths: bool
+    path: str, stack: str, deployed: Collection[str], *, checkout: str
 ) -> tuple[Deployment, ProjectPaths]:
-    """Return the deployment and the paths that it mounts, which are an error unless `with_paths` is set."""
+    """Return the deployment and the paths that it mounts, which are an error without `checkout`.
+
+    `checkout` is where this process's root directory is on the node.
+    """
     env_path = os.path.join(os.path.dirname(path), ".env")
     env = read_dotenv(env_path, {}) if os.path.isfile(env_path) else {}
     compose = load_compose([path], {**env, "COMPOSE_PROJECT_NAME": stack}, compose_mode=True)
@@ -76,8 +80,9 @@ def _read_project(
                 "services",
                 "no service is enabled: all services have profiles, and COMPOSE_PROFILES in the project's .env file selects none of them",
             )
-        _raise_errors([*_build_errors(compose), *([] if with_paths else _relative_path_errors(compose))], compose)
-        paths = find_project_paths(compose)
+        _raise_errors([*_build_errors(compose), *([] if checkout else _relative_path_errors(compose))], compose)
+        outside = _seen_from_node(compose, checkout)
+        paths = find_project_paths(outside)
         kept = _find_kept_contents(compose, {*deployed})
         sections, files = normalize_project(compose), read_secrets_and_configs(compose, skip=kept)
     except ComposeError as error:
@@ -88,6 +93,7 @@ def _read_project(
         for group in (sections["services"], legacy_normalized_services(compose, sections))
     )
     project = {section: dict(entries) for section, entries in sections.items()} | {"services": services}
+    _locate_project_paths(project, outside, paths)
     _raise_errors(translate_project(stack, project).errors, compose)
     contents = {f"{section}.{name}": data for section, group in files.items() for name, data in group.items()}
     notes = [f"{key} keeps its deployed content: to replace it, set `content` or use `shoal up`" for key in kept]
@@ -100,6 +106,24 @@ def _read_project(
         notes=[*compose.warnings, *notes],
     )
     return deployment, paths
+
+
+def _seen_from_node(compose: MergedComposeFiles, checkout: str) -> MergedComposeFiles:
+    """Return the project with its directory outside the chroot, where ./data and the node's /data are different paths."""
+    outside = copy(compose)
+    outside.directory = os.path.normpath(checkout + compose.directory)
+    return outside
+
+
+def _locate_project_paths(project: dict[str, Any], outside: MergedComposeFiles, paths: ProjectPaths) -> None:
+    """Replace the sources of the project's paths with their locations outside the chroot."""
+    for key, volume in resolve_volumes(outside).items():
+        if bound_device(volume, f"volumes.{key}") in paths.by_source:
+            project["volumes"][key] = {**project["volumes"][key], "driver_opts": volume["driver_opts"]}
+    for name, service in project["services"].items():
+        for index, mount in enumerate(resolve_mounts(name, outside)):
+            if mount.get("source") in paths.by_source:
+                service["volumes"][index] = mount
 
 
 def _find_kept_contents(compose: MergedComposeFiles, deployed: Collection[str]) -> list[str]:
@@ -162,7 +186,7 @@ def _encode_error(message: str) -> bytes:
 def _run_job(job: dict[str, Any], deployed: Collection[str]) -> Deployment | tuple[Deployment, ProjectPaths]:
     path = job["path"].lstrip("/")
     if job.get("with_paths"):  # a daemon of the previous release, during an upgrade, does not set it
-        return _read_project(path, job["stack"], deployed, with_paths=True)
+        return _read_project(path, job["stack"], deployed, checkout=os.path.abspath(job["folder"]))
     return read_compose_project(path, job["stack"], deployed)
 
 

@@ -29,7 +29,7 @@ from worker.api.projects.files import ProjectFileStore
 async def send_checkout_paths(
     files: ProjectFileStore, stack: str, checkout: Path, deployment: Deployment, paths: ProjectPaths
 ) -> Deployment:
-    """Return the deployment with volumes and images in place of its paths, which are absolute within `checkout`.
+    """Return the deployment with volumes and images in place of its paths, which must be inside `checkout`.
 
     Raises InvalidArgument and Unavailable.
     """
@@ -59,12 +59,12 @@ def _plan_paths(
 ) -> ProjectPathPlan:
     root = os.path.realpath(checkout)
     for source, path in paths.by_source.items():
-        location = Path(os.path.realpath(root + source))
+        location = Path(os.path.realpath(source))
         if path.startswith("~") or not location.is_relative_to(root) or location.is_relative_to(f"{root}/.git"):
             raise InvalidArgument(
                 f"{display_path(path)} is outside the repository: mount a path inside it, or a volume"
             )
-    return plan_project_paths(stack, project, (), paths, deployed, registry, root=root)
+    return plan_project_paths(stack, project, (), paths, deployed, registry)
 
 
 async def _read_in_thread(chunks: Iterator[bytes]) -> AsyncIterator[bytes]:

@@ -54,7 +54,8 @@ def after(result: ProjectPathPlan) -> DeployedPaths:
     deployed = DeployedPaths(result.project)
     volumes = [path for path, content in deployed.contents().items() if content.kind == DATA_PATH]
     tags = [content.image.rpartition(":")[2] for content in deployed.contents().values()]
-    return deployed._replace(volumes=volumes, tags=tags)
+    unplaced = [path for path, content in deployed.contents().items() if content.kind == CONFIG_FILE]
+    return deployed._replace(volumes=volumes, tags=tags, unplaced=unplaced)
 
 
 def mounts_of(result: ProjectPathPlan, service: str) -> dict[str, str]:
@@ -116,11 +117,19 @@ def test_an_edit_changes_only_the_services_that_mount_the_file(tmp_path):
 @pytest.mark.parametrize("marker", ["PG_VERSION", "17/docker/PG_VERSION", "ibdata1", "WiredTiger", "dump.rdb"])
 def test_a_development_database_is_never_sent(tmp_path, marker):
     mounts = {"db": ["./db:/data"]}
-    rows = f"db/{os.path.dirname(marker)}/rows"
+    rows = f"db/{os.path.dirname(marker)}/rows.log"
     first = plan(checkout(tmp_path, mounts, {f"db/{marker}": "17", rows: "1"}))
     assert first.deliveries == []
     assert first.notes == ["./db holds a database, or is not readable, so its content is not sent"]
     assert plan(checkout(tmp_path, mounts, {rows: "2"}), after(first)).project == first.project
+
+
+def test_a_redis_dump_does_not_make_source_code_a_database(tmp_path):
+    mounts = {"web": [".:/app"]}
+    with pytest.raises(ComposeError, match=r"holds both files and dump.rdb"):
+        plan(checkout(tmp_path, mounts, {"dump.rdb": "REDIS", "app.rb": "run"}))
+    checkout(tmp_path, mounts, extra="x-shoal: {paths: {.: {content: files}}}")
+    assert sent(plan(tmp_path)) == {".": ["content", "content/app.rb", "content/compose.yaml"]}
 
 
 def test_a_mounted_sqlite_file_starts_empty_and_pins_its_service(tmp_path):
@@ -206,6 +215,51 @@ def test_adding_or_removing_an_outer_mount_keeps_the_data(tmp_path):
     assert mounts_of(narrowed, "db") == {"/db": "path.data content/db"}
 
 
+def test_an_outer_mount_that_replaces_an_inner_one_includes_its_volume(tmp_path):
+    inner = plan(checkout(tmp_path, {"db": ["./data/db:/data/db"]}))
+    setting = "x-shoal: {paths: {./data/db: {copies: 1}}}"
+    outer = plan(checkout(tmp_path, {"db": ["./data:/data"]}, extra=setting), after(inner))
+    assert mounts_of(outer, "db") == {"/data": "path.data content", "/data/db": "path.data..db content"}
+    assert outer.project["volumes"]["path.data..db"] == {"x-shoal": {"copies": 1}}
+
+
+def test_a_symlink_in_place_of_an_unmounted_volume_is_not_followed(tmp_path):
+    project = checkout(tmp_path / "project", {"web": ["./data:/data"]}, {"data/a": "1", "../outside/key": "secret"})
+    (project / "data/db").symlink_to(tmp_path / "outside")
+    assert sent(plan(project, DeployedPaths(volumes=["data/db"]))) == {"data": ["content", "content/a"]}
+
+
+def test_a_volume_that_is_mounted_through_an_inner_path_accepts_settings(tmp_path):
+    checkout(tmp_path, {"db": ["./data/db:/db"]}, extra="x-shoal: {paths: {./data: {copies: 1}}}")
+    assert plan(tmp_path, DeployedPaths(volumes=["data"])).project["volumes"] == {
+        "path.data": {"x-shoal": {"copies": 1}}
+    }
+    with pytest.raises(ComposeError, match=r"no service mounts the project path ./data$"):
+        plan(tmp_path)
+
+
+@pytest.mark.parametrize("outer", [".", "./db"])
+def test_a_config_file_inside_a_volume_stays_as_it_was_first_deployed(tmp_path, outer):
+    mounts = {"web": [f"{outer}:/outer"], "db": ["./db:/db", "./db/server.conf:/server.conf", "./app.conf:/app.conf"]}
+    files = {"db/PG_VERSION": "17", "db/server.conf": "port = 1", "app.conf": "port = 2"}
+    first = plan(checkout(tmp_path, mounts, files))
+    assert plan(tmp_path, after(first)).project == first.project
+    after_down = after(first)._replace(project={})
+    assert plan(tmp_path, after_down).project == first.project
+
+
+def test_a_writable_file_inside_a_read_only_directory_is_mounted_on_a_file(tmp_path):
+    mounts = {"web": ["./conf:/conf:ro", "./conf/app.yml:/app.yml"]}
+    first = plan(checkout(tmp_path, mounts, {"conf/app.yml": "debug: no"}))
+    (directory,) = (delivery for delivery in first.deliveries if delivery.path == "conf")
+    with tarfile.open(fileobj=io.BytesIO(b"".join(stream_archive(directory.location, directory.listing)))) as archive:
+        assert archive.extractfile("content/app.yml").read() == b""
+
+    (tmp_path / "conf/app.yml").unlink()
+    assert plan(tmp_path, after(first)).project == first.project
+    assert b"".join(stream_archive(directory.location, directory.listing))
+
+
 def test_a_mount_of_the_whole_project_leaves_out_its_data_directories(tmp_path):
     mounts = {"web": [".:/app"], "db": ["./postgres:/data"]}
     result = plan(checkout(tmp_path, mounts, {"postgres/PG_VERSION": "17", "app.py": "pass", ".git/HEAD": "main"}))
@@ -270,6 +324,39 @@ def test_data_that_an_earlier_release_put_on_a_node_stays_there(tmp_path):
 
     after_down = plan(second, DeployedPaths(host_paths=[f"{original}/postgres"]))
     assert mounts_of(after_down, "db")["/data"] == f"bind {original}/postgres"
+
+
+@pytest.mark.parametrize("directory", ["original", "second"])
+def test_directories_on_a_node_are_not_confused_by_their_last_component(tmp_path, directory):
+    mounts = {"app": ["./data:/data"], "cache": ["./redis/data:/data"], "disk": ["/mnt/logs:/logs"]}
+    original = checkout(tmp_path / "original", mounts)
+    deployed = DeployedPaths(normalize_project(load(original)))
+    result = plan(checkout(tmp_path / directory, {**mounts, "new": ["./logs:/logs"]}), deployed)
+    assert mounts_of(result, "app") == {"/data": f"bind {original}/data"}
+    assert mounts_of(result, "cache") == {"/data": f"bind {original}/redis/data"}
+    assert mounts_of(result, "new") == {"/logs": "path.logs content"}
+
+    renamed = plan(checkout(tmp_path / directory, {"a": mounts["app"], "b": mounts["cache"]}), deployed)
+    assert mounts_of(renamed, "a") == mounts_of(result, "app")
+    assert mounts_of(renamed, "b") == mounts_of(result, "cache")
+
+
+def test_a_read_only_mount_above_data_on_a_node_still_shows_that_data(tmp_path):
+    checkout(tmp_path, {"db": ["./data/db:/db"], "backup": ["./data:/all:ro"]}, {"data/db/rows": "development"})
+    result = plan(tmp_path, DeployedPaths(normalize_project(load(tmp_path))))
+    assert mounts_of(result, "backup") == {"/all": f"bind {tmp_path}/data"}
+
+
+def test_a_setting_never_replaces_data_on_a_node_with_an_empty_volume(tmp_path):
+    mounts = {"db": ["./data:/data"]}
+    seed = "x-shoal: {paths: {./data: {content: seed}}}"
+    deployed = DeployedPaths(normalize_project(load(checkout(tmp_path / "node", mounts, extra=seed))))
+    colleague = checkout(tmp_path / "colleague", mounts, {"data/.gitkeep": ""}, seed)
+    assert mounts_of(plan(colleague, deployed), "db") == {"/data": f"bind {tmp_path}/node/data"}
+
+    checkout(colleague, mounts, {"data/app.yml": "debug: no"}, seed.replace("seed", "files"))
+    with pytest.raises(ComposeError, match=r"`content: files` needs a volume, but ./data stays in"):
+        plan(colleague, deployed)
 
 
 def test_only_an_explicit_seed_replaces_data_on_a_node_with_a_volume(tmp_path):

@@ -6,15 +6,17 @@ import pytest
 from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
-from common.model import Node, NodeDescription, Service, SlotPin, Task, TaskState
+from common.model import Node, NodeDescription, Service, SlotPin, Stack, Task, TaskState
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import NodeStatus
 from common.model.slot_pin import AnonymousVolume
+from common.project_paths import CONFIG_FILE, DATA_PATH, PATH_KIND_LABEL, volume_key
+from common.projectfiles.deployed import PATH_KEY
 from common.protocol.node_data import NODE_DATA_PATH
 from common.protocol.slot_pins import PINS_PATH
 from manager.api.volume_checks import check_data_locations
 from manager.api.volumes import PATH as VOLUMES_PATH
-from manager.store.base import PutObject
+from manager.store.base import DeleteObject, PutObject
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_references import SHOP, deploy
 
@@ -199,3 +201,41 @@ async def test_plan_names_the_stack_that_already_mounts_a_volume(manager: Api) -
     plan = await manager.post(SHOP, project(services, volumes=volumes), **{"dry-run": "1"})
     (note,) = plan["Notes"]
     assert note.startswith("service app writes to volume uploads, which stack live uses too")
+
+
+async def test_service_that_an_earlier_release_stopped_starts_only_on_a_named_node(manager: Api) -> None:
+    db = service("/srv/db:/data")
+    await deploy(manager, {"db": db})
+    await manager.call("POST", "/shoal/v1/cluster/services/shop_db/stop")
+    await manager.settle()
+    view = manager.store.view()
+    (stack,) = view.all(Stack)
+    earlier = replace(stack, revisions=[replace(stack.current_revision, status="")])
+    await manager.store.commit([PutObject(earlier), *map(DeleteObject, view.all(Task))])
+
+    message = "did not record the node with its host path /srv/db"
+    assert message in (await manager.expect_error("POST", "/shoal/v1/cluster/services/shop_db/start"))[1]
+    assert message in (await manager.expect_error("POST", SHOP, project({"db": db})))[1]
+    assert message in (await manager.expect_error("POST", SHOP, project({"db": {**db, "command": ["new"]}})))[1]
+    await deploy(manager, {"db": service("/srv/db:/data", on="w2")})
+    await start_tasks(manager)
+    assert await listed_pins(manager) == [("shop_db", "w2", ["host path /srv/db"])]
+
+
+async def test_config_file_inside_a_project_volume_is_reported_after_down(manager: Api) -> None:
+    def mount(path: str, kind: str) -> dict[str, Any]:
+        options = {"subpath": "content", "labels": {PATH_KIND_LABEL: kind}}
+        return {"type": "volume", "source": volume_key(path), "target": f"/{kind}", "volume": options, PATH_KEY: path}
+
+    web = {**service(on="w1"), "volumes": [mount(".", DATA_PATH), mount("app.conf", CONFIG_FILE)]}
+    await deploy(manager, {"web": web}, volumes={"path.": {}, "path.app.conf": {}})
+    await start_tasks(manager)
+    assert (await manager.get(f"{SHOP}/paths"))["Unplaced"] == ["app.conf"]
+
+    node = manager.store.view().get(Node, "w1")
+    assert node is not None
+    description = replace(node.description, volumes=["shop_path.", "shop_path.app.conf"])
+    await manager.store.commit([PutObject(replace(node, description=description))])
+    await manager.call("DELETE", SHOP)
+    paths = await manager.get(f"{SHOP}/paths")
+    assert (paths["Volumes"], paths["Unplaced"]) == (["."], ["app.conf"])
