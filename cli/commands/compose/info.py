@@ -137,7 +137,7 @@ def stats(
 @names_argument("SERVICE", required=False)
 @grammar.pass_session
 def top(session: CliSession, names: tuple[str, ...]) -> None:
-    rows = []
+    rows: list[list[str]] = []
     for container in list_project_containers(session, names):
         response = session.client.get(object_path("containers", container["Id"], "top"))
         rows = rows or [["SERVICE", *response["Titles"]]]
