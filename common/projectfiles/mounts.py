@@ -16,7 +16,6 @@ from common.composefile.bind_mounts import bound_device
 from common.composefile.project_paths import PATHS_KEY, ProjectPaths
 from common.project_paths import (
     AUTOMATIC,
-    CONFIG_FILE,
     CONTENT_NAME,
     CONTENT_POLICY_LABEL,
     DATA,
@@ -34,15 +33,10 @@ from common.project_paths import (
 from common.projectfiles.contents import (
     PathContent,
     PathSource,
-<<<<<<< HEAD
-    choose_read_only_content,
-    choose_volume_content,
-    is_config_file,
-=======
     choose_mount_point,
     choose_read_only_content,
     choose_volume_content,
->>>>>>> 0b21761f (wip)
+    is_config_file,
 )
 from common.projectfiles.deployed import PATH_KEY, DeployedContent, DeployedPaths, Mount, host_source, service_mounts
 from common.projectfiles.host_data import find_host_data
@@ -108,23 +102,11 @@ class _MountPlanner:
         self._locations = {path: source for source, path in paths.by_source.items()}
         self._host_data = find_host_data(project, paths, deployed)
         writable = [path for path in paths.writable if not nearest_ancestor(path, self._host_data)]
-<<<<<<< HEAD
-        self._layout = VolumeLayout(writable, self._existing_roots(writable), paths.settings)
-=======
         self._layout = VolumeLayout(writable, deployed.volumes, paths.settings, deployed.unplaced)
->>>>>>> 0b21761f (wip)
         self._contents: dict[str, PathContent] = {}
         self._plan = ProjectPathPlan(
             {section: dict(entries) for section, entries in project.items()}, deliveries=[], notes=[], new_volumes=[]
         )
-
-    def _existing_roots(self, writable: Collection[str]) -> set[str]:
-        """Return the paths that have a volume. The managers do not record those of config files that no application has changed."""
-        roots = {path for path, content in self._deployed_contents.items() if content.kind == CONFIG_FILE}
-        for path in writable:
-            if nearest_ancestor(path, self._deployed.volumes) == "." and is_config_file(self._locations[path]):
-                roots.add(path)  # as in the first deploy, which `shoal down` has made the managers forget
-        return {*self._deployed.volumes, *roots.intersection(writable)}
 
     def plan(self, selected: Collection[str]) -> ProjectPathPlan:
         for path in self._paths.settings:
@@ -228,18 +210,13 @@ class _MountPlanner:
         return {**image_mount, "target": mount.get("target"), "read_only": True}
 
     def _is_separate_file(self, path: str, root: str, where: str) -> bool:
-<<<<<<< HEAD
         """Return whether `path` is a file that is sent by itself instead of with the directory that contains it.
 
         That is the case if nothing is sent for the directory, or if it is the whole project, whose files change with every deploy.
         """
         if root == "." and path not in self._paths.writable:
             return path in self._deployed_contents or is_config_file(self._locations[path])
-        if path in self._deployed_contents:
-=======
-        """Return whether `path` is a file that must be sent by itself, because nothing is sent for the directory that contains it."""
         if path in self._deployed_contents or path in self._deployed.unplaced:
->>>>>>> 0b21761f (wip)
             return not self._choose_content(root, where, is_volume=True).image
         has_volume = root in self._deployed.volumes and path in self._paths.writable
         if has_volume or not os.path.isfile(self._locations[path]):
