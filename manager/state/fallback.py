@@ -80,7 +80,7 @@ def _with_update_status(view: StoreView, before: Service, after: Service) -> Ser
 
 
 def describe_working_version(view: StoreView, service: Service) -> UpdateFallback | None:
-    """Return the service's current version, or None unless it has worked and is still meant to run."""
+    """Return the service's current version, or None unless it has worked and has not exited for good."""
     if is_awaited_to_complete(view, service):
         return None  # restoring a migration would run it again
     version = service.spec_version.index
@@ -91,10 +91,12 @@ def describe_working_version(view: StoreView, service: Service) -> UpdateFallbac
 
     tasks = [task for task in view.find(Task, "service", service.id) if _has_current_version(service, task)]
     live = [task for task in tasks if should_task_run(task)]
-    if not live or not (state == "rollback_completed" or any(_has_worked(view, task) for task in tasks)):
+    if not (live or service.stopped) or not (
+        state == "rollback_completed" or any(_has_worked(view, task) for task in tasks)
+    ):
         return None
     running = [task for task in live if task.status.state is TaskState.RUNNING]
-    if not running:  # it is being restarted or moved
+    if not running:  # it is being restarted or moved, or a user has stopped it for this update
         return UpdateFallback(spec_version=version)
     is_healthy = any(not task.status.err for task in running)
     oldest = min(running, key=lambda task: task.created_at)

@@ -283,6 +283,23 @@ def test_broken_file_fails_every_time_and_the_good_file_succeeds(shape: str) -> 
         default_rollback_revision(site.stack)
 
 
+@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize(
+    ("release", "state"),
+    [
+        ("good-2", "completed"),
+        *((name, "rollback_completed") for name in ("missing-image", "import-error", "constraint")),
+    ],
+)
+def test_service_that_was_stopped_for_the_update_falls_back(shape: str, release: str, state: str) -> None:
+    site = start_site(SHAPES[shape])
+    site.commit(PutObject(replace(site.named(), stopped=True)))
+    site.run(10)
+    assert site.serving() == []
+    site.deploy(release, SHAPES[shape], 60)
+    assert (site.serving(), site.update_state()) == (["good" if release in RELEASES else release], state)
+
+
 def test_failed_deploys_never_push_the_last_good_revision_out_of_the_history() -> None:
     site = start_site(PORT)
     for number in range(MAX_REVISIONS + 1):
