@@ -102,11 +102,16 @@ class _MountPlanner:
         self._locations = {path: source for source, path in paths.by_source.items()}
         self._host_data = find_host_data(project, paths, deployed)
         writable = [path for path in paths.writable if not nearest_ancestor(path, self._host_data)]
-        self._layout = VolumeLayout(writable, deployed.volumes, paths.settings, deployed.unplaced)
+        self._layout = VolumeLayout(writable, deployed.volumes, paths.settings, self._unplaced_paths(writable))
         self._contents: dict[str, PathContent] = {}
         self._plan = ProjectPathPlan(
             {section: dict(entries) for section, entries in project.items()}, deliveries=[], notes=[], new_volumes=[]
         )
+
+    def _unplaced_paths(self, writable: Collection[str]) -> set[str]:
+        """Add the config files of a mounted project, because their unchanged copies may have been pruned after `shoal down`."""
+        in_project = (path for path in writable if nearest_ancestor(path, self._deployed.volumes) == ".")
+        return {*self._deployed.unplaced, *(path for path in in_project if is_config_file(self._locations[path]))}
 
     def plan(self, selected: Collection[str]) -> ProjectPathPlan:
         for path in self._paths.settings:
