@@ -165,10 +165,13 @@ async def test_log_recovers_after_full_etcd_outage(cluster: EtcdCluster, tmp_pat
         (log, _), _ = replicas
         await log.propose(b"before", leading=True)
         await asyncio.to_thread(cluster.kill)
-        with pytest.raises(
-            Unavailable, match=r"etcd at http://127.0.0.1:\d+.*: check that it is running and has a quorum"
-        ):
-            await log.propose(b"during")
+        # On a busy machine, the proposal's own timeout can expire before the client reports its more specific error.
+        for _ in range(20):
+            with pytest.raises(Unavailable) as failure:
+                await log.propose(b"during")
+            if "may still commit later" not in failure.value.message:
+                break
+        failure.match(r"etcd at http://127.0.0.1:\d+.*: check that it is running and has a quorum")
         async with asyncio.timeout(10):
             await log.wait_for_leadership(False)
         assert not log.is_leader()
