@@ -17,14 +17,13 @@ from typing import NamedTuple
 from common.project_paths import AUTOMATIC, CONTENT_NAME, DATA, SEED
 from common.projectfiles.listing import DIRECTORY, SYMLINK, FileEntry, Listing, has_files, scan_path
 from common.projectfiles.merge import MergePlan, plan_merge
-from worker.runtime.syscalls import open_regular_file_in_root, open_without_symlinks, syncfs
+from worker.runtime.syscalls import open_directory, open_regular_file_in_root, open_without_symlinks, syncfs
 from worker.volumes.project_record import (
     RECORD_NAME,
     DeliveryRecord,
     encode_record,
     find_application_changes,
     find_status,
-    open_directory,
     open_parent,
     read_record,
 )

@@ -30,7 +30,12 @@ from common.projectfiles.listing import (
     format_digest,
 )
 from common.projectfiles.merge import ApplicationChanges
-from worker.runtime.syscalls import lstat_without_symlinks, open_regular_file_in_root, open_without_symlinks
+from worker.runtime.syscalls import (
+    lstat_without_symlinks,
+    open_directory,
+    open_regular_file_in_root,
+    open_without_symlinks,
+)
 
 RECORD_NAME = "delivered.json"
 _MAX_RECORD_SIZE = 256 << 20  # bytes
@@ -48,15 +53,6 @@ class DeliveryRecord(NamedTuple):
 
     image: str
     files: Listing
-
-
-@contextmanager
-def open_directory(path: Path) -> Iterator[int]:
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        yield descriptor
-    finally:
-        os.close(descriptor)
 
 
 @contextmanager

@@ -13,8 +13,8 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext, suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
@@ -22,7 +22,7 @@ from typing import NamedTuple
 from common.ids import random_hex_id
 from worker.host.host import filesystem_type
 from worker.images.layout import remove_tree
-from worker.runtime.syscalls import open_beneath, syncfs
+from worker.runtime.syscalls import open_beneath, open_directory, syncfs
 from worker.storage.backups.subprocesses import run_command
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.reflink import supports_reflink
@@ -92,7 +92,7 @@ async def _copy_changes(source: Path, dest: Path, since: float, ok_codes: tuple[
 
 def _reset_mtimes(directory: Path, names: list[bytes]) -> None:
     """Reset the files' mtimes so that rsync copies them again. Symlinks created by containers cannot escape `directory`."""
-    with _open_directory(directory) as root_fd:
+    with open_directory(directory) as root_fd:
         for name in names:
             with suppress(OSError):  # the file is new, or was not a regular file before
                 fd = open_beneath(root_fd, os.fsdecode(name), os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
@@ -103,18 +103,9 @@ def _reset_mtimes(directory: Path, names: list[bytes]) -> None:
 
 
 def _sync_filesystem(directory: Path) -> None:
-    with _open_directory(directory) as descriptor:
+    with open_directory(directory) as descriptor:
         syncfs(descriptor)
 
 
 def _can_reflink(source: Path, dest: Path) -> bool:
     return source.stat().st_dev == dest.stat().st_dev and supports_reflink(dest.parent)
-
-
-@contextmanager
-def _open_directory(directory: Path) -> Iterator[int]:
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        yield descriptor
-    finally:
-        os.close(descriptor)
