@@ -40,7 +40,7 @@ async def test_work_grows_linearly(scenario: Scenario, monkeypatch: pytest.Monke
         return function(*args)
 
     monkeypatch.setattr(asyncio, "to_thread", run_inline)  # only this thread is traced
-    await _count_operations(scenario, COUNT)  # fills caches, whose cost would otherwise count for the first test to run
+    await _count_operations(scenario, 1)  # work that is done only once per process must not count
     few, many = await _count_operations(scenario, COUNT), await _count_operations(scenario, 10 * COUNT)
     assert many.total() > few.total(), "the scenario does not exercise the list"
     superlinear = superlinear_functions(few, many, COUNT)
