@@ -117,7 +117,7 @@ def plan_service(
     account, previous = pull_credentials.credentials_after_update(vault, existing, header)
     stuck = is_update_paused(existing) and not awaits_approval(existing)
     stopped = [FieldChange(name="state", old="stopped", new="running")] if existing.stopped else []
-    reruns = COMPOSE_MODE_LABEL in existing.spec.labels.keys() & spec.labels.keys() and not (stuck or stopped)
+    reruns = COMPOSE_MODE_LABEL in existing.spec.labels.keys() & spec.labels.keys() and not stopped
     if is_same_service_spec(_without_markers(existing.spec), _without_markers(updated.spec)) and not stuck:
         unchanged = replace(existing if existing.spec.labels == updated.spec.labels else updated, credentials=account)
         if stopped and desired.start_stopped:

@@ -316,6 +316,16 @@ def test_version_that_never_worked_is_not_restored() -> None:
     assert (site.serving(), site.update_state()) == (["good"], "completed")
 
 
+def test_deploy_retries_a_task_whose_exit_paused_the_update() -> None:
+    site = Site()
+    site.deploy("never-healthy", {}, 2)
+    site.deploy("import-error", {})
+    assert site.update_state() == "paused"
+    attempts = {task.id for task in site.tasks(site.named().id)}
+    site.deploy("import-error", {})
+    assert {task.id for task in site.tasks(site.named().id)} - attempts
+
+
 def test_service_whose_health_check_always_failed_can_still_be_updated() -> None:
     site = Site()
     site.deploy("never-healthy", PORT, replicas=2)
