@@ -8,6 +8,7 @@ import signal
 import ssl
 import subprocess
 import tempfile
+import urllib.error
 import urllib.request
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -76,7 +77,13 @@ class EtcdMember:
         if self._inside:
             return self._call_inside(path, body, timeout)
         request = urllib.request.Request(self.url + path, json.dumps(body).encode())
-        with urllib.request.urlopen(request, timeout=timeout, context=context) as response:
+        try:
+            response = urllib.request.urlopen(request, timeout=timeout, context=context)
+        except urllib.error.HTTPError as error:
+            error.close()  # the error holds the connection, and a socket that is garbage collected fails a later test
+            raise
+
+        with response:
             reply: dict[str, Any] = json.loads(response.read())
         return reply
 
