@@ -25,7 +25,7 @@ def shoald() -> Iterator[Daemon]:
         for tag in ("1.0", "2.0"):
             daemon.docker("tag", "busybox", f"{REGISTRY}/team/app:{tag}")
             daemon.docker("push", "--quiet", f"{REGISTRY}/team/app:{tag}")
-        services.create("web", "--publish", "8080:80")  # creates the ingress bridge
+        services.create("web", "--publish", "8080:80", command=("httpd", "-f"))  # creates the ingress bridge
         services.until_running("web", 1)
         yield daemon
 
