@@ -127,14 +127,25 @@ def _persisted_status(status: dict[str, Any]) -> dict[str, Any]:
 
 
 def slot_violations(services: list[dict[str, Any]], tasks: list[dict[str, Any]]) -> list[str]:
-    """Report the slots with more than one live task, or more than two if the service updates start-first."""
+    """Report the slots with too many live tasks.
+
+    A slot has two during an update. Unless the service updates start-first, one of them must be waiting for permission to start.
+    """
     start_first = {s["ID"] for s in services if (s["Spec"].get("UpdateConfig") or {}).get("Order") == "start-first"}
-    live: dict[tuple[str, int], list[str]] = defaultdict(list)
+    live: dict[tuple[str, int], list[dict[str, Any]]] = defaultdict(list)
     for task in tasks:
         if TaskState(task["DesiredState"]).order <= TaskState.COMPLETE.order:
-            live[task["ServiceID"], task.get("Slot", 0)].append(task["ID"])
-    return [
-        f"slot {slot} of service {service} has the live tasks {ids}"
-        for (service, slot), ids in live.items()
-        if len(ids) > 1 + (service in start_first)
-    ]
+            live[task["ServiceID"], task.get("Slot", 0)].append(task)
+
+    violations = []
+    for (service, slot), slot_tasks in live.items():
+        may_overlap = service in start_first or any(map(_is_start_held, slot_tasks))
+        limit = 2 if may_overlap else 1
+        if len(slot_tasks) > limit:
+            ids = [task["ID"] for task in slot_tasks]
+            violations.append(f"slot {slot} of service {service} has the live tasks {ids}")
+    return violations
+
+
+def _is_start_held(task: dict[str, Any]) -> bool:
+    return task["DesiredState"] == "ready" and task["Status"]["State"] not in ("starting", "running")

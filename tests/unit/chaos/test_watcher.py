@@ -34,3 +34,16 @@ def test_two_live_tasks_in_a_slot_are_allowed_only_with_start_first() -> None:
     services = [{"ID": "s", "Spec": {"UpdateConfig": {"Order": "start-first"}}}, {"ID": "t", "Spec": {}}]
     tasks = [{"ID": f"{s}{n}", "ServiceID": s, "Slot": 1, "DesiredState": "running"} for s in "st" for n in range(2)]
     assert slot_violations(services, tasks) == ["slot 1 of service t has the live tasks ['t0', 't1']"]
+
+
+def test_stop_first_slot_may_prepare_one_replacement_but_not_start_it() -> None:
+    def task(name: str, desired: str, state: str) -> dict:
+        return {"ID": name, "ServiceID": "s", "Slot": 1, "DesiredState": desired, "Status": {"State": state}}
+
+    services = [{"ID": "s", "Spec": {}}]
+    old = task("old", "running", "running")
+    prepared = task("new", "ready", "ready")
+
+    assert slot_violations(services, [old, prepared]) == []
+    assert slot_violations(services, [old, task("new", "ready", "running")])
+    assert slot_violations(services, [old, prepared, task("third", "ready", "ready")])
