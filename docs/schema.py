@@ -218,7 +218,10 @@ def _volume_details() -> dict[str, tuple[str, Schema]]:
     return {
         "copies": ("The number of asynchronous replicas on other nodes.", _count(0, MAX_VOLUME_REPLICAS)),
         "every": ("The interval between syncs to the replicas. At least 1s, and 5s by default.", _DURATION),
-        "failover_after": ("How long the volume's node may be unreachable before failover. At least 15s.", _DURATION),
+        "failover_after": (
+            "How long the volume's node may be unreachable before failover: at least 15s, or never.",
+            _any_of(_DURATION, _choice(["never"])),
+        ),
         "pause": ("Whether writing containers are frozen briefly to get a consistent copy. On by default.", _BOOLEAN),
         "pre_copy": ("A command that runs in each writing container before a copy or backup.", _STRINGS),
         "post_copy": ("A command that runs in each writing container after a copy or backup.", _STRINGS),

@@ -111,6 +111,7 @@ from worker.proxy.proxy import WebProxy
 from worker.runtime.conmon import ConmonRuntime
 from worker.storage.backups import status
 from worker.storage.backups.service import BackupService
+from worker.storage.fencing.isolation import IsolationMonitor
 from worker.storage.fencing.lease import VolumeLease
 from worker.storage.fencing.peer_lease_client import VolumePeerLeaseClient
 from worker.storage.fencing.peer_lease_server import VolumePeerLeaseServer
@@ -286,6 +287,8 @@ class WorkerDaemon:
                 group.create_task(audit_queue.run(), name="audit log")
             group.create_task(self._containers.run(), name="containers")
             group.create_task(VolumePeerLeaseClient(self._lease, self._peers).run(), name="peer lease client")
+            isolation = IsolationMonitor(self._lease, membership.managers)
+            group.create_task(run_with_restarts("isolation monitor", isolation.run), name="isolation monitor")
             group.create_task(run_with_restarts("log archive", self._containers.log_archive.run), name="log archive")
             group.create_task(self._session.run(), name="session")
             group.create_task(self._proxy.run(), name="proxy")

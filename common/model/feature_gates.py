@@ -62,6 +62,9 @@ PREPARED_UPDATES = "prepared updates"
 PROJECT_PATHS = "project paths"  # an older node would not copy a project's files into its volumes
 LITERAL_BRACES = "literal braces"  # an older node would parse an application's braces as a template
 DOCKER_SOCKET = "Docker's socket"  # an older node would not mount its own socket instead
+MANUAL_FAILOVER = (
+    "manual failover"  # an older manager cannot parse `failover_after: never`, and would drop the replicas
+)
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -94,6 +97,7 @@ SUPPORTED_FEATURES = [
     PREPARED_UPDATES,
     LITERAL_BRACES,
     DOCKER_SOCKET,
+    MANUAL_FAILOVER,
 ]
 # assumed for older nodes that join without a feature list
 LEGACY_FEATURES = (

@@ -14,6 +14,7 @@ from common.model.policy import (
 )
 
 DEFAULT_FAILOVER_AFTER = 60 * 10**9  # nanoseconds
+FAILOVER_NEVER = 100 * 365 * 86400 * 10**9  # a duration, so that workers of earlier releases do not fence either
 
 
 class BackupSchedule(Spec, frozen=True, kw_only=True):
@@ -33,7 +34,7 @@ class VolumePlacementSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
     - `copies`: the number of replicas on other nodes.
     - `every`: nanoseconds between syncs, or 0 for the default.
-    - `failover_after`: nanoseconds without contact with the primary.
+    - `failover_after`: nanoseconds without contact with the primary, or FAILOVER_NEVER.
     - `pause`: whether writing containers are frozen for the final pass of a replication.
     - `pre_copy`, `post_copy`: hooks that run before and after each sync and backup, each only in the tasks that declare it.
     - `reprovision`: whether a task starts with an empty volume after the failover timeout if there is no replica.
@@ -48,6 +49,10 @@ class VolumePlacementSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
     reprovision: Plain[bool] = msgspec.field(name="Anew", default=False)
     backup: Plain[BackupSchedule | None] = None
     every: Plain[int] = 0
+
+    @property
+    def has_manual_failover(self) -> bool:
+        return self.failover_after >= FAILOVER_NEVER
 
 
 class VolumeState(Spec, frozen=True, kw_only=True):

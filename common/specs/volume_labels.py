@@ -15,7 +15,8 @@ import shlex
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from common.model.volume_placement import VolumePlacementSpec
+from common.model.service import ServiceSpec
+from common.model.volume_placement import FAILOVER_NEVER, VolumePlacementSpec
 from common.notation.backups import parse_backup_schedule
 from common.notation.renamed import MOUNT_LABELS
 from common.notation.units import parse_duration
@@ -24,11 +25,19 @@ LABEL_PREFIX = "shoal."
 SLOT_TEMPLATE = re.compile(r"\{\{\s*\.Task\.Slot\s*\}\}")  # in a volume's name
 MAX_VOLUME_REPLICAS = 7  # more replicas cost time without benefit
 MIN_FAILOVER_AFTER = 15 * 10**9  # nanoseconds; nodes need this long to fence the writer
+NEVER = "never"  # the `failover_after` of a volume with manual failover
 MIN_SYNC_INTERVAL = 10**9  # nanoseconds
 
 
 def volume_placement_labels(labels: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in labels.items() if name in PLACEMENT_LABELS}
+
+
+def uses_manual_failover(spec: ServiceSpec) -> bool:
+    container = spec.task_template.container_spec
+    mounts = container.mounts if container else ()
+    label = MOUNT_LABELS.old_name(f"{LABEL_PREFIX}failover_after")
+    return any(mount.volume_options and mount.volume_options.labels.get(label) == NEVER for mount in mounts)
 
 
 def parse_placement_spec(name: str, labels: Mapping[str, str]) -> VolumePlacementSpec:
@@ -51,6 +60,8 @@ def _parse_replica_count(text: str) -> int:
 
 
 def _parse_failover_after(text: str) -> int:
+    if text == NEVER:
+        return FAILOVER_NEVER
     try:
         duration = parse_duration(text)
     except ValueError as error:

@@ -86,7 +86,7 @@ def check_replicated_volumes(state: ClusterCheckInput, node: Node) -> Iterator[D
     view, loses_quorum = state.view, _loses_quorum(state, node)
     for placement in view.all(VolumePlacement) if loses_quorum else view.find(VolumePlacement, "node", node.id):
         name, seconds = placement.spec.name, placement.spec.failover_after // SECOND
-        if not placement.replicas or placement.pending_removal:
+        if not placement.replicas or placement.pending_removal or placement.spec.has_manual_failover:
             continue
         if placement.primary == node.id and loses_quorum:
             text = f"volume {name} is on this node, and cannot fail over without a quorum of managers"
@@ -100,7 +100,7 @@ def check_replicated_volumes(state: ClusterCheckInput, node: Node) -> Iterator[D
                 f"tasks that write to volume {name} on {describe_nodes(view, [placement.primary])} would be stopped within "
                 f"{seconds}s, because that node could reach neither a quorum nor all replicas"
             )
-            hint = f"{ADD_MANAGERS_HINT}, or deploy the volume with `copies: 0` until this node is back"
+            hint = f"{ADD_MANAGERS_HINT}, or deploy the volume with `failover_after: never` until this node is back"
             yield DoctorFinding(level=ERROR, topic="volumes", text=text, next=hint)
 
 

@@ -84,7 +84,8 @@ def check_sole_manager(view: StoreView) -> Iterator[DoctorFinding]:
     """Report replicated volumes that are unavailable while the only manager is down, although another node has their data."""
     manager = find_sole_manager(view)
     placements = view.find(VolumePlacement, "node", manager.id) if manager else ()
-    names = sorted(placement.spec.name for placement in placements if placement.spec.copies and placement.replicas)
+    fenced = (placement for placement in placements if not placement.spec.has_manual_failover)
+    names = sorted(placement.spec.name for placement in fenced if placement.spec.copies and placement.replicas)
     if manager and names:
         text = (
             f"the only manager holds data of replicated volume {summarize_names(names)}: while it is down, no failover is "

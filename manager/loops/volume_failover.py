@@ -9,10 +9,22 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from datetime import timedelta
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from common.model import EPOCH, Node, Service, SlotPin, Task, Version, Volume, VolumePlacement, VolumeState
+from common.model import (
+    EPOCH,
+    Node,
+    Service,
+    SlotPin,
+    Task,
+    Version,
+    Volume,
+    VolumePlacement,
+    VolumePlacementSpec,
+    VolumeState,
+)
 from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.model.list_index import find_entries
 from common.model.shared import Mount
@@ -54,6 +66,14 @@ UPGRADE_POLL_INTERVAL = timedelta(minutes=1)  # while some manager is too old to
 _STATE_WITH_DATA = VolumeState(epoch=1)
 OUTAGE_TIMEOUT_FACTOR = 5  # multiplies the failover timeout after a cluster-wide outage
 REQUEUE_MARGIN = 0.05  # seconds added to a timeout, so that it has expired on requeue
+
+
+class FailoverDecision(NamedTuple):
+    successor: str = ""  # the ID of the node to promote now
+    recheck_after: float = 0.0  # seconds until a failover may be due, or 0 if none is pending
+
+
+NO_FAILOVER = FailoverDecision()
 
 
 class VolumePlacementLoop:
@@ -157,11 +177,9 @@ class VolumePlacementLoop:
         if placement.pending_removal:
             return
         states = {id: state for id, state in placement.states.items() if view.get(Node, id)}
-        updated = replace(
-            placement, spec=desired_placement_spec(view, placement.spec.name) or placement.spec, states=states
-        )
+        updated = replace(placement, spec=_next_spec(view, placement), states=states)
         has_conflict = bool(describe_placement_conflict(view, updated))
-        successor, delay = ("", 0.0) if has_conflict else self._failover_target(view, updated)
+        successor, delay = NO_FAILOVER if has_conflict else self._failover_target(view, updated)
         if successor:
             updated = _fail_over(view, updated, successor)
         elif not has_conflict:
@@ -186,23 +204,27 @@ class VolumePlacementLoop:
         if future := [at for at in checks if at and at > view.now]:
             yield Requeue(f"home:{placement.id}", min(future))
 
-    def _failover_target(self, view: StoreView, placement: VolumePlacement) -> tuple[str, float]:
-        """Return the node to promote now (or "") and the seconds until a failover may be due (0 if there is no wait)."""
+    def _failover_target(self, view: StoreView, placement: VolumePlacement) -> FailoverDecision:
         if is_node_ready(view, placement.primary):
-            # the node reports no data: its disk was replaced or wiped
-            state = placement.states.get(placement.primary, _STATE_WITH_DATA)
-            lost = state.epoch == 0 and not (volume_moves.is_reinstating(placement) and state.preserved_volumes)
-            return next(
-                (node.id for node in failover_candidates(view, placement) if lost and is_node_ready(view, node.id)), ""
-            ), 0
-        for node in failover_candidates(view, placement):
-            timeout = self._failover_timeout(placement, node.id)
-            waits_for = (placement.primary,) if is_node_ready(view, node.id) else (placement.primary, node.id)
-            if (remaining := max(timeout - self._heartbeat_age(id) for id in waits_for)) > 0:
-                return "", remaining + REQUEUE_MARGIN
-            if is_node_ready(view, node.id):
-                return node.id, 0  # even if unschedulable: the volume then moves without data loss
-        return "", 0
+            return _replace_primary_without_data(view, placement)
+        if placement.spec.has_manual_failover:
+            return NO_FAILOVER
+        return self._replace_unreachable_primary(view, placement)
+
+    def _replace_unreachable_primary(self, view: StoreView, placement: VolumePlacement) -> FailoverDecision:
+        """Promote the newest replica once the primary has timed out. Skip a replica only if its node has timed out too."""
+        for candidate in failover_candidates(view, placement):
+            is_ready = is_node_ready(view, candidate.id)
+            silence = self._heartbeat_age(placement.primary)
+            if not is_ready:
+                silence = min(silence, self._heartbeat_age(candidate.id))
+
+            remaining = self._failover_timeout(placement, candidate.id) - silence
+            if remaining > 0:
+                return FailoverDecision(recheck_after=remaining + REQUEUE_MARGIN)
+            if is_ready:  # even if it is unschedulable: the volume then moves without data loss
+                return FailoverDecision(successor=candidate.id)
+        return NO_FAILOVER
 
     def _failover_timeout(self, placement: VolumePlacement, replica_id: str) -> float:
         """Return the failover timeout in seconds. It is longer after a cluster-wide outage, because the primary may be booting.
@@ -212,6 +234,27 @@ class VolumePlacementLoop:
         leader_age = self._heartbeat_age("")  # no node has this ID
         is_outage = placement.states[replica_id].restarted and self._heartbeat_age(placement.primary) >= leader_age
         return placement.spec.failover_after / 10**9 * (OUTAGE_TIMEOUT_FACTOR if is_outage else 1)
+
+
+def _next_spec(view: StoreView, placement: VolumePlacement) -> VolumePlacementSpec:
+    """Return the spec that the services declare. Failover stays manual while the primary, which is not fenced, is unreachable."""
+    spec = desired_placement_spec(view, placement.spec.name) or placement.spec
+    if placement.spec.has_manual_failover and not is_node_ready(view, placement.primary):
+        return replace(spec, failover_after=placement.spec.failover_after)
+    return spec
+
+
+def _replace_primary_without_data(view: StoreView, placement: VolumePlacement) -> FailoverDecision:
+    """Promote the newest reachable replica if the connected primary reports no data, as after its disk was replaced."""
+    state = placement.states.get(placement.primary, _STATE_WITH_DATA)
+    is_reverting = volume_moves.is_reinstating(placement) and state.preserved_volumes
+    if state.epoch != 0 or is_reverting:
+        return NO_FAILOVER
+
+    for candidate in failover_candidates(view, placement):
+        if is_node_ready(view, candidate.id):
+            return FailoverDecision(successor=candidate.id)
+    return NO_FAILOVER
 
 
 def _relevant_node_fields(node: object) -> object:

@@ -307,20 +307,36 @@ def explain_volume_pinning(view: StoreView, name: str, ids: Iterable[str]) -> st
     if placement is not None and placement.closed:
         return f"volume {name} is moving to {describe_nodes(view, (placement.move_target,))}"
     if placement is not None and has_replica(view, placement) and view.get(Node, placement.primary) is None:
+        if placement.spec.has_manual_failover:
+            return f"volume {name} was on a removed node{_describe_failover(view, placement)}"
         return f"volume {name} was on a removed node and will fail over to a replica shortly"
     return f"volume {name} is on {describe_nodes(view, ids)}{_describe_failover(view, placement) if placement else ''}"
 
 
 def _describe_failover(view: StoreView, placement: VolumePlacement) -> str:
     """Describe the failover that follows if the primary stays unreachable, or return ""."""
-    replacement = (
-        "a replica" if has_replica(view, placement) else "an empty volume" if placement.spec.reprovision else ""
-    )
-    return (
-        f", and will fail over to {replacement} after {placement.spec.failover_after // 10**9}s"
-        if replacement and not is_node_ready(view, placement.primary)
-        else ""
-    )
+    if is_node_ready(view, placement.primary):
+        return ""
+    if placement.spec.has_manual_failover:
+        return _describe_manual_failover(view, placement)
+
+    if has_replica(view, placement):
+        replacement = "a replica"
+    elif placement.spec.reprovision:
+        replacement = "an empty volume"
+    else:
+        return ""
+    return f", and will fail over to {replacement} after {placement.spec.failover_after // 10**9}s"
+
+
+def _describe_manual_failover(view: StoreView, placement: VolumePlacement) -> str:
+    replicas = find_replica_states(view, placement)
+    nodes = [node for id in replicas if (node := view.get(Node, id)) and node.status.state == "ready"]
+    if not nodes:
+        return ""
+    newest = max(nodes, key=lambda node: (replicas[node.id].epoch, replicas[node.id].taken_at))
+    command = f"shoal volume choose {placement.spec.name} {node_name(newest)}"
+    return f". To fail over, make sure that the node is off, and run `{command}`"
 
 
 def is_node_ready(view: StoreView, id: str) -> bool:

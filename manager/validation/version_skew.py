@@ -28,6 +28,7 @@ from common.model.feature_gates import (
     CLUSTER_BACKUPS,
     CONTAINER_EXTENSIONS,
     INTERVAL_SCHEDULES,
+    MANUAL_FAILOVER,
     REBALANCING,
     RECEIVERS,
     REGISTRY_CREDENTIALS,
@@ -38,6 +39,7 @@ from common.model.feature_gates import (
     VOLUME_PLACEMENTS,
     WEB,
 )
+from common.specs.volume_labels import uses_manual_failover
 from common.version import NODE_VERSION
 from common.web.route_support import uses_gated_route_options
 from manager.state.cron import is_interval_schedule
@@ -69,6 +71,7 @@ _GATED_SERVICE_FEATURES: tuple[tuple[str, str, Callable[[ServiceSpec], object]],
     (AUTOSCALE, "autoscaling", attrgetter("autoscale")),
     (CANARY, "canary updates", attrgetter("canary")),
     (ROUTE_OPTIONS, "newer route options", uses_gated_route_options),
+    (MANUAL_FAILOVER, "manual failover", uses_manual_failover),
 )
 
 

@@ -47,6 +47,8 @@ def _describe_topology_problem(view: StoreView, spec: ServiceSpec, volume: Volum
     if len(nodes) <= volume.copies:
         outcome = f"only {len(nodes) - 1} can be created" if len(nodes) > 1 else "no replica can be created"
         return f"{outcome}: {_describe_node_shortage(view, users, len(nodes))}"
+    if volume.has_manual_failover:
+        return ""
     manager = find_sole_manager(view)
     if manager is not None and len(nodes) == volume.copies + 1 and any(node.id == manager.id for node in nodes):
         return (

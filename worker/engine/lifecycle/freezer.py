@@ -2,6 +2,8 @@
 
 Three mechanisms thaw them: the end of the `with` block; a watchdog process, on timeout or when the daemon dies; and the next
 daemon, which finds a marker file in the bundle. A container paused by a user has no marker and stays paused.
+
+`suspend_container` freezes without a time limit. It is only for tasks that the fencing watchdog kills if the daemon dies.
 """
 
 from __future__ import annotations
@@ -9,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 from common.errors import Unavailable
 from worker.engine.container.container import Container
@@ -19,6 +21,7 @@ from worker.runtime.layout import OciBundleLayout
 MAX_FREEZE_SECONDS = 10
 _FREEZE_POLL_INTERVAL = 0.002
 _MARKER_FILE = "held"
+_SUSPENDED_MARKER = "suspended"  # read by the fencing watchdog
 _WATCHDOG_SCRIPT = """timeout "$1" cat; shift; while [ $# -gt 0 ]; do echo "$2" >"$1"; shift 2; done"""
 
 
@@ -40,8 +43,8 @@ async def freeze_containers(containers: Sequence[Container]) -> AsyncIterator[No
                 )
         finally:
             for container in containers:
-                thaw_container(container)
-                container.frozen_until = asyncio.get_running_loop().time()
+                if not container.suspended:
+                    thaw_container(container)
 
 
 async def _freeze(container: Container, group: Cgroup) -> None:
@@ -55,12 +58,25 @@ async def _freeze(container: Container, group: Cgroup) -> None:
         await asyncio.sleep(_FREEZE_POLL_INTERVAL)
 
 
+def suspend_container(container: Container) -> None:
+    """Freeze a container until `thaw_container` is called."""
+    container.suspended = True
+    container.frozen_until = float("inf")
+    with suppress(OSError):  # it has exited
+        (container.bundle / _MARKER_FILE).touch()
+        (container.bundle / _SUSPENDED_MARKER).touch()
+        _cgroup_of(container).freeze()
+
+
 def thaw_container(container: Container) -> None:
     """Thaw a container that this module froze. Idempotent."""
     marker = container.bundle / _MARKER_FILE
     if marker.exists():
         _cgroup_of(container).thaw()
+        (container.bundle / _SUSPENDED_MARKER).unlink(missing_ok=True)
         marker.unlink(missing_ok=True)
+    container.suspended = False
+    container.frozen_until = min(container.frozen_until, asyncio.get_running_loop().time())
 
 
 def _cgroup_of(container: Container) -> Cgroup:

@@ -40,7 +40,7 @@ async def watch_health(deps: ContainerDeps, container: Container) -> None:
         await asyncio.wait({ended}, timeout=next_probe_delay(container.state.health, check, clock() - started_at))
         if ended.done():
             return
-        if container.paused:
+        if container.paused or container.suspended:
             continue
         probed_at, uptime = clock(), clock() - started_at
         try:

@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 DEADLINE_FILE = "terms"
 FENCED_MARKER = "late"  # created next to the PID file of a fenced container
+SUSPENDED_MARKER = "suspended"  # created there by worker/engine/lifecycle/freezer.py
 _COUNT = struct.Struct("<Q")
 
 
@@ -44,6 +45,11 @@ def mark_fenced(pid_file: str | Path) -> None:
     """Record that the container is being fenced, so that the cause is still known after the lease is renewed."""
     with suppress(OSError):
         open(os.path.join(os.path.dirname(pid_file), FENCED_MARKER), "wb").close()
+
+
+def is_suspended(pid_file: str | Path) -> bool:
+    """Return whether the daemon has frozen the container because the node is isolated."""
+    return os.path.exists(os.path.join(os.path.dirname(pid_file), SUSPENDED_MARKER))
 
 
 def write_lease_start_times(directory: str | Path, since: Sequence[float]) -> None:

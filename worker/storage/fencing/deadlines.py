@@ -14,9 +14,11 @@ SAFETY_MARGIN = 5.0  # seconds between fencing and the earliest failover
 
 
 def select_leased_volumes(placements: Mapping[str, VolumePlacement], node_id: str) -> dict[str, VolumePlacement]:
-    """Return the volumes that could fail over: those that have replicas and whose primary is `node_id`."""
+    """Return the volumes that could fail over automatically from `node_id`."""
     return {
-        name: placement for name, placement in placements.items() if placement.primary == node_id and placement.replicas
+        name: placement
+        for name, placement in placements.items()
+        if placement.primary == node_id and placement.replicas and not placement.spec.has_manual_failover
     }
 
 

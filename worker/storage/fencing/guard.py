@@ -16,7 +16,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 
-from worker.storage.fencing.deadline_file import FencingDeadline, mark_fenced, read_fencing_deadlines
+from worker.storage.fencing.deadline_file import FencingDeadline, is_suspended, mark_fenced, read_fencing_deadlines
 
 WAKE_FIFO = "wake"
 KILL_RECHECK_INTERVAL = 0.05  # seconds between checks that killed processes have exited
@@ -53,6 +53,8 @@ class FencingWatchdog:
 
 def send_stop_signal(deadline: FencingDeadline) -> None:
     """Thaw the container and send the stop signal to its init process, if that PID is still in its cgroup."""
+    if is_suspended(deadline.pid_file):
+        return  # it would acknowledge queued writes during its grace period
     try:
         with open(deadline.pid_file) as file:
             pid = int(file.read())
@@ -70,8 +72,8 @@ def kill_container(deadline: FencingDeadline) -> bool:
     if pids:
         mark_fenced(deadline.pid_file)
         _try_write(os.path.join(deadline.cgroup, "cgroup.kill"), "1")
-        # on cgroup v1, freeze to prevent forks
-        _try_write(deadline.freezer, "FROZEN" if _thaw_value(deadline) == "THAWED" else "0")
+        # without cgroup.kill, freeze to prevent forks
+        _try_write(deadline.freezer, "FROZEN" if _thaw_value(deadline) == "THAWED" else "1")
         for pid in _cgroup_pids(deadline.cgroup):
             _signal_process(pid, signal.SIGKILL)
         _try_write(deadline.freezer, _thaw_value(deadline))

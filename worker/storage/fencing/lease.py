@@ -74,6 +74,7 @@ class VolumeLease:
         self._watchdog_wake_time = 0.0  # latest time at which the watchdog wakes on its own
         self.placements: Mapping[str, VolumePlacement] = {}  # all assigned placements, by volume name
         self.leased_volumes: Mapping[str, VolumePlacement] = {}  # placements that could fail over from this node
+        self._has_replicas = False  # whether this node is the primary of any replicated volume
         self.lease_clock = VolumeLeaseClock(
             max(
                 (since for since, _ in deadline_file.read_fencing_deadlines(self._directory) if since <= clock()),
@@ -84,6 +85,7 @@ class VolumeLease:
     def set_desired(self, placements: Iterable[VolumePlacement]) -> None:
         self.placements = {placement.spec.name: placement for placement in placements}
         before, self.leased_volumes = self.leased_volumes, select_leased_volumes(self.placements, self._node_id())
+        self._has_replicas = any(p.replicas and p.primary == self._node_id() for p in self.placements.values())
         if self.leased_volumes or before:
             self._deadlines_changed.set()
             self._lease_updated.set()  # a task that is waiting to start may have lost its volume
@@ -93,7 +95,7 @@ class VolumeLease:
 
         Once started, the lease is renewed even while no volume needs it, so that it is still valid if a volume gains a replica later.
         """
-        return self._clock() if self.leased_volumes or self.lease_clock.last_acked_heartbeat else 0.0
+        return self._clock() if self._has_replicas or self.lease_clock.last_acked_heartbeat else 0.0
 
     def record_leader_ack(self, sent_at: float) -> None:
         """Renew the lease: the leader has acknowledged the heartbeat with timestamp `sent_at`."""
@@ -111,6 +113,16 @@ class VolumeLease:
         while not self.lease_clock.last_acked_heartbeat:
             self._lease_updated.clear()
             await self._lease_updated.wait()
+
+    def seconds_since_renewal(self) -> float:
+        """Return the age of the oldest volume lease, or 0 if there is none."""
+        if not self.leased_volumes or not self.lease_clock.last_acked_heartbeat:
+            return 0.0
+        return self._clock() - self.lease_clock.lease_start(self.leased_volumes.values())
+
+    def running_writers(self) -> list[Container]:
+        """Return the running tasks that need the lease."""
+        return [task for task in self._containers.list() if task.running and self._leased_placements(task)]
 
     def time_remaining(self, container: Container) -> float | None:
         """Return the seconds until the container's stop signal is due (negative if overdue), or None if it needs no lease."""

@@ -1,0 +1,95 @@
+"""Tests when an isolated primary suspends and resumes the writers of its replicated volumes."""
+
+import asyncio
+import socket
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from common.model.volume_placement import FAILOVER_NEVER
+from tests.unit.worker.storage.fencing.test_deadlines import make_volume_placement
+from tests.unit.worker.storage.fencing.test_lease import LeaseHarness, fake_container
+from worker.storage.fencing import isolation
+from worker.storage.fencing.isolation import IsolationMonitor, is_host_reachable
+
+
+class Primary(LeaseHarness):
+    def __init__(self, directory):
+        super().__init__(directory)
+        state = {"running": True, "paused": False, "suspended": False, "state": SimpleNamespace(manually_stopped=False)}
+        self.db = fake_container("db", "data", name="db", lock=asyncio.Lock(), **state)
+        self.cache = fake_container("cache", "cache", **state)
+        self.containers = [self.db, self.cache]
+        self.placement = replace(make_volume_placement(), replicas=["b"], addresses={"a": "self:1", "b": "replica:1"})
+        self.lease.set_desired([self.placement])
+        self.lease.record_leader_ack(self.now)
+        self.reachable = {"self:1", "unix:///manager"}
+        self.monitor = IsolationMonitor(self.lease, lambda: ["unix:///manager", "manager:1"], self._probe)
+
+    async def _probe(self, address):
+        return address in self.reachable
+
+    async def advance(self, seconds):
+        for _ in range(seconds):
+            self.now += 1
+            await self.monitor.check_isolation()
+
+
+@pytest.fixture
+def primary(tmp_path, monkeypatch):
+    monkeypatch.setattr(isolation, "suspend_container", lambda container: setattr(container, "suspended", True))
+    monkeypatch.setattr(isolation, "thaw_container", lambda container: setattr(container, "suspended", False))
+    return Primary(tmp_path)
+
+
+async def test_writers_are_suspended_until_a_peer_responds(primary):
+    await primary.advance(4)
+    assert not primary.db.suspended
+
+    await primary.advance(1)
+    assert primary.db.suspended
+    assert not primary.cache.suspended
+
+    primary.reachable.add("replica:1")
+    await primary.advance(1)
+    assert not primary.db.suspended
+
+
+@pytest.mark.parametrize("peer", ["manager:1", "replica:1"])
+async def test_one_reachable_peer_prevents_suspension(primary, peer):
+    primary.reachable.add(peer)
+    await primary.advance(30)
+    assert not primary.db.suspended
+
+
+async def test_stall_of_the_primary_is_not_a_partition(primary):
+    primary.now += 20
+    await primary.advance(1)
+    assert not primary.db.suspended
+
+
+async def test_writer_with_an_expired_lease_resumes_only_after_a_renewal(primary):
+    await primary.advance(50)
+    primary.reachable.add("manager:1")
+    await primary.advance(1)
+    assert primary.db.suspended
+
+    primary.lease.record_leader_ack(primary.now)
+    await primary.advance(1)
+    assert not primary.db.suspended
+
+
+async def test_volume_with_manual_failover_is_neither_suspended_nor_fenced(primary):
+    spec = replace(primary.placement.spec, failover_after=FAILOVER_NEVER)
+    primary.lease.set_desired([replace(primary.placement, spec=spec)])
+    await primary.advance(100)
+    assert not primary.db.suspended
+    assert primary.lease.time_remaining(primary.db) is None
+
+
+async def test_host_without_a_daemon_is_reachable(monkeypatch):
+    monkeypatch.setattr(isolation, "PROBE_INTERVAL", 600)
+    with socket.socket() as closed_port:
+        closed_port.bind(("127.0.0.1", 0))
+        assert await is_host_reachable(f"127.0.0.1:{closed_port.getsockname()[1]}")

@@ -1,0 +1,104 @@
+"""Suspends the writers of replicated volumes while their node is cut off, because a failover would lose what they write.
+
+A node is isolated if its lease is not being renewed and no manager or replica node responds to a TCP handshake. The peer's kernel
+responds even while its daemon is stopped or overloaded, so upgrades, elections and stalls suspend nothing. This only limits the
+loss: the watchdog (worker/storage/fencing/guard.py) alone guarantees a single writer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+from collections.abc import Awaitable, Callable, Sequence
+
+import structlog
+
+from worker.engine.container.container import Container
+from worker.engine.lifecycle.freezer import suspend_container, thaw_container
+from worker.membership.addresses import split_host_port
+from worker.storage.fencing.lease import VolumeLease
+
+PROBE_INTERVAL = 1.0  # seconds; also the timeout of a probe
+PROBE_AFTER = 3.0  # seconds without a lease renewal
+FAILED_PROBES_TO_SUSPEND = 3  # probes are counted instead of seconds, so that a stall of this node is not a partition
+_UNREACHABLE_ERRORS = (errno.EHOSTUNREACH, errno.ENETUNREACH, errno.ENETDOWN)
+
+log = structlog.get_logger()
+
+
+async def is_host_reachable(address: str) -> bool:
+    """Return False if the network does not reach `address` (host:port). A refused connection is a response."""
+    host, port = split_host_port(address)
+    try:
+        async with asyncio.timeout(PROBE_INTERVAL):
+            _, writer = await asyncio.open_connection(host, port)
+    except TimeoutError:
+        return False
+    except OSError as error:
+        return error.errno not in _UNREACHABLE_ERRORS
+    writer.close()
+    return True
+
+
+class IsolationMonitor:
+    """Suspends and resumes the tasks that run under `lease`."""
+
+    def __init__(
+        self,
+        lease: VolumeLease,
+        manager_addresses: Callable[[], Sequence[str]],
+        probe: Callable[[str], Awaitable[bool]] = is_host_reachable,
+    ) -> None:
+        self._lease = lease
+        self._manager_addresses = manager_addresses
+        self._probe = probe
+        self._failed_probes = 0
+        self._suspended: dict[str, Container] = {}  # by ID
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.gather(self.check_isolation(), asyncio.sleep(PROBE_INTERVAL))
+
+    async def check_isolation(self) -> None:
+        if await self._has_contact():
+            self._failed_probes = 0
+            await self._resume_writers()
+            return
+
+        self._failed_probes += 1
+        if self._failed_probes >= FAILED_PROBES_TO_SUSPEND:
+            self._suspend_writers()
+
+    async def _has_contact(self) -> bool:
+        if self._lease.seconds_since_renewal() < PROBE_AFTER:
+            return True
+        responses = await asyncio.gather(*map(self._probe, self._peer_addresses()))
+        return not responses or any(responses)
+
+    def _peer_addresses(self) -> set[str]:
+        addresses = {address for address in self._manager_addresses() if not address.startswith("unix://")}
+        for placement in self._lease.leased_volumes.values():
+            addresses.update(placement.addresses.get(node_id, "") for node_id in placement.replicas)
+        return addresses - {""}
+
+    def _suspend_writers(self) -> None:
+        for container in self._lease.running_writers():
+            is_stopping = container.state.manually_stopped or not self._has_valid_lease(container)
+            if container.suspended or container.paused or is_stopping:
+                continue
+            log.warning("node is isolated, pausing a task with a replicated volume", container=container.name)
+            self._suspended[container.id] = container
+            suspend_container(container)
+
+    async def _resume_writers(self) -> None:
+        for container in [*self._suspended.values()]:
+            if container.running and not self._has_valid_lease(container):
+                continue  # either the lease is renewed, or the watchdog kills it
+            async with container.lock:  # a snapshot may depend on the freeze
+                thaw_container(container)
+            del self._suspended[container.id]
+            log.info("node is no longer isolated", container=container.name)
+
+    def _has_valid_lease(self, container: Container) -> bool:
+        remaining = self._lease.time_remaining(container)
+        return remaining is None or remaining > 0
