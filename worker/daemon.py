@@ -325,7 +325,14 @@ class WorkerDaemon:
     def local_only_routes(self, pool: NodeTunnelPool) -> list[web.RouteDef]:
         """Return the routes that only the local API serves, and that other nodes cannot reach through the tunnel."""
         manager, operations = self._manager, self._backups.backups
-        router = BackupRouter(backups.LocalBackupExecutor(operations), operations.targets, manager, pool, self._node_id)
+        router = BackupRouter(
+            backups.LocalBackupExecutor(operations),
+            operations.targets,
+            manager,
+            pool,
+            self._node_id,
+            self._backups.scheduler,
+        )
         files = ProjectFileStore(
             self._settings, self._images, self._distribution, self._volumes, manager, pool, self._node_id
         )

@@ -50,6 +50,8 @@ class NodeIdentity(msgspec.Struct, frozen=True, kw_only=True):
     sealed: bytes = b""
     # state from a former manager role is on disk and awaits removal
     has_stale_manager_state: bool = msgspec.field(name="remains", default=False)
+    backup_id: str = ""  # this and the next field are as in Cluster
+    is_rehearsal: bool = False
 
     @property
     def renew_at(self) -> float:

@@ -57,6 +57,8 @@ class CertificateResponse(msgspec.Struct, frozen=True, kw_only=True, omit_defaul
     cluster_key: bytes = b""
     other_keys: list[bytes] = []
     unlock_key: str | None = None
+    backup_id: str = ""  # this and the next field are as in Cluster
+    is_rehearsal: bool = False
 
 
 async def fetch_root_certificate(address: str, token: str) -> str:

@@ -8,6 +8,21 @@ from common.model.base import EPOCH, Spec
 from common.model.volume_placement import BackupSchedule
 
 CLUSTER_BACKUP_PASSPHRASE_CONTEXT = "cluster backup passphrase"  # the associated data of the encrypted passphrase
+BACKUP_ID_SEPARATOR = "."  # between the cluster ID and a random suffix
+REHEARSAL_IS_READ_ONLY = "this cluster is a recovery rehearsal, which only reads backups: run this on the real cluster"
+
+
+class BackupBranch(Spec, frozen=True, kw_only=True):
+    """Records that the cluster was restored from a backup. The original may still be running, and saving to the same repository.
+
+    `id` is the backup ID of the restored cluster, and `parent` that of the original. The original's snapshots belong to the restored
+    cluster's history up to `inherits_until`.
+    """
+
+    id: str
+    parent: str
+    started_at: datetime
+    inherits_until: datetime
 
 
 class ClusterBackupStatus(Spec, frozen=True, kw_only=True):

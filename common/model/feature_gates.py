@@ -65,6 +65,7 @@ DOCKER_SOCKET = "Docker's socket"  # an older node would not mount its own socke
 MANUAL_FAILOVER = (
     "manual failover"  # an older manager cannot parse `failover_after: never`, and would drop the replicas
 )
+BACKUP_IDS = "backup IDs"  # an older node of a recovered cluster would expire the original cluster's backups
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -90,6 +91,7 @@ SUPPORTED_FEATURES = [
     VOLUME_REVERT,
     SLOT_PINS,
     CLUSTER_BACKUPS,
+    BACKUP_IDS,
     ONE_OFF,
     LOG_SEARCH,
     IMAGE_COLLECTION,

@@ -8,7 +8,7 @@ from typing import Annotated
 from msgspec import field
 
 from common.model.base import EPOCH, Object, Spec, Unsigned
-from common.model.cluster_backups import ClusterBackupPlan, ClusterBackupStatus
+from common.model.cluster_backups import BackupBranch, ClusterBackupPlan, ClusterBackupStatus
 from common.model.policy import (
     Mask,
     Policy,
@@ -274,7 +274,10 @@ class Cluster(Object, frozen=True, kw_only=True):
     - `removed_nodes`: the certificate expiry of each node that was removed with a valid certificate (manager/auth/ca/removal.py).
     - `removed_at`: the removal time of recently removed nodes.
     - `grant_salt`: keeps former managers from deriving current grant keys (common/auth/grants.py).
-    - `recoveries`: how often the cluster was recovered from a backup target. Each recovery starts a new series of cluster backups.
+    - `recoveries`: how often the cluster was recovered from a backup target.
+    - `backup_branches`: the restores and recoveries that led to this cluster, oldest first.
+    - `backup_id`: replaces the cluster ID in the snapshots of a recovered cluster. Nodes receive it with their certificates.
+    - `is_rehearsal`: the cluster was recovered as a drill, and must not act on anything that the real cluster uses.
     - `tls_info.trust_root`: the root certificate that nodes must trust, or both roots during a rotation.
     """
 
@@ -303,3 +306,6 @@ class Cluster(Object, frozen=True, kw_only=True):
     backup_plan: ClusterBackupPlan | None = None
     backup_status: ClusterBackupStatus = ClusterBackupStatus()
     recoveries: int = 0
+    backup_branches: list[BackupBranch] = []
+    backup_id: str = ""
+    is_rehearsal: bool = False

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import msgspec
 
-from common.model import Target
+from common.model import BackupSchedule, Target
 from common.net.tunnel_api import NodeLocation
 
 TARGETS_PATH = "/shoal/v1/targets"  # on the manager's UNIX socket
 BACKUP_SITE_PATH = f"{TARGETS_PATH}/work"
 RESTORED_VOLUME_PATH = f"{TARGETS_PATH}/home"
+EXPECTED_BACKUPS_PATH = f"{TARGETS_PATH}/expected"
 # Selects a snapshot by ID in the time field of a restore request. An older node rejects this, whereas it would ignore a new field.
 SNAPSHOT_ID_PREFIX = "snapshot:"
 
@@ -44,3 +45,18 @@ class BackupSite(msgspec.Struct, frozen=True, kw_only=True):
     node: NodeLocation | None = msgspec.field(name="place", default=None)
     target: Target | None = None
     target_name: str = ""
+
+
+class ScheduledVolume(msgspec.Struct, frozen=True, kw_only=True):
+    """Describes a volume with a backup schedule. `lineage` is empty if it is not known."""
+
+    name: str
+    lineage: str
+    schedule: BackupSchedule
+
+
+class ExpectedBackups(msgspec.Struct, frozen=True, kw_only=True):
+    """Lists the volumes that are scheduled to a target. `cluster_problem` describes a failure of the cluster's backups to it."""
+
+    volumes: list[ScheduledVolume] = []
+    cluster_problem: str = ""

@@ -83,6 +83,8 @@ class RecoveredData(msgspec.Struct, frozen=True, kw_only=True):
     volumes: dict[str, RecoveredVolume]
     blobs: set[str]
     stopped_services: set[str]
+    point_in_time: datetime | None = None  # None if the newest snapshots were restored
+    is_rehearsal: bool = False
 
 
 class PrepareRestoreRequest(msgspec.Struct, frozen=True, kw_only=True):

@@ -12,6 +12,7 @@ import msgspec
 
 from common.model import BackupSchedule, ClusterBackupStatus, Target
 from common.model.base import EPOCH, EngineSpec, Spec
+from common.model.cluster_backups import BackupBranch
 
 BACKUP_SCHEDULE_PATH = "/shoal/v1/cluster/backup/schedule"
 RECOVER_PATH = "/shoal/v1/cluster/recover"
@@ -38,7 +39,7 @@ class BackupScheduleResponse(Spec, omit_defaults=False, frozen=True, kw_only=Tru
 class SaveBackupRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Requests a snapshot of the unencrypted cluster `backup` and of the registry `blobs` (sizes by digest).
 
-    `target` is None for a target that only the daemon knows. Retention applies to the snapshots of the same `series`.
+    `target` is None for a target that only the daemon knows. Retention applies to the snapshots of the same `series` and `branch`.
     """
 
     schedule: BackupSchedule
@@ -47,6 +48,7 @@ class SaveBackupRequest(msgspec.Struct, frozen=True, kw_only=True):
     series: int
     backup: bytes
     blobs: dict[str, int]
+    branch: BackupBranch | None = None
 
 
 class SaveBackupResponse(msgspec.Struct, frozen=True, kw_only=True):
@@ -77,6 +79,7 @@ class BackupInventory(msgspec.Struct, frozen=True, kw_only=True):
     volumes: list[InventoryVolume]
     other_targets: dict[str, Target]
     host_paths: dict[str, list[str]]
+    branches: list[BackupBranch] = []
 
 
 class RecoverRequest(EngineSpec, frozen=True, kw_only=True):
@@ -94,6 +97,8 @@ class RecoverRequest(EngineSpec, frozen=True, kw_only=True):
     at: str = ""
     exclude_volumes: list[str] = []
     dry_run: bool = False
+    rehearse: bool = False
+    backup_id: str = ""
     listen_addr: str = ""
     advertise_addr: str = ""
     data_path_addr: str = ""
@@ -112,6 +117,7 @@ class RecoverySummary(EngineSpec, frozen=True, kw_only=True):
     """Describes what a recovery found. It is the `aux` of the first message of the response.
 
     `size` is the number of bytes to restore. `stopped_services` explains, by name, why a service is not started.
+    `other_backup_ids` has the time of the last backup of each other cluster with the same cluster ID.
     """
 
     cluster_id: str
@@ -120,3 +126,5 @@ class RecoverySummary(EngineSpec, frozen=True, kw_only=True):
     size: int
     volumes: list[PlannedVolume]
     stopped_services: dict[str, str]
+    backup_id: str = ""
+    other_backup_ids: dict[str, datetime] = {}

@@ -5,22 +5,28 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from common.api import http
 from common.errors import Conflict, NotFound
-from common.model import BackupTarget, Cluster, Node, Target
+from common.masking import mask_credentials
+from common.model import BackupTarget, Cluster, Node, Target, VolumePlacement
 from common.model.feature_gates import BACKUP_TARGETS as FIELD
 from common.net.tunnel_api import NodeLocation
 from common.protocol.backup_api import (
     BACKUP_SITE_PATH,
+    EXPECTED_BACKUPS_PATH,
     RESTORED_VOLUME_PATH,
     TARGETS_PATH,
     BackupSite,
     BackupSiteRequest,
+    ExpectedBackups,
     RestoredVolume,
+    ScheduledVolume,
 )
 from manager.api.base import Endpoints
 from manager.api.locate import node_location_fields
+from manager.recovery.backup.schedule import describe_cluster_backup_problem
 from manager.state.backup_targets import (
     find_backup_target,
     resolve_backup_target_nodes,
@@ -30,6 +36,7 @@ from manager.state.backup_targets import (
     with_node_names,
 )
 from manager.state.lookup import node_name, require_object
+from manager.state.rehearsal import is_rehearsal
 from manager.state.volume_lineage import choose_volume_data
 from manager.state.volumes import describe_nodes, find_volume_placement, is_node_ready
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
@@ -43,6 +50,8 @@ class BackupTargetsApi(Endpoints):
         return [
             web.get(TARGETS_PATH, self.list),
             web.post(TARGETS_PATH, self.create),
+            web.put(TARGETS_PATH, self.update),
+            web.post(EXPECTED_BACKUPS_PATH, self.list_expected_backups),
             web.delete(f"{TARGETS_PATH}/{{name}}", self.remove),
             web.post(BACKUP_SITE_PATH, self.locate_backup_site),
             web.post(RESTORED_VOLUME_PATH, self.record_restore),
@@ -58,7 +67,9 @@ class BackupTargetsApi(Endpoints):
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             if find_backup_target(view, target.name):
-                raise Conflict(f"backup target {target.name} already exists: remove it first or choose another name")
+                raise Conflict(
+                    f"backup target {target.name} already exists: change it with `shoal volume target update`"
+                )
             if view.count(BackupTarget) >= MAX_BACKUP_TARGETS:
                 raise Conflict(f"the limit of {MAX_BACKUP_TARGETS} backup targets has been reached: remove one first")
             check_managers_support(view, FIELD, "backup targets")
@@ -66,14 +77,30 @@ class BackupTargetsApi(Endpoints):
 
         return await self._commit_and_respond(build, 201)
 
+    async def update(self, request: web.Request) -> web.Response:
+        """Replace a target, and request a cluster backup, because a recovery takes the targets' credentials from there."""
+        target = await http.read_json(request, Target)
+
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
+            current = _require_target(view, target.name)
+            updated = seal_backup_target(self._context.vault, target, current.id)
+            changes = [PutObject(replace(current, spec=updated.spec, sealed=updated.sealed))]
+            cluster = next(iter(view.all(Cluster)), None)
+            if cluster and (plan := cluster.backup_plan):
+                changes.append(PutObject(replace(cluster, backup_plan=replace(plan, requests=plan.requests + 1))))
+            return changes, None
+
+        return await self._commit_and_respond(build)
+
+    async def list_expected_backups(self, request: web.Request) -> web.Response:
+        body = await http.read_json(request, BackupSiteRequest)
+        return http.json_response(find_expected_backups(self._context.view, body.target))
+
     async def remove(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
-            if (target := find_backup_target(view, name)) is None:
-                raise NotFound(
-                    f"backup target {name!r} not found: list targets with `shoal volume target ls`", ("target", name)
-                )
+            target = _require_target(view, name)
             if volumes := [
                 item.spec.name for item in volumes_using_backup_target(view, name) if not item.pending_removal
             ]:
@@ -114,6 +141,37 @@ class BackupTargetsApi(Endpoints):
         return await self._commit_and_respond(
             lambda view: (promote_restored_volume(view, body.volume, body.node_id), None)
         )
+
+
+def _require_target(view: StoreView, name: str) -> BackupTarget:
+    if (target := find_backup_target(view, name)) is None:
+        raise NotFound(
+            f"backup target {name!r} not found: list targets with `shoal volume target ls`", ("target", name)
+        )
+    return target
+
+
+def find_expected_backups(view: StoreView, reference: str) -> ExpectedBackups:
+    """Return what the schedules save to the target with this name or repository."""
+    if is_rehearsal(view):
+        return ExpectedBackups()
+    repository = mask_credentials(reference)
+    names = {
+        reference,
+        *(target.spec.name for target in view.all(BackupTarget) if target.spec.repository == repository),
+    }
+
+    volumes = []
+    for placement in view.all(VolumePlacement):
+        schedule = placement.spec.backup
+        if schedule and schedule.to in names and placement.primary and not placement.pending_removal:
+            volumes.append(ScheduledVolume(name=placement.spec.name, lineage=placement.lineage, schedule=schedule))
+
+    cluster_problem = ""
+    for cluster in view.all(Cluster):
+        if cluster.backup_plan and cluster.backup_plan.schedule.to in names:
+            cluster_problem = describe_cluster_backup_problem(cluster, view.now)
+    return ExpectedBackups(volumes=volumes, cluster_problem=cluster_problem)
 
 
 def promote_restored_volume(view: StoreView, name: str, node_id: str) -> Sequence[Change]:

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from common.api import http
 from common.auth import caller
 from common.auth.caller import Caller
-from common.errors import Forbidden, InvalidArgument, NotFound, Unavailable
+from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, Unavailable
 from common.identity.certificate import Certificate
 from common.identity.requests import (
     JOIN_PATH,
@@ -32,6 +32,7 @@ from common.identity.requests import (
 from common.identity.tls import LOCKED_ROLE, PeerIdentity
 from common.ids import random_object_id
 from common.model import Cluster, Node, NodeDescription, NodeSpec
+from common.model.feature_gates import BACKUP_IDS
 from manager.api.base import Endpoints
 from manager.auth.ca.authority import issue_certificate, issuing_root_ca
 from manager.auth.ca.authorizer import PEER_KEY
@@ -73,6 +74,11 @@ class NodeCertificateApi(Endpoints):
             )
         if body.availability not in ("active", "pause", "drain"):
             raise InvalidArgument(f"invalid Availability: {body.availability!r}: use active, pause or drain")
+        if cluster.backup_id and BACKUP_IDS not in body.features:
+            raise Conflict(
+                f"node {body.hostname} runs an older release, which would mix the backups of this recovered cluster with "
+                "those of the original: upgrade the node, then join again"
+            )
         if role == "manager":
             check_new_manager_features(self._context.store.view(), f"node {body.hostname}", body.features)
         spec = NodeSpec(role=role, availability=body.availability)
@@ -176,6 +182,8 @@ def certificate_response(
     return CertificateResponse(
         node_id=peer.node_id,
         cluster_id=cluster.id,
+        backup_id=cluster.backup_id,
+        is_rehearsal=cluster.is_rehearsal,
         role=peer.role,
         certificate=certificate,
         roots=cluster.tls_info.trust_root,

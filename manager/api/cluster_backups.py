@@ -8,9 +8,9 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
-from common.errors import InvalidArgument, NotFound
+from common.errors import Conflict, InvalidArgument, NotFound
 from common.model import BackupSchedule, Cluster, ClusterBackupPlan, ClusterBackupStatus
-from common.model.cluster_backups import CLUSTER_BACKUP_PASSPHRASE_CONTEXT
+from common.model.cluster_backups import CLUSTER_BACKUP_PASSPHRASE_CONTEXT, REHEARSAL_IS_READ_ONLY
 from common.model.feature_gates import CLUSTER_BACKUPS
 from common.model.target import NODES_PREFIX
 from common.notation.backups import format_backup_label
@@ -42,6 +42,8 @@ class ClusterBackupScheduleApi(Endpoints):
         sealed = body.passphrase and self._context.vault.seal(CLUSTER_BACKUP_PASSPHRASE_CONTEXT, body.passphrase)
 
         def edit(view: StoreView, cluster: Cluster) -> Cluster:
+            if cluster.is_rehearsal:
+                raise Conflict(REHEARSAL_IS_READ_ONLY)
             check_managers_support(view, CLUSTER_BACKUPS, "scheduled cluster backups")
             _check_target(view, cluster, body.schedule)
             old = cluster.backup_plan or ClusterBackupPlan(schedule=body.schedule)

@@ -20,6 +20,7 @@ from manager.state.lookup import node_name, summarize_names, unique_node_name
 from manager.state.node_data import primary_volumes
 from manager.state.port_conflicts import describe_port_conflict
 from manager.state.problems import CERTIFICATE, PROXY, UPDATE
+from manager.state.rehearsal import REHEARSAL_REASON, is_rehearsal
 from manager.state.volumes import has_replica
 from manager.state.web_certificates import is_overdue, names_in_use
 from manager.store.base import StoreView
@@ -251,6 +252,13 @@ def check_cluster_backups(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
             yield DoctorFinding(level=WARNING, topic="backups", text=problem, next=hint)
 
 
+def check_rehearsal(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
+    if is_rehearsal(state.view):
+        text = f"{REHEARSAL_REASON}: backups, scheduled jobs, notifications, certificate orders and Git deploys are off"
+        hint = "discard it after the drill; to replace a lost cluster, recover on a new node without --rehearse"
+        yield DoctorFinding(level=WARNING, topic="backups", text=text, next=hint)
+
+
 def check_data(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     yield from volume_checks.check_losses(state.view)
     yield from volume_checks.check_conflicts(state.view)
@@ -281,5 +289,6 @@ CHECKS: tuple[Check, ...] = (
     check_haproxy,
     check_registry,
     check_cluster_backups,
+    check_rehearsal,
     check_data,
 )

@@ -28,6 +28,7 @@ from manager.state.health import CONVERGING
 from manager.state.lookup import node_name
 from manager.state.pin_findings import data_location_findings
 from manager.state.problems import TASKS
+from manager.state.rehearsal import is_rehearsal
 from manager.state.revision_outcome import assess_revision
 from manager.state.volumes import find_volume_placement, mounted_volume_names
 from manager.store.base import StoreView
@@ -221,7 +222,7 @@ def _volume_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Do
     yield from replica_findings(view, placement)
 
     schedule = placement.spec.backup
-    if schedule is None or not schedule.every:
+    if schedule is None or not schedule.every or is_rehearsal(view):
         return
     state = _primary_state(placement)
     has_backup = state.backed_up_at != EPOCH

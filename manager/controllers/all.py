@@ -13,20 +13,26 @@ from manager.controllers.notifications.notifier import AlertNotifier, AlertRecor
 from manager.controllers.registry_credentials.refresher import RegistryCredentialRefresher
 from manager.controllers.runner import Controller
 from manager.local_daemon import LocalDaemonClient
+from manager.state.rehearsal import is_rehearsal
 
 
 def all_controllers(
     context: Context, daemon: LocalDaemonClient, capture: CaptureBackup, replace_managers_after: float
 ) -> list[Controller]:
-    return [
+    essential: list[Controller] = [
         ManagerMembershipController(context.store, context.group, replace_managers_after),
-        GitOpsController(context, daemon.fetch_project),
         RegistryCredentialRefresher(context, daemon.log_in),
+        Autoscaler(context.store, context.dispatcher.query_loads),
+    ]
+    if is_rehearsal(context.store.view()):
+        return essential  # the others deploy, or act on accounts and receivers that the real cluster uses
+    return [
+        *essential,
+        GitOpsController(context, daemon.fetch_project),
         ClusterBackupController(context.store, context.vault, capture, daemon.save_cluster_backup),
         AlertRecorder(context),
         AlertNotifier(context, send_notification),
         CertificatePlanner(context.store),
         CertificateIssuer(context.store, context.vault),
         AcmeContactUpdater(context.store, context.vault),
-        Autoscaler(context.store, context.dispatcher.query_loads),
     ]

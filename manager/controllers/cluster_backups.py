@@ -24,7 +24,7 @@ from manager.state.vault import Vault
 from manager.store.base import ObjectChange, Store
 from manager.store.retry import update_object
 
-MAX_SLEEP = 600.0  # seconds; the due time is on the wall clock, which can be changed
+MAX_SLEEP = 60.0  # seconds; the due time is on the wall clock, which can be changed
 
 CaptureBackup = Callable[[], Awaitable[CapturedBackup]]
 SaveBackup = Callable[[SaveBackupRequest], Awaitable[SaveBackupResponse]]
@@ -51,7 +51,7 @@ class ClusterBackupController(Controller):
         cluster, started_at = view.get(Cluster, key), view.now
         if cluster is None or (plan := cluster.backup_plan) is None:
             return None
-        remaining = (next_cluster_backup_time(plan, cluster.backup_status) - started_at).total_seconds()
+        remaining = (next_cluster_backup_time(plan, cluster.backup_status, started_at) - started_at).total_seconds()
         if remaining > 0:
             return min(remaining, MAX_SLEEP)
         self._served_requests = plan.requests
@@ -72,6 +72,7 @@ class ClusterBackupController(Controller):
             target=unseal_backup_target(view, self._vault.unseal, target) if target else None,
             passphrase=plan.passphrase and self._vault.unseal(CLUSTER_BACKUP_PASSPHRASE_CONTEXT, plan.passphrase),
             series=cluster.recoveries,
+            branch=cluster.backup_branches[-1] if cluster.backup_branches else None,
             backup=data,
             blobs=await asyncio.to_thread(needed_blob_sizes, view),
         )

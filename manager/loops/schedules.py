@@ -17,6 +17,7 @@ from common.model.task import UNKNOWN_EXIT_CODE
 from manager.loops.base import Requeue
 from manager.loops.reaper import task_history_limit
 from manager.state.cron import last_scheduled_time, next_scheduled_time
+from manager.state.rehearsal import REHEARSAL_REASON, is_rehearsal
 from manager.state.runs import (
     RUNNING,
     SKIPPED,
@@ -94,6 +95,8 @@ def _advance_run(view: StoreView, service: Service, run: JobRun) -> JobRun:
 
 def _skip_reason(view: StoreView, service: Service, schedule: Schedule, due: datetime) -> str:
     """Return why the run that is due must not start, or "". Runs do not queue up, because they would all start concurrently."""
+    if is_rehearsal(view):
+        return REHEARSAL_REASON
     if schedule.start_deadline and view.now - due > timedelta_from_ns(schedule.start_deadline):
         return "the start deadline was missed"
     if (reason := run_blocked_reason(service)) or schedule.overlap == REPLACE_RUN:

@@ -32,8 +32,8 @@ def resolve_backup_target_nodes(view: StoreView, target: Target) -> Target:
     )
 
 
-def seal_backup_target(vault: Vault, target: Target) -> BackupTarget:
-    id = random_object_id()
+def seal_backup_target(vault: Vault, target: Target, id: str = "") -> BackupTarget:
+    id = id or random_object_id()
     spec = BackupTargetSpec(
         name=target.name, repository=mask_credentials(target.repository), variables=sorted(target.environment)
     )

@@ -17,6 +17,7 @@ from common.errors import Conflict, InvalidArgument, NotFound, ShoalError
 from common.masking import mask_credentials
 from common.model import BackupTargetSpec, Target
 from common.model.base import EngineSpec
+from common.model.target import NODES_PREFIX
 from common.protocol.backup_api import BACKUP_SITE_PATH, TARGETS_PATH, BackupSite, BackupSiteRequest
 from worker.api.backups import VOLUMES_PATH
 from worker.membership.manager_api import LocalManagerClient
@@ -46,6 +47,36 @@ class CreateBackupTargetRequest(EngineSpec, frozen=True, kw_only=True):
         return target
 
 
+class UpdateBackupTargetRequest(EngineSpec, frozen=True, kw_only=True):
+    """Changes a target. Empty fields keep their values, and so do the variables that are not listed."""
+
+    name: str
+    repository: str = ""
+    env: list[str] = []
+    remove_env: list[str] = []
+    key: str = ""
+    no_verify: bool = False
+
+    def apply_to(self, current: Target) -> Target:
+        """Return the changed target. Raises InvalidArgument."""
+        if self.repository and any(text.startswith(NODES_PREFIX) for text in (self.repository, current.repository)):
+            raise InvalidArgument("cannot move a repository to, from or between cluster nodes: add another target")
+        removed = {*self.remove_env}
+        if unknown := sorted(removed - current.environment.keys()):
+            raise InvalidArgument(
+                f"backup target {self.name} has no variable {unknown[0]}: see `shoal volume target ls`"
+            )
+
+        repository = self.repository or current.repository
+        given = CreateBackupTargetRequest(name=self.name, repository=repository, env=self.env, key=self.key).to_target()
+        if given.key and self.no_verify:
+            raise InvalidArgument("a new key must be verified, because it replaces the stored one: omit --no-verify")
+        kept = {name: value for name, value in current.environment.items() if name not in removed}
+        return replace(
+            current, repository=repository, environment=kept | given.environment, key=given.key.strip() or current.key
+        )
+
+
 class BackupTargetSummary(EngineSpec, frozen=True, kw_only=True):
     """Describes a target in a list. `cluster` is set if it is shared by all nodes."""
 
@@ -72,6 +103,7 @@ class BackupTargetEndpoints:
         return [
             web.get(f"{VOLUMES_PATH}/targets", self.list),
             web.post(f"{VOLUMES_PATH}/targets", self.add),
+            web.post(f"{VOLUMES_PATH}/targets/update", self.update),
             web.delete(f"{VOLUMES_PATH}/targets/{{name:.+}}", self.remove),
         ]
 
@@ -106,17 +138,15 @@ class BackupTargetEndpoints:
         requested = (await http.read_json(request, CreateBackupTargetRequest)).to_target()
         targets = self._backups.targets
         if any(other.name == requested.name for other in targets.list()):
-            raise Conflict(f"backup target {requested.name} already exists: remove it first, or choose another name")
+            raise Conflict(
+                f"backup target {requested.name} already exists: change it with `shoal volume target update`"
+            )
         known_key = await self._backups.normalize_key(requested, requested.key)
         known_key = known_key or targets.find_repository_key(requested.repository)
         target = replace(requested, key=known_key or generate_backup_repo_key())
         if self._uses_cluster_targets:
             await self._manager.call("POST", TARGETS_PATH, target)
-            site = msgspec.json.decode(
-                await self._manager.call("POST", BACKUP_SITE_PATH, BackupSiteRequest(target=target.name)),
-                type=BackupSite,
-            )
-            target = targets.resolve_cluster_target(site.target or target)
+            target = targets.resolve_cluster_target(await self._find_cluster_target(target.name) or target)
         else:
             target = targets.add(target)
         warning = ""
@@ -128,6 +158,37 @@ class BackupTargetEndpoints:
         return http.json_response(
             BackupTargetCreatedResponse(key="" if known_key else target.key, warning=warning), 201
         )
+
+    async def _find_cluster_target(self, name: str) -> Target | None:
+        if not self._uses_cluster_targets:
+            return None
+        response = await self._manager.call("POST", BACKUP_SITE_PATH, BackupSiteRequest(target=name))
+        return msgspec.json.decode(response, type=BackupSite).target
+
+    async def update(self, request: web.Request) -> web.Response:
+        """Change a target's credentials, key or address, provided that they open its repository."""
+        body = await http.read_json(request, UpdateBackupTargetRequest)
+        shared = await self._find_cluster_target(body.name)
+        current = shared or next((item for item in self._backups.targets.list() if item.name == body.name), None)
+        if current is None:
+            raise NotFound(
+                f"backup target {body.name!r} not found: run `shoal volume target ls` on a manager",
+                ("target", body.name),
+            )
+
+        updated = body.apply_to(current)
+        if not body.no_verify:
+            try:
+                async with http.interrupt_on_disconnect(request):
+                    await self._backups.repository(updated).restic.verify_access()
+            except ShoalError as error:
+                raise type(error)(f"backup target {body.name} was not changed: {error.message}") from None
+
+        if shared:
+            await self._manager.call("PUT", TARGETS_PATH, replace(updated, nodes=[]))
+        else:
+            self._backups.targets.save(updated)
+        return http.empty_response()
 
     async def remove(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]

@@ -71,6 +71,8 @@ def with_certificate(identity: NodeIdentity, response: CertificateResponse, key:
         identity,
         node_id=response.node_id,
         cluster_id=response.cluster_id,
+        backup_id=response.backup_id,
+        is_rehearsal=response.is_rehearsal,
         role=response.role,
         certificate=response.certificate,
         roots=response.roots,

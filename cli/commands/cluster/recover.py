@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from cli.api.errors import CliError
 from cli.commands.cluster.backup import DATA_PATH_OPTION, LISTEN_OPTION, read_passphrases
 from cli.commands.volume.backup import read_backup_key_file
 from cli.escape import escape_control_chars
@@ -24,6 +25,11 @@ from common.protocol.cluster_recovery import RECOVER_PATH, PlannedVolume, Recove
 from common.text.sizes import format_size
 
 _WARNING = "This node will replace all nodes of that cluster. Make sure that none of them is still running."
+_RECOVERY_NOTICE = (
+    "Scheduled jobs, notifications and backups will resume. If the cluster is still running, use --rehearse instead."
+)
+_REHEARSAL_NOTICE = """This is a rehearsal: backups, scheduled jobs, notifications, certificate orders and Git deploys stay off.
+Services start with their real secrets, and can reach whatever this machine can reach."""
 
 
 @command(
@@ -31,6 +37,7 @@ _WARNING = "This node will replace all nodes of that cluster. Make sure that non
     examples=[
         "shoal cluster recover --from s3:https://s3.example.com/backups --env-file s3.env --key-file offsite.key",
         "shoal cluster recover --from /mnt/backups --key-file backups.key --at 24h --dry-run",
+        "shoal cluster recover --from /mnt/backups --key-file backups.key --rehearse",
     ],
 )
 @grammar.option("--from", "repository", required=True, metavar="REPOSITORY", help="Directory or restic repository")
@@ -55,6 +62,10 @@ _WARNING = "This node will replace all nodes of that cluster. Make sure that non
 )
 @grammar.option("--exclude-volume", multiple=True, metavar="VOLUME", help="Do not restore this volume; repeatable")
 @grammar.option("--dry-run", is_flag=True, help="Only show what would be restored")
+@grammar.option("--rehearse", is_flag=True, help="Recover a copy that runs no backups, scheduled jobs or notifications")
+@grammar.option(
+    "--backup-id", default="", metavar="ID", help="Copy of the cluster to recover, if it was recovered before"
+)
 @force_option
 @LISTEN_OPTION
 @grammar.option("--advertise-addr", default="", help="Address advertised to other nodes")
@@ -85,11 +96,21 @@ def recover(
         **fields,
     )
     should_prompt = is_interactive() and not (force or request.dry_run)
+    # An older daemon ignores these flags, which must be detected before it changes anything.
+    needs_preview = should_prompt or (_uses_backup_ids(request) and not request.dry_run)
+    if needs_preview and not _send_request(session, replace(request, dry_run=True), show_summary=True):
+        return
     if should_prompt:
-        if not _send_request(session, replace(request, dry_run=True), show_summary=True):
-            return
-        confirm(False, _WARNING, "Nothing was changed.")
-    _send_request(session, request, show_summary=not should_prompt)
+        confirm(
+            False,
+            "This node will run a copy of that cluster." if request.rehearse else _WARNING,
+            "Nothing was changed.",
+        )
+    _send_request(session, request, show_summary=not needs_preview)
+
+
+def _uses_backup_ids(request: RecoverRequest) -> bool:
+    return request.rehearse or bool(request.backup_id)
 
 
 def _send_request(session: CliSession, request: RecoverRequest, *, show_summary: bool) -> bool:
@@ -100,8 +121,11 @@ def _send_request(session: CliSession, request: RecoverRequest, *, show_summary:
         for message in messages:
             if "aux" in message:
                 summaries.append(msgspec.convert(message["aux"], RecoverySummary))
+                if _uses_backup_ids(request) and not summaries[0].backup_id:
+                    raise CliError("this node's version supports neither --rehearse nor --backup-id: upgrade the node")
                 if show_summary:
                     _print_summary(summaries[0])
+                    print(_REHEARSAL_NOTICE if request.rehearse else _RECOVERY_NOTICE, flush=True)
             yield message
 
     body = msgspec.json.encode(request)
@@ -113,6 +137,10 @@ def _send_request(session: CliSession, request: RecoverRequest, *, show_summary:
 def _print_summary(summary: RecoverySummary) -> None:
     contents = ", ".join(f"{kind}: {count}" for kind, count in summary.counts.items())
     print(f"Found cluster {escape_control_chars(summary.cluster_id)} as of {_format_time(summary.time)} ({contents}).")
+    if summary.other_backup_ids:
+        print(f"It was recovered before. Using backup ID {escape_control_chars(summary.backup_id)}; the others are:")
+        for backup_id, time in summary.other_backup_ids.items():
+            print(f"  --backup-id {escape_control_chars(backup_id)}  # last cluster backup at {_format_time(time)}")
     if summary.volumes:
         print()
         print_table([("VOLUME", "SNAPSHOT", "DATA AS OF"), *map(_volume_row, summary.volumes)], trunc=False)

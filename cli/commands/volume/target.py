@@ -55,6 +55,42 @@ def add(
         print(response["Key"])
 
 
+@command(
+    usage="NAME",
+    examples=[
+        "shoal volume target update offsite --env-file new.env",
+        "shoal volume target update nas --repository rest:https://backup:new-password@nas/",
+    ],
+)
+@grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Add or replace a variable; repeatable")
+@grammar.option("--env-file", multiple=True, metavar="FILE", help="Add or replace the variables in a file")
+@grammar.option("--env-rm", multiple=True, metavar="NAME", help="Remove a variable; repeatable")
+@grammar.option("--repository", default="", metavar="REPOSITORY", help="New address of the repository")
+@key_file_option
+@grammar.option("--no-verify", is_flag=True, help="Skip the test, if this node cannot reach the repository")
+@name_argument("NAME")
+@grammar.pass_session
+def update(
+    session: CliSession,
+    name: str,
+    env: tuple[str, ...],
+    env_file: tuple[str, ...],
+    env_rm: tuple[str, ...],
+    repository: str,
+    key_file: str,
+    no_verify: bool,
+) -> None:
+    """The new settings are stored only if they open the repository. Schedules use them from their next backup on."""
+    with grammar.as_usage_error():
+        variables = collect_credentials(env_file, env)
+    if not (variables or env_rm or repository or key_file):
+        raise grammar.UsageError("nothing to update: pass --env, --env-file, --env-rm, --repository or --key-file")
+    _warn_about_overridden_variables(variables, repository)
+    request = {"Name": name, "Repository": repository, "Env": variables, "RemoveEnv": env_rm, "NoVerify": no_verify}
+    session.client.post(f"{VOLUMES_PATH}/targets/update", {**request, **read_backup_key_file(key_file)})
+    print(escape_control_chars(name))
+
+
 def _warn_about_overridden_variables(variables: list[str], repository: str) -> None:
     for name, _, value in (variable.partition("=") for variable in variables):
         if name == "RESTIC_REPOSITORY" and value != repository:

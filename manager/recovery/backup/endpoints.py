@@ -71,6 +71,8 @@ class ClusterBackupEndpoints:
         response = CertificateResponse(
             node_id=self._node_id,
             cluster_id=restored.cluster.id,
+            backup_id=restored.cluster.backup_id,
+            is_rehearsal=restored.cluster.is_rehearsal,
             role=peer.role,
             certificate=chain,
             roots=restored.cluster.tls_info.trust_root,

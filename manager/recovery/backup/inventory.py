@@ -82,6 +82,7 @@ def list_backup_inventory(view: StoreView, vault: Vault) -> BackupInventory:
             "users": view.count(User),
             "images": len({manifest.id for manifest in _needed_manifests(view)}),
         },
+        branches=[branch for cluster in view.all(Cluster) for branch in cluster.backup_branches],
         volumes=[*_list_volumes(view, services)],
         other_targets={
             target.spec.name: unseal_backup_target(view, vault.unseal, target)

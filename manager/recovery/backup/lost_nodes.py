@@ -26,7 +26,9 @@ from common.model.registry import repository_object_id
 from common.protocol.cluster_backup import RecoveredData
 from manager.auth.ca.removal import node_removal_changes
 from manager.state.backup_targets import find_backup_target, seal_backup_target
+from manager.state.rehearsal import REHEARSAL_REASON
 from manager.state.repin import move_pin
+from manager.state.runs import RUNNING, evaluate_job_run, list_job_runs, stop_active_runs
 from manager.state.slot_pins import all_pins, describe_pin_reasons
 from manager.state.vault import Vault
 from manager.state.volume_lineage import choose_volume_data
@@ -48,25 +50,44 @@ def replace_lost_nodes(view: StoreView, vault: Vault, node_id: str, recovered: R
     # Finished tasks stay, because they record which jobs have completed.
     yield from (DeleteObject(task) for task in view.all(Task) if not task.status.state.terminal)
     for service in view.all(Service):
-        if service.spec.name in recovered.stopped_services:
-            yield PutObject(replace(service, stopped=True))
-        elif service.spec.depends_on:  # wait for the dependencies again
-            yield PutObject(replace(service, unblocked_generation=(0, 0)))
+        if (updated := _resume_service(view, service, recovered)) != service:
+            yield PutObject(updated)
     for placement in view.all(VolumePlacement):
         yield PutObject(_reassign_volume(view, placement, node_id, recovered))
     yield from _reassign_pins(view, node_id)
     yield from _reassign_registry_content(view, node_id, recovered.blobs)
 
 
+def _resume_service(view: StoreView, service: Service, recovered: RecoveredData) -> Service:
+    if recovered.is_rehearsal and service.job_status:
+        runs = [evaluate_job_run(view, service, run) if run.state == RUNNING else run for run in list_job_runs(service)]
+        if any(run.state == RUNNING for run in runs):
+            runs = stop_active_runs(runs, view.now, REHEARSAL_REASON)
+            service = replace(service, job_status=replace(service.job_status, runs=runs))
+
+    if service.spec.name in recovered.stopped_services:
+        return replace(service, stopped=True)
+    if service.spec.depends_on:  # wait for the dependencies again
+        return replace(service, unblocked_generation=(0, 0))
+    return service
+
+
 def _resume_cluster_backups(
     view: StoreView, vault: Vault, cluster: Cluster, recovered: RecoveredData
 ) -> Iterator[Change]:
     """Start a new series of backups in the repository that the user named, which may be a copy or have new credentials."""
+    *earlier, branch = cluster.backup_branches
+    if recovered.point_in_time:
+        branch = replace(branch, inherits_until=min(recovered.point_in_time, branch.started_at))
+
     plan = cluster.backup_plan
     yield PutObject(
         replace(
             cluster,
-            backup_plan=plan and replace(plan, since=view.now),
+            backup_plan=replace(plan, since=view.now) if plan and not recovered.is_rehearsal else None,
+            backup_branches=[*earlier, branch],
+            backup_id=branch.id,
+            is_rehearsal=recovered.is_rehearsal,
             backup_status=ClusterBackupStatus(),
             recoveries=cluster.recoveries + 1,
         )

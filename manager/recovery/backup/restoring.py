@@ -15,7 +15,9 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import InvalidArgument, Unavailable
+from common.ids import random_object_id
 from common.model import Cluster, Node, Volume, VolumePlacement
+from common.model.cluster_backups import BACKUP_ID_SEPARATOR, BackupBranch
 from common.model.node import ManagerStatus
 from common.protocol.cluster_backup import ClusterBackupContent, RecoveredData, pack_backup
 from manager.auth.ca import removal
@@ -100,6 +102,7 @@ def _restore_changes(view: StoreView, vault: Vault, node_id: str, address: str) 
         cluster = replace(initialize_ca(cluster, vault), implicit=False)
     if vault.find_key(cluster.next_key) is None:  # the manager that took the backup did not have this key yet
         cluster = replace(cluster, next_key="")
+    cluster = _start_backup_branch(cluster, view.now)
     yield PutObject(removal.rotate_grant_salt(cluster))
     # Volumes may have moved since the backup. Their tasks wait until the nodes have reported (manager/state/volume_lineage.py).
     yield from (
@@ -115,6 +118,16 @@ def _restore_changes(view: StoreView, vault: Vault, node_id: str, address: str) 
         yield PutObject(node)
     status = ManagerStatus(leader=True, reachability="reachable", addr=address)
     yield PutObject(replace(local, spec=replace(local.spec, role="manager"), was_manager=True, manager_status=status))
+
+
+def _start_backup_branch(cluster: Cluster, now: datetime) -> Cluster:
+    branch = BackupBranch(
+        id=cluster.id + BACKUP_ID_SEPARATOR + random_object_id()[:8],
+        parent=cluster.backup_branches[-1].id if cluster.backup_branches else cluster.id,
+        started_at=now,
+        inherits_until=now,
+    )
+    return replace(cluster, backup_branches=[*cluster.backup_branches, branch])
 
 
 def _require_cluster(view: StoreView) -> Cluster:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 
+from common.clock import is_in_future
 from common.model import EPOCH, SECOND, Cluster, ClusterBackupPlan, ClusterBackupStatus
 from common.notation.units import duration_text
 
 
-def next_cluster_backup_time(plan: ClusterBackupPlan, status: ClusterBackupStatus) -> datetime:
+def next_cluster_backup_time(plan: ClusterBackupPlan, status: ClusterBackupStatus, now: datetime) -> datetime:
     """Return when the next backup is due. A requested or failed backup is always due: the controller's runner spaces out retries."""
-    if status.failures or plan.requests != status.served_requests:
+    if status.failures or plan.requests != status.served_requests or is_in_future(status.last_success_at, now):
         return EPOCH
     return status.last_success_at + _interval(plan)
 

@@ -411,6 +411,8 @@ API: dict[str, Any] = {
     "volume snapshot": worker.storage.backups.snapshots.BackupSnapshot,
     "volume restore request": worker.api.backups.RestoreVolumeRequest,
     "backup check request": worker.api.backups.CheckBackupRepoRequest,
+    "backup target update request": worker.api.backup_targets.UpdateBackupTargetRequest,
+    "expected backups": common.protocol.backup_api.ExpectedBackups,
     "backup target create request": worker.api.backup_targets.CreateBackupTargetRequest,
     "backup target create response": worker.api.backup_targets.BackupTargetCreatedResponse,
     "backup target list item": worker.api.backup_targets.BackupTargetSummary,

@@ -143,6 +143,7 @@ _PARSED_ONLY = {
         "NetworkDiagnosisRequest",
         "CheckupRequest",
         "CreateBackupTargetRequest",
+        "UpdateBackupTargetRequest",
         "ComposeTextRequest",
         "CheckFilesRequest",
     ),

@@ -5,20 +5,24 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from typing import Any, TypeVar
 
 import msgspec
 from msgspec.structs import replace
 
 from common.compose.names import STACK_LABEL
-from common.errors import Forbidden, InvalidArgument, Unavailable
+from common.errors import Forbidden, InvalidArgument, ShoalError, Unavailable
 from common.net.tunnel_api import NodeLocation
 from common.protocol.backup_api import (
     BACKUP_SITE_PATH,
+    EXPECTED_BACKUPS_PATH,
     RESTORED_VOLUME_PATH,
     BackupSite,
     BackupSiteRequest,
+    ExpectedBackups,
     RestoredVolume,
+    ScheduledVolume,
 )
 from common.settings import DaemonSettings
 from worker.api.backups import (
@@ -37,6 +41,9 @@ from worker.engine.containers import ContainerManager
 from worker.membership.manager_api import LocalManagerClient
 from worker.storage.backups.operations import BackupOperations
 from worker.storage.backups.repository import ProgressMessages
+from worker.storage.backups.restore_check import describe_missing_backup
+from worker.storage.backups.scheduler import BackupScheduler
+from worker.storage.backups.snapshots import BackupSnapshot
 from worker.storage.backups.targets import BackupTargetStore
 from worker.volumes.local import LocalVolumeStore
 
@@ -52,6 +59,7 @@ class BackupRouter:
     manager: LocalManagerClient
     pool: NodeTunnelPool
     local_node_id: Callable[[], str]
+    scheduler: BackupScheduler
 
     def back_up(self, request: BackupRequest) -> ProgressMessages:
         return self._dispatch(request, "backup", self.local.back_up, request.volume, strict=True)
@@ -69,9 +77,47 @@ class BackupRouter:
             node_id = node.node_id if node else self.local_node_id()
             await self.manager.call("POST", RESTORED_VOLUME_PATH, RestoredVolume(volume=name, node_id=node_id))
 
-    def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages:
-        return self._dispatch(
-            request, "check", self.local.check_repository, request.volume if request.target.startswith("/") else ""
+    async def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages:
+        """Check a repository. A test restore also fails if a scheduled backup is missing or overdue."""
+        volume = request.volume if request.target.startswith("/") else ""
+        # Compare first, because a test restore can take longer than a schedule's interval.
+        problems = await self._find_missing_backups(request) if request.restore else []
+        for problem in problems:
+            yield {"status": f"Failed: {problem}"}
+
+        async with aclosing(self._dispatch(request, "check", self.local.check_repository, volume)) as messages:
+            async for message in messages:
+                yield message
+        if problems:
+            raise ShoalError(
+                f"scheduled backups are missing or overdue: {'; '.join(problems)}. Run `shoal doctor` for the cause. If each "
+                "node has its own repository, check one volume at a time with --on"
+            )
+
+    async def _find_missing_backups(self, request: CheckBackupRepoRequest) -> list[str]:
+        expected = await self._fetch_expected_backups(request.target)
+        problems = [] if request.volume else [expected.cluster_problem]
+        if volumes := [item for item in expected.volumes if request.volume in ("", item.name)]:
+            listing = ListBackupSnapshotsRequest(
+                target=request.target, key=request.key, on=request.on, volume=request.volume
+            )
+            snapshots = msgspec.convert(await self.list_snapshots(listing), list[BackupSnapshot])
+            cluster_tag = self.scheduler.backups.cluster_tag
+            problems += [describe_missing_backup(item, snapshots, cluster_tag, datetime.now(UTC)) for item in volumes]
+        return sorted(filter(None, problems))
+
+    async def _fetch_expected_backups(self, target: str) -> ExpectedBackups:
+        """Return the schedules of the whole cluster or, without a local manager, those of this node's volumes."""
+        name = next((item.name for item in self.targets.list() if item.repository == target), target)
+        if self.manager.has_local_manager:
+            response = await self.manager.call("POST", EXPECTED_BACKUPS_PATH, BackupSiteRequest(target=name))
+            return msgspec.json.decode(response, type=ExpectedBackups)
+        return ExpectedBackups(
+            volumes=[
+                ScheduledVolume(name=volume, lineage=status.lineage, schedule=plan)
+                for volume, (plan, status) in self.scheduler.active_plans().items()
+                if plan.to == name
+            ]
         )
 
     async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> Any:

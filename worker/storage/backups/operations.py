@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from common.errors import Conflict, Forbidden, NotFound, ShoalError
 from common.masking import mask_credentials
 from common.model import Target
+from common.model.cluster_backups import REHEARSAL_IS_READ_ONLY
 from common.settings import DaemonSettings
 from worker.host.events import EventBus
 from worker.host.locks import KeyedLocks
@@ -80,6 +81,8 @@ class BackupOperations:
     node_id: Callable[[], str]
     cluster_id: Callable[[], str]
     _: KW_ONLY
+    recovered_backup_id: Callable[[], str] = lambda: ""
+    is_rehearsal: Callable[[], bool] = lambda: False
     backup_hooks: BackupHooks = lambda name: nullcontext(True)
     back_up_from_replica: Callable[[str, Target, Sequence[str]], ProgressMessages] | None = None
     on_change: Callable[[], None] = lambda: None
@@ -120,6 +123,8 @@ class BackupOperations:
             self.on_change()
 
     async def _back_up(self, name: str, ref: TargetRef, key: str, tag: str) -> ProgressMessages:
+        if self.is_rehearsal():
+            raise Forbidden(REHEARSAL_IS_READ_ONLY)
         require_backup_tools("restic", "rsync")
         self.volumes.get(name)
         resolved = self._resolve_target(ref)
@@ -128,7 +133,7 @@ class BackupOperations:
         if show_key:
             yield {"stream": _NEW_KEY_NOTICE.format(place=target.location, key=target.key)}
         created_at = original_creation_time(self.volumes.get(name))
-        tags = format_snapshot_tags(self.volumes.ensure_identity(name), created_at, self.cluster_id())
+        tags = format_snapshot_tags(self.volumes.ensure_identity(name), created_at, self.backup_id)
         tags += [tag] if tag else []
         if tag and self.back_up_from_replica:
             try:
@@ -162,7 +167,11 @@ class BackupOperations:
 
     @property
     def cluster_tag(self) -> str:
-        return f"{CLUSTER_TAG_PREFIX}{self.cluster_id()}"
+        return CLUSTER_TAG_PREFIX + self.backup_id
+
+    @property
+    def backup_id(self) -> str:
+        return self.recovered_backup_id() or self.cluster_id()
 
     def _resolve_target(self, ref: TargetRef) -> Target:
         return self.targets.find(ref) if isinstance(ref, str) else self.targets.resolve_cluster_target(ref)
@@ -344,8 +353,13 @@ class BackupOperations:
     async def prune_if_responsible(self, ref: TargetRef) -> None:
         """Free the space of forgotten snapshots, if this node is responsible for pruning the repository."""
         repository = self.repository(self._resolve_target(ref))
-        if repository.target.nodes or elect_backup_pruning_node(await repository.list_snapshots()) == self.node_id():
+        if repository.target.nodes or await self._is_elected_to_prune(repository):
             await repository.prune()
 
+    async def _is_elected_to_prune(self, repository: BackupRepository) -> bool:
+        snapshots = await repository.list_snapshots()
+        candidates = [item for item in snapshots if not item.is_from_other_branch(self.cluster_tag)]
+        return elect_backup_pruning_node(candidates) == self.node_id()
+
     def _restic(self, target: Target) -> ResticRunner:
-        return ResticRunner(self.settings, self.node_id(), target, self.peers)
+        return ResticRunner(self.settings, self.node_id(), target, self.peers, is_rehearsal=self.is_rehearsal())

@@ -25,7 +25,7 @@ from worker.storage.backups.restic import (
 )
 from worker.storage.backups.restic_proxy import describe_node_errors
 from worker.storage.backups.retention import select_expired_snapshots
-from worker.storage.backups.snapshots import EMPTY_TAG, BackupSnapshot, assign_snapshot_lineages
+from worker.storage.backups.snapshots import EMPTY_TAG, BackupSnapshot, assign_snapshot_lineages, format_ordering_tags
 
 ProgressMessages = AsyncGenerator[dict[str, Any], None]
 FORGET_BATCH_SIZE = 1000  # snapshot IDs per command line
@@ -74,6 +74,8 @@ class BackupRepository:
         """
         if await asyncio.to_thread(_is_empty_directory, directory):
             tags = [*tags, EMPTY_TAG]
+        existing = await self.list_snapshots(name)
+        tags = [*tags, *format_ordering_tags(existing, datetime.now(UTC))]
         time = f"{(taken_at or datetime.now(UTC)).astimezone(UTC):%Y-%m-%d %H:%M:%S.%f}"
         arguments = "backup", *options, "--time", time, *(f"--tag={tag}" for tag in tags), f"{VOLUMES_ROOT}/{name}"
         summary = dict[str, Any]()

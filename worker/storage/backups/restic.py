@@ -19,6 +19,7 @@ from common.errors import Conflict, Forbidden, NoSpace, NotFound, ShoalError, Un
 from common.fs.durable import ensure_private_dir
 from common.masking import mask_credentials
 from common.model import Target
+from common.model.cluster_backups import REHEARSAL_IS_READ_ONLY
 from common.model.target import NODES_PREFIX
 from common.settings import DaemonSettings
 from worker.images.jobs import child_process_environment
@@ -70,8 +71,15 @@ class ResticRunner:
     """
 
     def __init__(
-        self, settings: DaemonSettings, hostname: str, target: Target, peers: PeerClient | None = None
+        self,
+        settings: DaemonSettings,
+        hostname: str,
+        target: Target,
+        peers: PeerClient | None = None,
+        *,
+        is_rehearsal: bool = False,
     ) -> None:
+        self._is_rehearsal = is_rehearsal
         self.failed_nodes: Mapping[BackupRepoClient, Exception] = {}
         self._peers = peers
         self._cache_dir = settings.root / "backups" / "cache"
@@ -127,6 +135,8 @@ class ResticRunner:
         self, *arguments: str, name: str = "", directory: Path | None = None
     ) -> AsyncIterator[tuple[Process, BinaryIO]]:
         """Yield the restic process and its stderr. After the block, wait for the process and raise ShoalError if it failed."""
+        if self._is_rehearsal and "--no-lock" not in arguments:  # only commands that read have this flag
+            raise Forbidden(REHEARSAL_IS_READ_ONLY)
         require_backup_tools("restic")
         ensure_private_dir(self._cache_dir)
         ensure_private_dir(self._chroot_dir)

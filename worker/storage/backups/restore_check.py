@@ -5,15 +5,37 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from contextlib import aclosing
+from datetime import datetime
 from pathlib import Path
 
+from common.clock import is_in_future
 from common.errors import NotFound, ShoalError
 from common.ids import random_hex_id
+from common.protocol.backup_api import ScheduledVolume
 from common.text.sizes import format_size
 from worker.images.layout import remove_tree
 from worker.storage.backups.repository import BackupRepository, ProgressMessages, progress_message
 from worker.storage.backups.snapshots import EMPTY_TAG, BackupSnapshot, format_snapshot_time
+from worker.storage.backups.timing import backup_interval
 from worker.storage.replication.steps import require_free_space
+
+
+def describe_missing_backup(
+    volume: ScheduledVolume, snapshots: Sequence[BackupSnapshot], cluster_tag: str, now: datetime
+) -> str:
+    """Explain why `snapshots` contain no current backup of a volume of the cluster with `cluster_tag`, or return ""."""
+    named = [item for item in snapshots if item.volume == volume.name and not item.is_from_other_branch(cluster_tag)]
+    # A snapshot without an epoch is from an earlier release, which did not record the lineage.
+    own = [item for item in named if volume.lineage in ("", item.lineage) or item.epoch is None]
+    if not own:
+        return f"volume {volume.name} has no backup"
+
+    newest = own[-1]
+    if is_in_future(newest.time, now):
+        return f"the last backup of volume {volume.name} is dated in the future ({format_snapshot_time(newest)})"
+    if (now - newest.time).total_seconds() > 2 * backup_interval(volume.schedule):
+        return f"the backup of volume {volume.name} is overdue: the last was taken at {format_snapshot_time(newest)}"
+    return ""
 
 
 async def check_snapshots_restore(

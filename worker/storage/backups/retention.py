@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 
+from common.clock import is_in_future
 from common.errors import Conflict
 from worker.storage.backups.snapshots import BackupSnapshot, find_stale_snapshots
 
@@ -32,15 +33,29 @@ def select_expired_snapshots(snapshots: Sequence[BackupSnapshot], tag: str, keep
 
 
 def _select_retained(snapshots: Sequence[BackupSnapshot], keep: Mapping[str, int]) -> set[str]:
-    """Apply the policy as `restic forget` does: retain the newest snapshot of each of the last periods that have one.
-
-    While there are fewer such periods than the policy counts, the oldest snapshot is retained too.
-    """
+    """Return the IDs that any rule of the policy retains, as `restic forget` does. `snapshots` are ordered oldest first."""
     retained: set[str] = set()
     for period, count in keep.items():
-        newest = {_format_period(snapshot, period): snapshot.id for snapshot in snapshots}
-        retained.update([*(oldest.id for oldest in snapshots[:1]), *newest.values()][-count:])
+        retained.update(snapshot.id for snapshot in _select_retained_by_rule(snapshots, period, count))
     return retained
+
+
+def _select_retained_by_rule(snapshots: Sequence[BackupSnapshot], period: str, count: int) -> list[BackupSnapshot]:
+    """Retain the newest snapshot of each of the last `count` periods that have one, and the oldest while there are fewer."""
+    newest_per_period = _select_newest_per_period(snapshots, period)
+    if len(newest_per_period) >= count:
+        return newest_per_period[-count:]
+
+    oldest = snapshots[:1]
+    return [*oldest, *newest_per_period]
+
+
+def _select_newest_per_period(snapshots: Sequence[BackupSnapshot], period: str) -> list[BackupSnapshot]:
+    """Return the newest snapshot of each period, oldest first. After a clock error, a period's snapshots may not be adjacent."""
+    newest_first: dict[str, BackupSnapshot] = {}
+    for snapshot in reversed(snapshots):
+        newest_first.setdefault(_format_period(snapshot, period), snapshot)
+    return [*reversed(newest_first.values())]
 
 
 def _format_period(snapshot: BackupSnapshot, period: str) -> str:
@@ -60,5 +75,6 @@ async def retry_while_repo_locked(operation: Callable[[], Awaitable[None]]) -> N
 
 def elect_backup_pruning_node(snapshots: Collection[BackupSnapshot], now: datetime | None = None) -> str:
     """Return the lowest ID among the nodes with recent backups. All nodes agree on it, and an inactive node is eventually replaced."""
-    since = (now or datetime.now(UTC)) - PRUNER_ACTIVITY_WINDOW
-    return min((snapshot.node for snapshot in snapshots if snapshot.time >= since), default="")
+    now = now or datetime.now(UTC)
+    since = now - PRUNER_ACTIVITY_WINDOW
+    return min((item.node for item in snapshots if item.time >= since and not is_in_future(item.time, now)), default="")

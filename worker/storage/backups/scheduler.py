@@ -21,13 +21,14 @@ from msgspec.structs import replace
 from common.aio.keyed_tasks import KeyedTasks
 from common.aio.supervise import describe_failure
 from common.aio.timeouts import wait_wall_clock
+from common.clock import is_due, is_in_future
 from common.errors import Conflict
 from common.fs.durable import ensure_private_dir, write_file_atomically
 from common.model import BackupSchedule, Target, VolumePlacement
 from worker.host.locks import KeyedLocks
 from worker.storage.backups.operations import BackupOperations
 from worker.storage.backups.retention import retry_while_repo_locked
-from worker.storage.backups.timing import PRUNE_INTERVAL, BackupStatus, next_backup_time
+from worker.storage.backups.timing import PRUNE_INTERVAL, BackupStatus, discard_future_times, next_backup_time
 from worker.storage.replication.slots import hold_slot
 
 log = structlog.get_logger()
@@ -90,7 +91,7 @@ class BackupScheduler:
         status, lineage = self._statuses.get(name), self.backups.volume_lineage(name)
         if status is None or status.target != plan.to or status.lineage not in ("", lineage):
             status = BackupStatus(target=plan.to, since=self._clock())
-        self._statuses[name] = replace(status, lineage=lineage)
+        self._statuses[name] = replace(discard_future_times(status, self._clock()), lineage=lineage)
         return self._statuses[name]
 
     async def run(self) -> None:
@@ -134,14 +135,13 @@ class BackupScheduler:
             await self._record_status(name, replace(after, error=problem))
 
     async def _fetch_last_backup_time(self, name: str, plan: BackupSchedule) -> float:
-        """Return the time of the volume's last scheduled backup on any node, or 0 if there is none."""
+        """Return the time of the volume's last scheduled backup on any node, or 0 if there is none or it lies in the future."""
         await self.backups.ensure_repository(self._resolve_target(plan))
         snapshots, lineage = await self.backups.list_snapshots(plan.to, name), self.backups.volume_lineage(name)
         scheduled = (item for item in snapshots if self.backups.cluster_tag in item.tags)
         # A snapshot without an epoch is from an earlier release, which did not record the lineage.
-        return max(
-            (item.time.timestamp() for item in scheduled if item.lineage == lineage or item.epoch is None), default=0.0
-        )
+        times = [item.time.timestamp() for item in scheduled if item.lineage == lineage or item.epoch is None]
+        return times[-1] if times and not is_in_future(times[-1], self._clock()) else 0.0
 
     async def _back_up(self, name: str, plan: BackupSchedule, before: BackupStatus) -> BackupStatus:
         self._resolve_target(plan)
@@ -174,7 +174,7 @@ class BackupScheduler:
                     self._last_maintenance_times[plan.to] = self._clock()
                 return ""
             await retry_while_repo_locked(lambda: self.backups.apply_retention(name, plan.to, plan.keep))
-            if plan.keep and self._clock() - self._last_maintenance_times.get(plan.to, 0.0) > PRUNE_INTERVAL:
+            if plan.keep and is_due(self._last_maintenance_times.get(plan.to, 0.0), PRUNE_INTERVAL, self._clock()):
                 await retry_while_repo_locked(lambda: self.backups.prune_if_responsible(plan.to))
                 self._last_maintenance_times[plan.to] = self._clock()
         except Exception as error:  # noqa: BLE001 (one volume must not stop the others)

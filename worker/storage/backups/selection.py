@@ -104,12 +104,25 @@ def find_restore_candidates(snapshots: Sequence[BackupSnapshot], query: Snapshot
         matches = [item for item in matches if item.time <= query.latest]
     if not matches:
         return []
+    matches = _without_other_branches(matches, query)
     lineages = [*group_by_lineage(matches).values()]
     lineages = [members for members in lineages if any(EMPTY_TAG not in item.tags for item in members)] or lineages
     preferred = max(lineages, key=lambda members: _rank_lineage(members, query))
     rivals = [members for members in lineages if members is not preferred and _is_rival(members, preferred, query)]
     heads = {head.id for members in (preferred, *rivals) for head in _find_heads(members, query)}
     return [item for item in matches if item.id in heads]
+
+
+def _without_other_branches(snapshots: Sequence[BackupSnapshot], query: SnapshotQuery) -> list[BackupSnapshot]:
+    """Omit what a recovered copy of this cluster, or its original, saved of a lineage that this cluster has backed up itself."""
+    own_lineages = {item.lineage for item in snapshots if _is_own(item, query)}
+
+    def is_omitted(item: BackupSnapshot) -> bool:
+        if item.lineage not in own_lineages or not _is_foreign(item, query):
+            return False
+        return any(item.is_from_other_branch(origin) for origin in query.origins)
+
+    return [item for item in snapshots if not is_omitted(item)]
 
 
 def _rank_lineage(members: _Lineage, query: SnapshotQuery) -> tuple[bool, bool, datetime]:
@@ -145,6 +158,8 @@ def _find_heads(members: _Lineage, query: SnapshotQuery) -> list[BackupSnapshot]
     heads = [members[-1], next(item for item in reversed(members) if item.id not in stale)]
     if _is_foreign(members[-1], query):
         heads += [item for item in members if _is_own(item, query)][-1:]
+        cluster_tag = members[-1].cluster_tag
+        heads += [item for item in members if item.id in stale and item.is_from_other_branch(cluster_tag)][-1:]
     return heads
 
 

@@ -49,6 +49,8 @@ class BackupService:
             peers,
             node,
             lambda: membership.identity.cluster_id or node(),
+            recovered_backup_id=lambda: membership.identity.backup_id,
+            is_rehearsal=lambda: membership.identity.is_rehearsal,
             backup_hooks=replicator.with_backup_hooks,
             back_up_from_replica=ReplicaBackupClient(replicator, peers).back_up,
             on_change=replicator.changed.set,
@@ -65,7 +67,8 @@ class BackupService:
 
     def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
         if confirmed:  # targets are not persisted
-            self.scheduler.set_desired(assignments.homes, assignments.targets)
+            placements = {} if self.backups.is_rehearsal() else assignments.homes
+            self.scheduler.set_desired(placements, assignments.targets)
             self._repo_sync.set_desired(assignments.targets)
 
     def volume_states(self) -> Mapping[str, VolumeState]:

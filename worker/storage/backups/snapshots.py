@@ -6,6 +6,9 @@
     epoch-N        the volume's epoch
     created-TIME   when the lineage started, in Unix seconds
     empty          the volume had no files
+    after-ID       this snapshot was taken after snapshot ID, whose time lay in the future
+
+A cluster's ID in these tags is its backup ID, which gets a new suffix with each recovery.
 
 Snapshots of earlier releases have at most the first tag. They are assigned a lineage when they are listed, and are never rewritten.
 """
@@ -21,10 +24,12 @@ from datetime import UTC, datetime
 import msgspec
 from msgspec.structs import replace
 
+from common.model.cluster_backups import BACKUP_ID_SEPARATOR
 from worker.volumes.epoch_record import VolumeIdentity
 
 CLUSTER_TAG_PREFIX = "cluster-"
 EMPTY_TAG = "empty"
+_AFTER_TAG_PREFIX = "after-"
 _ORIGIN_TAG = re.compile(r"(?:cluster|origin)-(.+)")
 _LINEAGE_TAG = re.compile(r"lineage-([0-9a-f]{1,64})")
 _EPOCH_TAG = re.compile(r"epoch-([0-9]{1,15})")
@@ -55,6 +60,12 @@ class BackupSnapshot(msgspec.Struct, frozen=True, kw_only=True, rename="pascal")
     def origins(self) -> set[str]:
         """Return the node ID and, if known, the cluster tag."""
         return {self.node, self.cluster_tag} - {""}
+
+    def is_from_other_branch(self, cluster_tag: str) -> bool:
+        """Return whether another cluster took the snapshot, which is related to that of `cluster_tag` through a recovery."""
+        if self.cluster_tag == cluster_tag:
+            return False
+        return self.cluster_tag.partition(BACKUP_ID_SEPARATOR)[0] == cluster_tag.partition(BACKUP_ID_SEPARATOR)[0]
 
     @property
     def is_scheduled(self) -> bool:
@@ -93,7 +104,32 @@ def assign_snapshot_lineages(snapshots: Iterable[BackupSnapshot]) -> list[Backup
             replace(snapshot, lineage=identity.lineage, epoch=identity.epoch) if identity else snapshot
         )
     assigned = (snapshot for group in by_volume.values() for snapshot in _adopt_untagged_snapshots(group))
-    return sorted(assigned, key=lambda snapshot: snapshot.time)
+    return _sort_oldest_first(assigned)
+
+
+def format_ordering_tags(existing: Iterable[BackupSnapshot], now: datetime) -> list[str]:
+    """Return the tags that mark a new snapshot as newer than the `existing` ones, whichever of them had the wrong clock."""
+    return [_after_tag(snapshot) for snapshot in existing if snapshot.time > now]
+
+
+def _after_tag(snapshot: BackupSnapshot) -> str:
+    return _AFTER_TAG_PREFIX + snapshot.id[:12]
+
+
+def _sort_oldest_first(snapshots: Iterable[BackupSnapshot]) -> list[BackupSnapshot]:
+    """Sort by time, but put each snapshot before the first one that is tagged as taken after it."""
+    by_time = sorted(snapshots, key=lambda snapshot: snapshot.time)
+    first_use: dict[str, datetime] = {}
+    for snapshot in by_time:
+        for tag in snapshot.tags:
+            first_use.setdefault(tag, snapshot.time)
+
+    def position(snapshot: BackupSnapshot) -> datetime:
+        if successor_time := first_use.get(_after_tag(snapshot)):
+            return successor_time - datetime.resolution
+        return snapshot.time
+
+    return sorted(by_time, key=position)
 
 
 def _adopt_untagged_snapshots(snapshots: Sequence[BackupSnapshot]) -> Iterable[BackupSnapshot]:

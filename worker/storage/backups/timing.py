@@ -6,8 +6,10 @@ from math import ceil
 from zlib import crc32
 
 import msgspec
+from msgspec.structs import replace
 
 from common.aio.backoff import backoff_delay
+from common.clock import is_in_future, restart_if_future
 from common.model import BackupSchedule
 
 DEFAULT_INTERVAL = 24 * 3600.0  # seconds
@@ -31,6 +33,15 @@ class BackupStatus(msgspec.Struct, frozen=True, kw_only=True):
     last_attempt_at: float = msgspec.field(name="tried", default=0.0)
     failures: int = 0
     error: str = msgspec.field(name="trouble", default="")
+
+
+def discard_future_times(status: BackupStatus, now: float) -> BackupStatus:
+    """Return the status without the times of a clock that was ahead, so that the next backup is due immediately."""
+    if is_in_future(status.last_success_at, now):
+        status = replace(status, last_success_at=0.0, since=now)
+    if is_in_future(status.last_attempt_at, now):
+        status = replace(status, last_attempt_at=0.0)
+    return replace(status, since=restart_if_future(status.since, now))
 
 
 def next_backup_time(plan: BackupSchedule, name: str, status: BackupStatus) -> float:

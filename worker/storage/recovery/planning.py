@@ -20,10 +20,15 @@ from worker.membership.manager_api import LocalManagerClient
 from worker.storage.backups.operations import BackupOperations
 from worker.storage.backups.repository import BackupRepository
 from worker.storage.backups.snapshots import BackupSnapshot
+from worker.storage.recovery.branches import (
+    find_inherited_tags,
+    select_branch_history,
+)
 from worker.storage.recovery.saving import default_backup_passphrase
 from worker.storage.recovery.snapshots import (
     STATE_FILE,
     backed_up_cluster_id,
+    find_cluster_branches,
     find_services_without_data,
     select_volume_snapshot,
 )
@@ -51,6 +56,10 @@ class RecoveryPlan(NamedTuple):
     volumes: Mapping[str, VolumeSource]
     skip_reasons: Mapping[str, str]
     stopped_services: Mapping[str, str]
+    backup_id: str
+    other_backup_ids: dict[str, datetime]
+    point_in_time: datetime | None
+    is_rehearsal: bool
 
 
 class RecoveryPlanner:
@@ -84,12 +93,18 @@ class RecoveryPlanner:
         included = [volume for volume in inventory.volumes if volume.name not in request.exclude_volumes]
         others = await self._list_other_targets(included, inventory.other_targets)
         cluster_id = backed_up_cluster_id(snapshot)
-        origins = {item.cluster_tag for item in source.snapshots if backed_up_cluster_id(item) == cluster_id}
+        branches = find_cluster_branches(source.snapshots, cluster_id)
+        branch = next(branch for branch in branches.values() if snapshot in branch.backups)
+        inherited = find_inherited_tags(inventory.branches, branches)
+        own_tags = branch.cluster_tags
+        origins = {*own_tags, *inherited}
+
         volumes, skip_reasons = {}, dict.fromkeys(request.exclude_volumes, "it is excluded")
         for volume in included:
             listing = others.get(volume.target, source)
+            history = select_branch_history(listing.snapshots, cluster_id, own_tags, inherited)
             try:
-                selected = select_volume_snapshot(listing.snapshots, volume, origins, snapshot.time, latest)
+                selected = select_volume_snapshot(history, volume, origins, snapshot.time, latest)
                 volumes[volume.name] = VolumeSource(listing, selected)
             except (NotFound, Conflict) as error:
                 if volume.services or volume.target or volume.lineage:  # omit, for example, anonymous volumes
@@ -98,12 +113,24 @@ class RecoveryPlanner:
             if (
                 item.is_volume
                 and item.volume not in known
-                and item.cluster_tag in origins
+                and item.cluster_tag in own_tags
                 and item.time > snapshot.time
             ):
                 skip_reasons[item.volume] = "it is newer than the cluster backup"
         stopped = find_services_without_data(inventory, volumes)
-        return RecoveryPlan(source.repository, snapshot, backup, inventory.counts, volumes, skip_reasons, stopped)
+        return RecoveryPlan(
+            source.repository,
+            snapshot,
+            backup,
+            inventory.counts,
+            volumes,
+            skip_reasons,
+            stopped,
+            backup_id=branch.id,
+            other_backup_ids={id: other.last_backup_at for id, other in branches.items() if other is not branch},
+            point_in_time=latest,
+            is_rehearsal=request.rehearse,
+        )
 
     async def _read_state(
         self, repository: BackupRepository, snapshot: BackupSnapshot, passphrases: list[bytes]

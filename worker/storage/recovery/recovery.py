@@ -59,10 +59,11 @@ class ClusterRecovery:
         latest = parse_datetime(request.at) if request.at else None
         async with self._lock:
             source = await self.planner.list_repository(target)
-            snapshot = select_cluster_snapshot(source.snapshots, request.cluster, latest)
+            snapshot = select_cluster_snapshot(source.snapshots, request.cluster, latest, request.backup_id)
             cluster_id = backed_up_cluster_id(snapshot)
             journal = await asyncio.to_thread(read_recovery_journal, self._journal_dir)
             if cluster_id == journal.cluster_id == self.backups.cluster_id():
+                self._require_same_mode(request)
                 await self._write_journal(cluster_id, {})
                 await report(
                     {"status": f"Cluster {cluster_id} is already recovered on this node. Nothing was changed."}
@@ -78,6 +79,14 @@ class ClusterRecovery:
             self._require_free_space(size)
             if not request.dry_run:
                 await self._execute(plan, pending, addresses, report)
+
+    def _require_same_mode(self, request: RecoverRequest) -> None:
+        if request.rehearse != self.backups.is_rehearsal():
+            mode = "without" if request.rehearse else "with"
+            raise Conflict(
+                f"the cluster was already recovered on this node {mode} --rehearse, which cannot be changed: use another "
+                "machine, or discard this copy with `shoal swarm leave --force` and remove its volumes"
+            )
 
     def _is_restored(self, name: str, source: VolumeSource, journal: RecoveryJournal) -> bool:
         """Return whether an earlier attempt restored the volume. Raises Conflict if another volume has its name."""
@@ -125,6 +134,8 @@ class ClusterRecovery:
             },
             blobs=blobs,
             stopped_services={*plan.stopped_services},
+            point_in_time=plan.point_in_time,
+            is_rehearsal=plan.is_rehearsal,
         )
         switch = asyncio.create_task(self.lifecycle.recover(plan.backup, addresses, recovered))
         try:
@@ -207,6 +218,8 @@ def _summarize_plan(plan: RecoveryPlan, size: int) -> RecoverySummary:
         time=plan.snapshot.time,
         counts=plan.counts,
         size=size,
+        backup_id=plan.backup_id,
+        other_backup_ids=plan.other_backup_ids,
         volumes=[
             *(PlannedVolume(name=name, snapshot=item.id, time=item.time) for name, (_, item) in plan.volumes.items()),
             *(PlannedVolume(name=name, skip_reason=reason) for name, reason in sorted(plan.skip_reasons.items())),

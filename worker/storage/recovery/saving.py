@@ -21,6 +21,9 @@ from worker.storage.backups.operations import BackupOperations
 from worker.storage.backups.repository import BackupRepository
 from worker.storage.backups.retention import retry_while_repo_locked
 from worker.storage.backups.timing import PRUNE_INTERVAL
+from worker.storage.recovery.branches import (
+    format_branch_tag,
+)
 from worker.storage.recovery.snapshots import BLOBS_DIR, CLUSTER_SNAPSHOT_NAME, STATE_FILE, format_series_tag
 
 
@@ -35,7 +38,12 @@ class ClusterBackupWriter:
         """Save a snapshot and apply retention. Raises ShoalError."""
         target = request.target or self._backups.targets.find(request.schedule.to)
         repository = await self._backups.open_repository(target)
-        series_tag = format_series_tag(read_backup_header(request.backup).cluster_id, request.series)
+        # Two recoveries from one backup have the same count, but must not expire each other's snapshots.
+        series = int(request.branch.started_at.timestamp() * 1e6) if request.branch else request.series
+        series_tag = format_series_tag(read_backup_header(request.backup).cluster_id, series)
+        tags = [self._backups.cluster_tag, series_tag]
+        if request.branch:
+            tags.append(format_branch_tag(request.branch))
         passphrase = request.passphrase or default_backup_passphrase(target)
         with translate_disk_full("the cluster backup"):
             directory = self._layout.create_upload_dir()  # on the blobs' file system, and cleaned up after a crash
@@ -44,7 +52,7 @@ class ClusterBackupWriter:
                 encrypted = await asyncio.to_thread(encrypt_backup, request.backup, passphrase)
                 await asyncio.to_thread(write_file_atomically, directory / STATE_FILE, encrypted)
                 warning = await self._link_blobs(request.blobs, directory / BLOBS_DIR)
-            snapshot_id = await self._upload(repository, directory, series_tag)
+            snapshot_id = await self._upload(repository, directory, tags)
         finally:
             await remove_tree(directory)
         if not warning:  # otherwise, an older backup may have the only copy of an image
@@ -63,8 +71,8 @@ class ClusterBackupWriter:
                 errors.append(error.message)
         return f"{len(errors)} of {len(sizes)} image blobs are missing from the backup: {errors[0]}" if errors else ""
 
-    async def _upload(self, repository: BackupRepository, directory: Path, series_tag: str) -> str:
-        tags, snapshot_id = [self._backups.cluster_tag, series_tag], ""
+    async def _upload(self, repository: BackupRepository, directory: Path, tags: list[str]) -> str:
+        snapshot_id = ""
         # Linking changes a blob's ctime, which would make restic read it again.
         saving = repository.save(CLUSTER_SNAPSHOT_NAME, directory, tags=tags, options=["--ignore-inode"])
         async with aclosing(saving) as messages:

@@ -10,6 +10,11 @@ from common.errors import Conflict, NotFound
 from common.protocol.cluster_recovery import BackupInventory, InventoryVolume
 from worker.storage.backups.selection import SnapshotQuery, find_restore_candidates
 from worker.storage.backups.snapshots import BackupSnapshot, format_snapshot_time
+from worker.storage.recovery.branches import (
+    StoredBranch,
+    group_by_branch,
+    select_branch,
+)
 
 CLUSTER_SNAPSHOT_NAME = ".cluster"  # not a valid volume name
 STATE_FILE, BLOBS_DIR = "cluster.backup", "blobs"
@@ -26,12 +31,16 @@ def backed_up_cluster_id(snapshot: BackupSnapshot) -> str:
     return next((match[1] for tag in tags if (match := _SERIES_TAG.fullmatch(tag))), "")
 
 
+def find_cluster_branches(snapshots: Sequence[BackupSnapshot], cluster_id: str) -> dict[str, StoredBranch]:
+    return group_by_branch(cluster_id, [item for item in snapshots if backed_up_cluster_id(item) == cluster_id])
+
+
 def select_cluster_snapshot(
-    snapshots: Sequence[BackupSnapshot], cluster: str, latest: datetime | None
+    snapshots: Sequence[BackupSnapshot], cluster: str, latest: datetime | None, backup_id: str = ""
 ) -> BackupSnapshot:
     """Select the newest backup up to `latest` of the cluster whose ID starts with `cluster`. `snapshots` are ordered oldest first.
 
-    Raises NotFound, or Conflict if several clusters match.
+    Raises NotFound, or Conflict if several clusters or branches match.
     """
     backups = [item for item in snapshots if backed_up_cluster_id(item)]
     if not backups:
@@ -47,11 +56,19 @@ def select_cluster_snapshot(
         if matches:
             raise Conflict(f"the repository has backups of several clusters. Choose one:{choices}")
         raise NotFound(f"the repository has no backup of cluster {cluster}. Choose another:{choices}")
-    backups = [item for item in backups if backed_up_cluster_id(item) == matches[0]]
+
+    branches = find_cluster_branches(backups, matches[0])
+    branch = select_branch(branches, snapshots, backup_id)
+    history = [*branch.backups]
+    while parent := branches.pop(branch.parent, None):
+        inherited = [item for item in parent.backups if item.time.replace(microsecond=0) <= branch.started_at]
+        history = inherited + history
+        branch = parent
+
     # Listings show times without the fraction of a second.
-    if early_enough := [item for item in backups if latest is None or item.time.replace(microsecond=0) <= latest]:
+    if early_enough := [item for item in history if latest is None or item.time.replace(microsecond=0) <= latest]:
         return early_enough[-1]
-    raise NotFound(f"no cluster backup is that old: the oldest was taken at {format_snapshot_time(backups[0])}")
+    raise NotFound(f"no cluster backup is that old: the oldest was taken at {format_snapshot_time(history[0])}")
 
 
 def select_volume_snapshot(

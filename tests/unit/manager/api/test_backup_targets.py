@@ -23,7 +23,7 @@ async def test_target_credentials_are_encrypted_and_never_returned(manager: Api)
     assert "hush" not in str(stored)
     assert await manager.expect_error("POST", TARGETS_PATH, OFFSITE) == (
         409,
-        "backup target offsite already exists: remove it first or choose another name",
+        "backup target offsite already exists: change it with `shoal volume target update`",
     )
     placement = VolumePlacement(id="h", spec=VolumePlacementSpec(name="data", backup=BackupSchedule(to="offsite")))
     await manager.store.commit([PutObject(placement)])
