@@ -1,5 +1,6 @@
 """Tests that a replicated volume never has two writers, with real daemons that are partitioned and killed."""
 
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -8,6 +9,8 @@ import pytest
 from examples.lab.host import Host
 from examples.lab.layout import LabError
 from tests.harness.lab import ClusterLab, call_host_api, lab, service_containers
+from worker.storage.fencing.deadline_file import SUSPENDED_MARKER
+from worker.storage.fencing.lease import seconds_since_boot
 
 FAILOVER_AFTER = 40  # seconds
 LOG_PATH = "/var/lib/shoal/volumes/{}/_data/log"
@@ -21,10 +24,22 @@ volumes:
   data:
     x-shoal: {{copies: 1, after: {FAILOVER_AFTER}s}}
 """
+_SYSTEMCTL = "#!/bin/sh\n[ -e /run/shutting-down ] && echo stopping\n"
 
 
 @pytest.fixture
-def lab_cluster(tmp_path: Path) -> Iterator[ClusterLab]:
+def systemctl(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Stand in for systemd's report that a host is shutting down."""
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
+        program = Path(directory, "systemctl")
+        program.write_text(_SYSTEMCTL)
+        program.chmod(0o755)
+        monkeypatch.setenv("PATH", directory, prepend=":")
+        yield
+
+
+@pytest.fixture
+def lab_cluster(tmp_path: Path, systemctl: None) -> Iterator[ClusterLab]:
     """Create a lab for each test, because a failover cannot be undone."""
     with lab(managers=1, workers=2) as cluster:
         file = tmp_path / "compose.yaml"
@@ -79,3 +94,46 @@ def test_partitioned_primary_is_fenced_before_replica_is_promoted(lab_cluster: C
     first = next(line for line in written_lines(new) if line[1] != last[1])
     assert written_lines(old)[-1] == last, "the old primary has stopped writing"
     assert first[0] - last[0] > 1, "the old writer stopped before the new one started"
+
+
+def redeploy(lab_cluster: ClusterLab, directory: Path, options: str) -> tuple[Host, Host]:
+    """Replace the volume's failover timeout with `options`. Return the primary and the replica's node."""
+    file = directory / "compose.yaml"
+    file.write_text(COMPOSE_FILE.replace(f"after: {FAILOVER_AFTER}s", options))
+    lab_cluster.managers[0].shoal("up", "--wait", "-f", str(file), "-p", "shop")
+    primary = writing_host(lab_cluster)
+    return primary, next(host for host in lab_cluster.workers if host is not primary)
+
+
+def is_suspended(host: Host) -> bool:
+    return any(host.root.glob(f"run/shoal/containers/*/{SUSPENDED_MARKER}"))
+
+
+def test_isolated_primary_pauses_its_writer_until_the_partition_heals(lab_cluster: ClusterLab, tmp_path: Path) -> None:
+    primary, _ = redeploy(lab_cluster, tmp_path, "failover_after: 1h")
+    lab_cluster.cut(primary.name, "all")
+    lab_cluster.cluster.until(lambda: is_suspended(primary), "the writer is paused")
+    last = written_lines(primary)[-1]
+    lab_cluster.cluster.until(lambda: seconds_since_boot() > last[0] + 2, "twenty more writes are due")
+    assert written_lines(primary)[-1] == last
+
+    lab_cluster.heal()
+    lab_cluster.cluster.until(lambda: written_lines(primary)[-1] != last, "writes resume", timeout=120)
+    assert not is_suspended(primary)
+
+
+def test_manual_failover_keeps_the_writes_of_the_unfenced_primary(lab_cluster: ClusterLab, tmp_path: Path) -> None:
+    old, new = redeploy(lab_cluster, tmp_path, "failover_after: never")
+    cluster = lab_cluster.cluster
+    lab_cluster.cut(old.name, "all")
+    command = f"volume choose shop_data {new.name}"
+    cluster.until(lambda: any(command in task.error for task in cluster.tasks("shop_db")), "the task names the command")
+    lab_cluster.managers[0].shoal(*command.split())
+    cluster.until_running("shop_db", 1, without=[old])
+    assert written_lines(new)[0] == written_lines(old)[0]
+
+    promoted_at = seconds_since_boot()
+    cluster.until(lambda: written_lines(old)[-1][0] > promoted_at, "the old primary still writes")
+    late_write = written_lines(old)[-1]
+    lab_cluster.heal()
+    cluster.until(lambda: late_write in written_lines(old, "shop_data.before-2"), "its data is set aside", timeout=120)

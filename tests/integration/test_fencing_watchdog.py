@@ -16,6 +16,7 @@ from worker.runtime.cgroups import Cgroup
 from worker.storage.fencing.deadline_file import (
     DEADLINE_FILE,
     FENCED_MARKER,
+    SUSPENDED_MARKER,
     FencingDeadline,
     encode_fencing_deadlines,
     write_lease_start_times,
@@ -107,6 +108,15 @@ def test_watchdog_signals_then_kills_a_frozen_container(tmp_path: Path, containe
     assert (tmp_path / FENCED_MARKER).exists(), "the marker records that the container was fenced"
     until(lambda: not watchdog_pids(tmp_path), "the watchdog exits when no deadlines remain")
     assert (tmp_path / "log").read_text() == ""
+
+
+def test_watchdog_kills_a_suspended_container_without_resuming_it(tmp_path: Path, container: FakeContainer) -> None:
+    (tmp_path / SUSPENDED_MARKER).touch()
+    container.group.freeze()
+    start_watchdog(tmp_path, seconds_since_boot(), container.make_deadline(0.1, 3.0))
+    until(lambda: not container.group.pids(), "all processes in the cgroup are dead")
+    assert container.output_file.read_text() == "ready\n"
+    until(lambda: not watchdog_pids(tmp_path), "the watchdog exits")
 
 
 def test_watchdog_is_detached_small_and_rereads_deadlines_when_woken(tmp_path: Path, container: FakeContainer) -> None:

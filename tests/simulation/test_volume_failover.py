@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Node, Volume, VolumePlacement, VolumeSpec
+from manager.api.volume_choice import ChooseVolumeRequest, choose_volume
 from manager.loops.volume_moves import request_volume_move
 from manager.scheduling.scheduler.replicas import DOWN_NODE_GRACE_PERIOD, replica_shortage_reason
 from manager.store.base import DeleteObject, PutObject
@@ -69,6 +70,51 @@ def test_no_failover_if_primary_returns_before_timeout(volumes: SimulatedVolume)
     volumes.cluster.advance(60)
     assert (volumes.placement.primary, volumes.placement.epoch) == (primary, 1)
     assert volumes.writers() == {primary}
+
+
+def test_no_failover_if_primary_returns_while_the_failover_is_committed(volumes: SimulatedVolume) -> None:
+    cluster, primary = volumes.cluster, volumes.placement.primary
+    cluster.set_node(primary, state="down")
+    cluster.advance(29.9)
+
+    def reconnect_primary() -> None:
+        cluster.interrupt = lambda: None
+        node = cluster.view.get(Node, primary)
+        cluster.commit(PutObject(replace(node, status=replace(node.status, state="ready"))))
+
+    cluster.interrupt = reconnect_primary
+    cluster.advance(2)
+    assert cluster.view.get(Node, primary).status.state == "ready"
+    assert (volumes.placement.primary, volumes.placement.epoch) == (primary, 1)
+
+
+def test_manual_failover_waits_for_a_user(volumes: SimulatedVolume) -> None:
+    volumes.cluster.update("db", volume_service_spec(copies="1", after="never"))
+    volumes.run_round()
+    before = volumes.placement
+    (replica,) = before.replicas
+    volumes.cluster.set_node(before.primary, state="down")
+    volumes.cluster.advance(3600)
+    assert volumes.placement.primary == before.primary
+    assert f"`shoal volume choose data {replica}`" in pending_task_error(volumes)
+
+    volumes.cluster.commit(*choose_volume(volumes.cluster.view, "data", ChooseVolumeRequest(node=replica)))
+    volumes.cluster.advance(1)
+    assert volumes.writers() == {replica}
+
+
+def test_failover_becomes_automatic_only_while_the_unfenced_primary_is_reachable(volumes: SimulatedVolume) -> None:
+    volumes.cluster.update("db", volume_service_spec(copies="2", after="never"))
+    volumes.run_round()
+    primary = volumes.placement.primary
+    volumes.cluster.set_node(primary, state="down")
+    volumes.cluster.update("db", volume_service_spec(copies="2", after="30s"))
+    volumes.cluster.advance(600)
+    assert volumes.placement.primary == primary
+
+    volumes.cluster.set_node(primary, state="ready")
+    volumes.cluster.advance(1)
+    assert volumes.placement.spec.failover_after == 30 * 10**9
 
 
 def test_failover_waits_one_timeout_for_the_newest_replica(volumes: SimulatedVolume) -> None:
