@@ -14,11 +14,11 @@ CONSTRAINTS := PIP_CONSTRAINT=packaging/constraints.txt
 
 # The directories of `make test`, and those with a target of their own. `make test-integration` runs all others.
 QUICK_SUITES := smoke lint simulation unit
-SEPARATE_SUITES := alerts ansible dashboard distributions node projects s3 servers traefik vms wheel
+SEPARATE_SUITES := alerts ansible dashboard databases distributions node projects s3 servers traefik vms wheel
 
 .PHONY: setup update-constraints demo demo-single dashboard lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-integration test-dashboard test-wheel test-vm-smoke
-.PHONY: test-release test-alerts test-ansible test-compose test-databases test-deploys test-debian test-haproxy test-node test-platforms test-projects test-s3 test-servers test-traefik test-vms
+.PHONY: test-release test-alerts test-ansible test-compose test-databases test-deploys test-debian test-haproxy test-node test-platforms test-postgres-ha test-projects test-s3 test-servers test-traefik test-vms
 # The targets share .venv, apt and the processors.
 .NOTPARALLEL:
 
@@ -61,7 +61,7 @@ test-all: test test-remainder
 test-remainder: test-integration test-dashboard test-wheel test-vm-smoke
 
 # Run before a release, in addition to test-all.
-test-release: test-platforms test-compose test-node test-ansible test-alerts test-debian test-haproxy test-databases test-deploys test-projects test-s3 test-servers test-traefik test-vms
+test-release: test-platforms test-compose test-node test-ansible test-alerts test-debian test-haproxy test-databases test-postgres-ha test-deploys test-projects test-s3 test-servers test-traefik test-vms
 
 # Compiles changed tests once, half of them on each processor. Otherwise every xdist worker would compile all of them.
 COMPILED := .venv/compiled
@@ -147,6 +147,10 @@ test-databases:
 	$(PY) -m tests.databases --copies $(ROUNDS) --losses $(ROUNDS) --moves $(ROUNDS) --restores $(ROUNDS)
 	$(PY) -m tests.databases.operations postgres --tour
 	$(PY) -m tests.databases.operations mariadb --tour
+
+test-postgres-ha:
+	@packaging/setup vms
+	$(PY) -m pytest -q tests/databases/test_postgres_ha.py
 
 test-vms:
 	@packaging/setup vms
