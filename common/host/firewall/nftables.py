@@ -1,0 +1,55 @@
+"""Adds rules to hand-written nftables chains that deny by default, just before that default."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterator
+
+from common.host.firewall.commands import query_if_available, run_command
+from common.host.firewall.config import BRIDGE_GROUP, OWNER_COMMENT, WIREGUARD_INTERFACE, FirewallConfig
+from common.host.firewall.nft_listing import NftChain, find_default_denial, parse_chains
+
+
+def plan_nftables(config: FirewallConfig, iptables_chains: Collection[str]) -> Iterator[str]:
+    """Yield the commands for all chains except firewalld's and `iptables_chains`, which are given by path."""
+
+    def is_hand_written(chain: NftChain) -> bool:
+        return chain.is_foreign_filter and chain.table != "firewalld" and chain.path not in iptables_chains
+
+    chains = filter(is_hand_written, parse_chains(query_if_available("nft list chains")))
+    for name in dict.fromkeys(shlex.join([chain.family, chain.table]) for chain in chains):
+        table = parse_chains(run_command(f"nft --handle --terse list table {name}"))
+        for chain in filter(is_hand_written, table):
+            yield from (shlex.join(["nft", change]) for change in _plan_chain(config, chain, table))
+
+
+def _plan_chain(config: FirewallConfig, chain: NftChain, table: list[NftChain]) -> Iterator[str]:
+    position = find_default_denial(chain, table)
+    effective = []
+    if config.enabled and position is not None:
+        desired = [*_list_rules(chain, config.open_ports)]
+        effective = [rule for rule in chain.rules[:position] if rule.text in desired]
+        if position < len(chain.rules):
+            verb = f"insert rule {chain.path} position {chain.rules[position].handle}"
+        else:
+            verb = f"add rule {chain.path}"
+        existing = {rule.text for rule in effective}
+        yield from (f'{verb} {text} comment "{OWNER_COMMENT}"' for text in desired if text not in existing)
+
+    for rule in chain.rules:
+        if rule.comment == OWNER_COMMENT and rule not in effective:
+            yield f"delete rule {chain.path} handle {rule.handle}"
+
+
+def _list_rules(chain: NftChain, ports: list[str]) -> Iterator[str]:
+    """Yield the rules exactly as nft prints them. They mirror those of iptables.py."""
+    if chain.hook != "input":
+        yield f"oifgroup {BRIDGE_GROUP} accept"
+    if chain.hook == "forward":
+        yield f"iifgroup {BRIDGE_GROUP} accept"
+        return
+    if chain.family != "ip":
+        yield f'{"iifname" if chain.hook == "input" else "oifname"} "{WIREGUARD_INTERFACE}" accept'
+    for port in ports:
+        number, protocol = port.split("/")
+        yield f"{protocol} dport {number} accept"

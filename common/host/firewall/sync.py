@@ -1,0 +1,134 @@
+"""Plans and applies the changes to all firewalls of the host. Every function blocks, is safe to repeat, and raises OSError."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from typing import NamedTuple
+
+from common.host.firewall import config as config_store
+from common.host.firewall.commands import FirewallError, query_if_available, run_command
+from common.host.firewall.config import FirewallConfig, load_config, save_config
+from common.host.firewall.firewalld import plan_firewalld
+from common.host.firewall.iptables import BUILT_IN_CHAINS, FilterTable, plan_iptables
+from common.host.firewall.nftables import plan_nftables
+from common.host.firewall.ufw import plan_ufw
+
+_IPTABLES_TOOLS = {"ip": "iptables", "ip6": "ip6tables"}  # by nftables family
+
+
+class _Plan(NamedTuple):
+    commands: list[str]
+    firewalld_entries: list[str]
+
+
+def preview_enable(ports: Sequence[str]) -> tuple[bool | None, list[str]]:
+    """Return whether the rules are enabled (None: undecided), and the commands that `enable` would run."""
+    config = load_config()
+    return config.enabled if config else None, _plan(_with_ports(config, ports)).commands
+
+
+def preview_remove() -> list[str]:
+    config = load_config()
+    return _plan(replace(config, enabled=False)).commands if config else []
+
+
+def enable(ports: Sequence[str]) -> None:
+    """Allow container traffic and these ports, in addition to those allowed earlier. A failure restores the previous rules."""
+    with _locked():
+        previous = load_config()
+        try:
+            _apply(_with_ports(previous, ports))
+        except FirewallError:
+            with suppress(FirewallError):
+                _restore(previous)
+            raise
+
+
+def opt_out() -> None:
+    """Record that Shoal must leave the firewall unchanged, unless it manages rules already."""
+    with _locked():
+        if load_config() is None:
+            save_config(FirewallConfig())
+
+
+def remove() -> None:
+    """Remove Shoal's rules and the configuration."""
+    if load_config():
+        with _locked():
+            _restore(None)
+
+
+def refresh(
+    ports: Sequence[str], service_ports: list[str] | None = None, bridges: list[str] | None = None
+) -> list[str]:
+    """If the rules are enabled, add `ports`, replace the other lists if given, and restore missing rules. Return the commands run."""
+    if load_config() is None:
+        return []
+    with _locked():
+        config = load_config()
+        if not (config and config.enabled):
+            return []
+        if service_ports is not None:
+            config.service_ports = service_ports
+        if bridges is not None:
+            config.bridges = bridges
+        return _apply(_with_ports(config, ports))
+
+
+def _with_ports(config: FirewallConfig | None, ports: Sequence[str]) -> FirewallConfig:
+    config = config or FirewallConfig()
+    return replace(config, enabled=True, ports=list(dict.fromkeys([*config.ports, *ports])))
+
+
+def _restore(previous: FirewallConfig | None) -> None:
+    current = load_config() or FirewallConfig()
+    _apply(replace(previous or FirewallConfig(), firewalld_entries=current.firewalld_entries))
+    if previous is None:
+        config_store.CONFIG_FILE.unlink()
+
+
+def _plan(config: FirewallConfig) -> _Plan:
+    tables = {
+        family: FilterTable(tool, query_if_available(f"{tool} -w -S")) for family, tool in _IPTABLES_TOOLS.items()
+    }
+    has_ufw = tables["ip"].has_active_ufw
+    firewalld = plan_firewalld(config)
+    commands = [*plan_ufw(config, is_active=has_ufw), *firewalld.commands]
+    for table in tables.values():
+        commands += plan_iptables(config, table, has_ufw=has_ufw)
+
+    readable = [family for family, table in tables.items() if table.chains]
+    commands += plan_nftables(config, [f"{family} filter {chain}" for family in readable for chain in BUILT_IN_CHAINS])
+    return _Plan(commands, firewalld.entries)
+
+
+def _apply(config: FirewallConfig) -> list[str]:
+    """Save the configuration and run its commands. Entries are recorded before they exist, so a crash cannot orphan one."""
+    plan = _plan(config)
+    _save_if_changed(replace(config, firewalld_entries=sorted({*config.firewalld_entries, *plan.firewalld_entries})))
+    for command in plan.commands:
+        run_command(command)
+    _save_if_changed(replace(config, firewalld_entries=sorted(plan.firewalld_entries)))
+    return plan.commands
+
+
+def _save_if_changed(config: FirewallConfig) -> None:
+    if config != load_config():  # restoring the rules must work on a full disk
+        save_config(config)
+
+
+@contextmanager
+def _locked() -> Iterator[None]:
+    """Serialize the daemon and the setup."""
+    lock_file = config_store.CONFIG_FILE.with_name(".firewall.lock")
+    lock_file.parent.mkdir(parents=True, exist_ok=True)
+    descriptor = os.open(lock_file, os.O_CREAT | os.O_RDWR, 0o600)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
