@@ -31,6 +31,7 @@ class ClusterFormation:
     def __init__(self, survey: Survey, bundle: ReleaseBundle, manager: DaemonClient, progress: HostProgress) -> None:
         self._hosts = survey.hosts
         self._plans = {plan.facts.name: plan for plan in survey.plans}
+        self._is_encrypted = survey.cluster.is_encrypted
         self._bundle = bundle
         self._manager = manager
         self._progress = progress
@@ -95,8 +96,13 @@ class ClusterFormation:
     def _init(self, cluster_name: str, plan: HostPlan, report: Report) -> None:
         wait_until(lambda: list_nodes(self._manager), "the manager to start", report)
         report("creating the cluster")
-        spec = {"Labels": {CLUSTER_NAME_LABEL: cluster_name}}
-        _enter_cluster(self._manager, "/swarm/init", {"AdvertiseAddr": _bracketed(plan.address), "Spec": spec})
+        request = {
+            "AdvertiseAddr": _bracketed(plan.address),
+            "DataPathEncryption": self._is_encrypted,
+            "DefaultIPv6": ":" in plan.address,
+            "Spec": {"Labels": {CLUSTER_NAME_LABEL: cluster_name}},
+        }
+        _enter_cluster(self._manager, "/swarm/init", request)
         wait_until(lambda: list_nodes(self._manager)[0].is_reachable_manager, "the manager to restart", report)
 
     def _join(self, plan: HostPlan, report: Report) -> str:

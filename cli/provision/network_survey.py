@@ -89,9 +89,9 @@ class NetworkSurvey:
                 yield Finding(
                     facts.name, "has no Python yet, so its network is tested after Python is installed", WARNING
                 )
-        if any(addresses.is_public(chosen[name]) for name in self.new_ports):
+        if not self.cluster.is_encrypted and any(addresses.is_public(chosen[name]) for name in self.new_ports):
             text = (
-                "the nodes use public addresses, and overlay traffic is not authenticated: allow "
+                "the nodes use public addresses, and overlay traffic is neither encrypted nor authenticated: allow "
                 f"{self.cluster.data_path_port}/udp only between the nodes"
             )
             yield Finding("", text, WARNING)

@@ -36,6 +36,7 @@ class ClusterFacts:
 
     nodes: tuple[ClusterNode, ...] = ()
     data_path_port: int = 4789
+    is_encrypted: bool = False  # whether all overlay networks use WireGuard
     clock_offset: tuple[float, float] | None = None  # of a manager; see RemoteHost.measure_clock
 
     def find_node(self, node_id: str) -> ClusterNode | None:
@@ -51,6 +52,7 @@ def gather_cluster_facts(client: DaemonClient) -> ClusterFacts:
     return ClusterFacts(
         nodes=tuple(nodes),
         data_path_port=swarm.get("DataPathPort") or ClusterFacts.data_path_port,
+        is_encrypted=bool(swarm.get("DataPathEncryption")),
         clock_offset=(now - time.time(), now - before),
     )
 

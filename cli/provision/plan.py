@@ -8,6 +8,7 @@ from enum import Enum, auto
 
 from cli.api.errors import CliError
 from cli.provision.checks import python_packages
+from cli.provision.encryption import WIREGUARD_PORT
 from cli.provision.facts import HostFacts, Port
 from cli.provision.findings import WARNING, Finding
 from cli.provision.nodes import ClusterFacts
@@ -55,7 +56,11 @@ def choose_managers(hosts: Sequence[HostFacts], cluster: ClusterFacts, requested
 
 
 def required_ports(is_manager: bool, cluster: ClusterFacts) -> list[Port]:
-    return [*([_MANAGER_PORT] if is_manager else []), _PEER_PORT, Port(cluster.data_path_port, "udp")]
+    ports = [_MANAGER_PORT] if is_manager else []
+    ports += [_PEER_PORT, Port(cluster.data_path_port, "udp")]
+    if cluster.is_encrypted:
+        ports.append(WIREGUARD_PORT)
+    return ports
 
 
 def check_membership(facts: HostFacts, cluster: ClusterFacts, *, is_first_node: bool) -> Iterator[Finding]:

@@ -9,6 +9,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.ssh import SshDestination
 from cli.provision import checks, plan
+from cli.provision.encryption import check_encryption
 from cli.provision.facts import HostFacts, gather_facts
 from cli.provision.findings import NOTHING_CHANGED, Finding, raise_errors
 from cli.provision.network_survey import NetworkSurvey
@@ -28,6 +29,7 @@ class JoinRequest:
     manager: DaemonClient | None = None
     manager_login: SshDestination | None = None  # if `manager` is reached over SSH
     manager_count: int | None = None
+    encryption: bool | None = None  # by default, a new cluster is encrypted and an existing one is unchanged
     address_selectors: Mapping[str, str] = field(default_factory=dict)  # by host name; see addresses.list_candidates
 
 
@@ -36,6 +38,7 @@ class Survey:
     hosts: Mapping[str, RemoteHost]
     plans: Sequence[HostPlan]
     warnings: Sequence[Finding]
+    cluster: ClusterFacts
 
 
 def inspect_hosts(
@@ -70,6 +73,7 @@ def survey_hosts(request: JoinRequest, outcome: str = NOTHING_CHANGED) -> Survey
     for facts in all_facts:
         findings += plan.check_membership(facts, cluster, is_first_node=facts.name == first_node)
         findings += checks.check_ports(facts, ports.get(facts.name, ()))
+    findings += check_encryption(all_facts, cluster, request.encryption)
     findings += checks.check_clocks(all_facts, cluster.clock_offset)
     raise_errors(findings, outcome)
 
@@ -81,7 +85,7 @@ def survey_hosts(request: JoinRequest, outcome: str = NOTHING_CHANGED) -> Survey
         is_manager, is_first_node = facts.name in managers, facts.name == first_node
         steps = plan.plan_steps(facts, cluster, request.release, is_manager=is_manager, is_first_node=is_first_node)
         plans.append(HostPlan(facts, is_manager, chosen[facts.name], tuple(steps)))
-    return Survey(hosts, plans, [*findings, *network_findings, *plan.check_cluster(plans, cluster)])
+    return Survey(hosts, plans, [*findings, *network_findings, *plan.check_cluster(plans, cluster)], cluster)
 
 
 def _find_own_cluster(
@@ -93,4 +97,4 @@ def _find_own_cluster(
         cluster = gather_cluster_facts(hosts[first.name].daemon)
         if plan.is_resumable(all_facts, cluster):
             return cluster
-    return ClusterFacts()
+    return ClusterFacts(is_encrypted=request.encryption is not False)

@@ -66,6 +66,9 @@ MANUAL_FAILOVER = (
     "manual failover"  # an older manager cannot parse `failover_after: never`, and would drop the replicas
 )
 BACKUP_IDS = "backup IDs"  # an older node of a recovered cluster would expire the original cluster's backups
+# An older manager would create unencrypted networks, and an older node cannot switch a network that is in use.
+DATA_PATH_ENCRYPTION = "data path encryption"
+PEER_SOURCES = "peer sources"  # an older node would drop `Peer.sources`, and its assignment digest would differ
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -99,6 +102,8 @@ SUPPORTED_FEATURES = [
     PREPARED_UPDATES,
     LITERAL_BRACES,
     DOCKER_SOCKET,
+    DATA_PATH_ENCRYPTION,
+    PEER_SOURCES,
     MANUAL_FAILOVER,
 ]
 # assumed for older nodes that join without a feature list

@@ -8,11 +8,12 @@ from ipaddress import IPv4Network, IPv6Network
 from typing import Any, Protocol
 
 from msgspec import UNSET, UnsetType, field
+from msgspec.structs import replace
 
 from common.model.base import EPOCH, EngineSpec, Object, Spec
 
 _MAX_UINT64 = (1 << 64) - 1
-ENCRYPTED = "encrypted"  # driver option; its value is ignored
+ENCRYPTED = "encrypted"  # driver option; any value enables encryption
 
 
 class IPAMPool(EngineSpec, omit_defaults=True, frozen=True, kw_only=True):
@@ -47,6 +48,13 @@ class NetworkSpec(EngineSpec, frozen=True, kw_only=True):
     enable_ipv6: bool | None = field(default=None, name="EnableIPv6")
     options: dict[str, str] = {}
     labels: dict[str, str] = {}
+
+    def with_encryption(self, value: str | None) -> NetworkSpec:
+        """Return the spec with this value of the option `encrypted`, or without the option if `value` is None."""
+        options = {name: text for name, text in self.options.items() if name != ENCRYPTED}
+        if value is not None:
+            options[ENCRYPTED] = value
+        return replace(self, options=options)
 
 
 class Network(Object, frozen=True, kw_only=True):

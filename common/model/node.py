@@ -69,6 +69,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     """Holds what a worker reports about itself at the start of a session and on every change.
 
     - `data_path`: the address for overlay traffic; empty on a standalone node.
+    - `data_path_sources`: other addresses from which that traffic may come; None for an earlier release.
     - `preserves_client_ip`: its tasks see the real client address on published ports, whichever node accepted the connection.
     - `peer_address`: the host:port at which it serves blobs to other nodes, if it does.
     - `subnets`, `local_network_subnets`: the subnets of the host, and those of its local networks.
@@ -98,6 +99,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     engine: EngineDescription = EngineDescription()
     tls_info: TLSInfo | None = None
     data_path: str = ""
+    data_path_sources: list[str] | None = None
     preserves_client_ip: bool = field(name="ShowsClients", default=False)
     peer_address: str = field(name="Peers", default="")
     subnets: list[str] = []
@@ -266,6 +268,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     - `implicit`: the cluster was created on first start, not by `swarm init`, which therefore still succeeds once.
     - `key`, `next_key`: the digests of the current cluster key (empty for the initial one) and of its successor
       (manager/loops/key_rotation.py). Only managers hold the keys themselves.
+    - `data_path_encryption`, `default_ipv6`: overlay networks inherit these (manager/state/network_defaults.py).
     - `places_all_volumes`: volumes of all services get placements, not only those deployed by `shoal up`.
     - `shared_paths`: the host directories that have the same content on all nodes, and therefore pin no task.
     - `auto_rebalance`: tasks are rebalanced when a node becomes available.
@@ -284,6 +287,8 @@ class Cluster(Object, frozen=True, kw_only=True):
     spec: ClusterSpec = ClusterSpec()
     tls_info: TLSInfo = TLSInfo()
     data_path_port: int = 4789
+    data_path_encryption: bool = False
+    default_ipv6: bool = field(name="DefaultIPv6", default=False)
     default_addr_pool: list[str] = field(default_factory=lambda: ["10.0.0.0/8"])
     subnet_size: int = 24
     join_secrets: JoinSecrets = JoinSecrets()

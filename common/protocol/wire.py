@@ -101,7 +101,8 @@ class Peer(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Describes an endpoint on a cluster network: a task, an attached container, or a node on the ingress network.
 
     `host` and `port` are the data path of its node. On an encrypted network, traffic uses the node's `wireguard`, and none is sent if
-    that is None. `preserves_client_ip` is copied from a node's description.
+    that is None. `preserves_client_ip` is copied from a node's description. `sources` are the addresses other than
+    `host` from which the node's VXLAN packets may come, or None if the node or the manager runs an earlier release.
     """
 
     network_id: str
@@ -112,6 +113,7 @@ class Peer(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     names: list[str] = []  # of an attached container
     preserves_client_ip: bool = msgspec.field(name="shows_clients", default=False)
     wireguard: WireGuard | None = None
+    sources: list[str] | None = None
 
 
 class BlobAssignment(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):

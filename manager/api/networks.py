@@ -25,6 +25,7 @@ from manager.scheduling.allocator import networks as allocation
 from manager.scheduling.allocator.addresses import AddressAllocator
 from manager.state.bootstrap import is_predefined_network
 from manager.state.lookup import require_object
+from manager.state.network_defaults import cluster_settings, with_network_defaults
 from manager.state.references import find_references
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement import check_stack_prefix
@@ -67,8 +68,9 @@ class NetworksApi(Endpoints):
             check_stack_prefix(view, Network, spec.name)
             if view.find(Network, "name", spec.name):
                 raise Conflict(f"network with name {spec.name} already exists", ("network", spec.name))
-            check_network(view, spec)
-            network = Network(id=id, spec=replace(spec, scope="swarm"))
+            stored = with_network_defaults(cluster_settings(view), replace(spec, scope="swarm"))
+            check_network(view, stored)
+            network = Network(id=id, spec=stored)
             # Allocate immediately if possible, so that the client sees the subnet.
             return [PutObject(allocation.allocate_network(view, network) or network)], None
 

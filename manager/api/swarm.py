@@ -6,7 +6,7 @@ it.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from ipaddress import ip_network
 from typing import Any
 
@@ -43,6 +43,7 @@ from manager.auth.ca.tokens import JOIN_ROLES, build_join_tokens, rotate_join_se
 from manager.scheduling.allocator.services import find_ingress_network
 from manager.state.bootstrap import bootstrap_changes, describe_local_node, is_predefined_network, new_manager_node
 from manager.state.lookup import node_name
+from manager.state.network_defaults import switch_networks, with_network_defaults
 from manager.state.slots import remove_task
 from manager.state.specs import task_spec
 from manager.state.vault import Vault
@@ -111,7 +112,7 @@ class SwarmApi(Endpoints):
             return [
                 PutObject(cluster),
                 *_update_local_node(view, context.node_id, body),
-                *_reset_ingress_allocation(view),
+                *_prepare_networks(view, cluster),
             ], None
 
         await context.transact(build)
@@ -296,6 +297,8 @@ def _apply_init_request(cluster: Cluster, body: SwarmInitRequest) -> Cluster:
         implicit=False,
         spec=_initial_spec(body),
         data_path_port=body.data_path_port or cluster.data_path_port,
+        data_path_encryption=body.data_path_encryption,
+        default_ipv6=body.default_ipv6,
         default_addr_pool=body.default_addr_pool or cluster.default_addr_pool,
         subnet_size=body.subnet_size or cluster.subnet_size,
     )
@@ -307,15 +310,14 @@ def _initial_spec(body: SwarmInitRequest) -> ClusterSpec:
     return replace(spec, encryption_config=EncryptionConfig(auto_lock_managers=autolock))
 
 
-def _reset_ingress_allocation(view: StoreView) -> Iterator[Change]:
-    """Clear an unused ingress network's allocation, so that it is reallocated from the new cluster's address pools."""
-    network = find_ingress_network(view)
-    if (
-        network is not None
-        and not view.find(Service, "network", network.id)
-        and not view.find(Node, "network", network.id)
-    ):
-        yield PutObject(replace(network, ipam=IPAM(), vni=0))
+def _prepare_networks(view: StoreView, cluster: Cluster) -> list[Change]:
+    """Apply a new cluster's settings to the existing networks. An unused ingress network is reallocated from its address pools."""
+    networks = {network.id: network for network in switch_networks(view, encrypted=cluster.data_path_encryption)}
+    ingress = find_ingress_network(view)
+    if ingress and not view.find(Service, "network", ingress.id) and not view.find(Node, "network", ingress.id):
+        spec = with_network_defaults(cluster, ingress.spec)
+        networks[ingress.id] = replace(ingress, spec=spec, ipam=IPAM(), vni=0)
+    return [PutObject(network) for network in networks.values()]
 
 
 def _update_local_node(view: StoreView, node_id: str, body: SwarmInitRequest) -> list[Change]:

@@ -9,14 +9,16 @@ from msgspec.structs import replace
 from common.api.parse import convert_json_object
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
-from common.model import Network, NetworkSpec
+from common.model import Cluster, Network, NetworkSpec
+from common.model.network import ENCRYPTED
 from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.stacks.object_plan import ObjectDeployPlan
 from manager.stacks.plan import DeployPlanStep
 from manager.stacks.spec_diff import diff_structs
+from manager.state.network_defaults import INHERITED, cluster_settings, with_network_defaults
 from manager.store.base import PutObject, StoreView
 from manager.validation.confinement import check_stack_prefix
-from manager.validation.network import check_network
+from manager.validation.network import check_network, check_nodes_can_switch_encryption
 
 
 def plan_network(
@@ -36,6 +38,7 @@ def plan_network(
     if compose_mode and "Attachable" not in request:
         spec = replace(spec, attachable=existing is None or existing.spec.attachable)
     if existing is None:
+        spec = with_network_defaults(cluster_settings(view), spec)
         check_network(view, spec)
         return ObjectDeployPlan(replace(step, action="create"), (PutObject(Network(id=id, spec=spec)),))
     stack, owner = (labels.get(STACK_LABEL, "") for labels in (spec.labels, existing.spec.labels))
@@ -43,23 +46,54 @@ def plan_network(
         raise ComposeError(
             f"networks.{key}", f"network {spec.name} belongs to stack {owner}: remove it or choose another name"
         )
-    if not keep and (changed := diff_structs(_comparable_settings(existing.spec), _comparable_settings(spec))):
+    desired = replace(existing.spec, labels=spec.labels)
+    if not keep:
+        _check_same_settings(cluster_settings(view), f"networks.{key}", existing.spec, spec)
+        desired = _with_requested_encryption(view, desired, spec)
+    if desired == existing.spec and not existing.pending_delete:
+        return ObjectDeployPlan(step)
+    updated = replace(existing, spec=desired, pending_delete=False)
+    fields = diff_structs(existing.spec, desired)
+    return ObjectDeployPlan(replace(step, action="update", fields=fields), (PutObject(updated),))
+
+
+def _check_same_settings(cluster: Cluster, path: str, existing: NetworkSpec, requested: NetworkSpec) -> None:
+    """Raise ComposeError if the existing network differs from the request in a setting that it did not inherit from the cluster."""
+    if ENCRYPTED in requested.options and ENCRYPTED not in existing.options:
+        raise ComposeError(
+            path,
+            f"network {existing.name} already exists without encryption: encrypt all networks with "
+            "`shoal swarm update --data-path-encryption=on`, choose another name or remove the stack first",
+        )
+    if cluster.data_path_encryption or existing.options.get(ENCRYPTED) == INHERITED:
+        requested = requested.with_encryption(existing.options.get(ENCRYPTED))
+    if cluster.default_ipv6 and requested.enable_ipv6 is None:
+        requested = replace(requested, enable_ipv6=existing.enable_ipv6)
+
+    if changed := diff_structs(_comparable_settings(existing), _comparable_settings(requested)):
         summary = ", ".join(f"{field.name} {field.old or 'none'} → {field.new or 'none'}" for field in changed)
         raise ComposeError(
-            f"networks.{key}",
-            f"network {spec.name} already exists with different settings ({summary}) that cannot be changed in "
+            path,
+            f"network {existing.name} already exists with different settings ({summary}) that cannot be changed in "
             "place: choose another name or remove the stack first",
         )
-    labels = diff_structs(NetworkSpec(name="", labels=existing.spec.labels), NetworkSpec(name="", labels=spec.labels))
-    if not labels and not existing.pending_delete:
-        return ObjectDeployPlan(step)
-    updated = replace(existing, spec=replace(existing.spec, labels=spec.labels), pending_delete=False)
-    return ObjectDeployPlan(replace(step, action="update", fields=labels), (PutObject(updated),))
+
+
+def _with_requested_encryption(view: StoreView, existing: NetworkSpec, requested: NetworkSpec) -> NetworkSpec:
+    """Record whether the file requests encryption, which decides if the network keeps it when the cluster's is turned off."""
+    is_inherited = existing.options.get(ENCRYPTED) == INHERITED
+    value = requested.options.get(ENCRYPTED, INHERITED)
+    if ENCRYPTED not in existing.options or is_inherited == (value == INHERITED):
+        return existing
+    check_nodes_can_switch_encryption(view)
+    return existing.with_encryption(value)
 
 
 def _comparable_settings(spec: NetworkSpec) -> NetworkSpec:
     """Return the settings that a compose file can specify, excluding labels."""
     options = {name: value for name, value in spec.options.items() if name != VNI_OPTION}
+    if ENCRYPTED in options:
+        options[ENCRYPTED] = "true"  # all values mean the same
     ipam = spec.ipam if spec.ipam and spec.ipam.config else None
     return NetworkSpec(
         name="",

@@ -20,6 +20,8 @@ class SwarmInitRequest(Spec, frozen=True, kw_only=True):
     advertise_addr: str = ""
     data_path_addr: str = ""
     data_path_port: int = 0
+    data_path_encryption: bool = False
+    default_ipv6: bool = field(default=False, name="DefaultIPv6")
     default_addr_pool: list[str] = []
     subnet_size: int = 0
     force_new_cluster: bool = False

@@ -27,6 +27,7 @@ from common.model.feature_gates import (
     CANARY,
     CLUSTER_BACKUPS,
     CONTAINER_EXTENSIONS,
+    DATA_PATH_ENCRYPTION,
     INTERVAL_SCHEDULES,
     MANUAL_FAILOVER,
     REBALANCING,
@@ -116,6 +117,8 @@ def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str
             parts.append(f"{label} ({summarize_names(names)})")
     if REBALANCING not in features and any(item.auto_rebalance or item.rebalancing_since for item in view.all(Cluster)):
         parts.append("rebalancing (swarm update --rebalance)")
+    if DATA_PATH_ENCRYPTION not in features and any(item.data_path_encryption for item in view.all(Cluster)):
+        parts.append("encryption of all networks (swarm update --data-path-encryption)")
     if CLUSTER_BACKUPS not in features and any(item.backup_plan for item in view.all(Cluster)):
         parts.append("scheduled cluster backups (cluster backup-schedule)")
     return " and ".join(parts)

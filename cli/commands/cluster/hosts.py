@@ -64,9 +64,16 @@ _join_options = option_group(
     ],
 )
 @grammar.option("--name", default="cluster", help="Name of the context to save (default cluster)")
+@grammar.option(
+    "--data-path-encryption",
+    "encryption",
+    type=grammar.ChoiceType(["on", "off"]),
+    help="Encrypt container traffic between nodes with WireGuard: on or off (default on)",
+)
 @_join_options
 def create(
     name: str,
+    encryption: str | None,
     selectors: Sequence[str],
     managers: int | None,
     wheels: str,
@@ -80,6 +87,8 @@ def create(
     """
     bundle = build_bundle(wheels)
     request = replace(_build_request(hosts, selectors, managers, bundle), cluster_name=name)
+    if encryption:
+        request = replace(request, encryption=encryption == "on")
     saved_context.check_context_is_free(name, [destination.url for destination in request.destinations])
     survey = _prepare(request, dry_run=dry_run, yes=yes)
     manager = survey.hosts[survey.plans[0].facts.name].daemon
