@@ -30,7 +30,7 @@ from worker.membership.membership import NodeMembership
 from worker.peers.client import PeerClient
 from worker.peers.server import PeerServer
 from worker.storage.backups.from_replica import ReplicaBackupClient, ReplicaBackupServer
-from worker.storage.replication import delivery, replica_store, replicator, schedule, slots, steps
+from worker.storage.replication import delivery, replica_store, replicator, schedule, steps
 from worker.storage.replication.manifest import BLOCK_SIZE
 from worker.storage.replication.replicator import VolumeReplicator
 from worker.storage.replication.steps import SEGMENT_SIZE
@@ -234,7 +234,7 @@ async def test_idle_volume_is_not_synced_until_it_changes(
     monkeypatch.setattr(node_a.replicator, "_is_still_idle", record_check)
     monkeypatch.setattr(schedule, "SLOW_SYNC_INTERVAL", 3600)
     testbed.set_placement("data", "a", "b", every=10**7)  # replaces the interval of an hour
-    await eventually(lambda: node_a.replicator._schedules["data"].idle_until > time.monotonic() + 600)
+    await eventually(lambda: node_a.replicator._primaries["data"].schedule.idle_until > time.monotonic() + 600)
     checks.clear()
     await eventually(lambda: len(checks) >= 3)
     assert all(checks)
@@ -250,7 +250,7 @@ async def test_move_ignores_quiesce_cooldown(testbed: ReplicationTestbed) -> Non
     await eventually(lambda: node_b.replicator.volume_states()["data"].epoch == 1)
     node_c = await testbed.add_node("c")
     async with node_a.replicator._locks["data"]:
-        node_a.replicator._schedules["data"].cooldown_until = time.monotonic() + 3600
+        node_a.replicator._primaries["data"].schedule.cooldown_until = time.monotonic() + 3600
     testbed.set_placement("data", "a", "b", move_target="c")
     await eventually(lambda: node_c.replicator.volume_states()["data"].epoch == 1)
 
@@ -265,7 +265,7 @@ async def test_final_sync_of_move_bypasses_concurrency_limit(testbed: Replicatio
     assert node_b.replicator.volume_states()["data"].epoch == 1
 
 
-async def test_bug_or_hanging_hook_does_not_block_other_volumes(
+async def test_bug_or_endless_first_sync_does_not_block_other_volumes(
     testbed: ReplicationTestbed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node_a, node_b = await testbed.add_node("a"), await testbed.add_node("b")
@@ -280,11 +280,11 @@ async def test_bug_or_hanging_hook_does_not_block_other_volumes(
         return await run(sync)
 
     monkeypatch.setattr(VolumeSync, "run", faulty_run)
-    monkeypatch.setattr(slots, "MAX_SLOT_SECONDS_WITH_HOOKS", 0.1)
+    monkeypatch.setattr(replicator, "_MAX_SLOT_SECONDS", 0.1)
     node_a.replicator._sync_slots = asyncio.Semaphore(1)
     for name in ("hangs", "bug", "data"):
         await node_a.volumes.create(name)
-        testbed.set_placement(name, "a", "b", pre_copy=["dump"] if name == "hangs" else [])
+        testbed.set_placement(name, "a", "b")
         await eventually(hanging.is_set)
     await eventually(lambda: node_b.replicator.volume_states()["data"].epoch == 1)
     await eventually(lambda: "KeyError" in node_a.replicator.volume_states()["bug"].error)

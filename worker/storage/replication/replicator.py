@@ -33,19 +33,21 @@ from worker.peers.server import PeerRoute
 from worker.storage.replication.change_check import compute_tree_signature
 from worker.storage.replication.child_client import ReplicationHelperPool
 from worker.storage.replication.delivery import VolumeReplicaClient, describe_errors
+from worker.storage.replication.primary_state import PrimaryVolumeState
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.receiver import VolumeReplicaReceiver, require_volume_primary
 from worker.storage.replication.replica_readers import VolumeReplicaReaders
 from worker.storage.replication.replica_store import ReplicaMetadata, VolumeReplicaStore
 from worker.storage.replication.roles import VolumeRoles
-from worker.storage.replication.schedule import VolumeSyncSchedule, sync_interval
-from worker.storage.replication.slots import hold_slot
+from worker.storage.replication.schedule import sync_interval
+from worker.storage.replication.slots import hold_slot_for
 from worker.storage.replication.sync import VolumeSync, VolumeSyncResult
 from worker.volumes.epoch_record import VolumeHandover
 from worker.volumes.local import LocalVolumeStore
 
 _SIZE_POLL_INTERVAL = 600.0  # seconds
 _RETRY_DELAY = 10.0  # seconds
+_MAX_SLOT_SECONDS = 2.0  # a longer sync continues without its slot, so that it does not delay other volumes
 _ADOPTION_TIMEOUT = 60.0  # seconds for which a task waits for the managers to confirm its volume's data
 
 log = structlog.get_logger()
@@ -88,13 +90,7 @@ class VolumeReplicator:
         self._tasks: Mapping[str, Task] = {}  # by ID
         self._reconcile_needed = asyncio.Event()
         self._placements_changed: RecurringEvent[None] = RecurringEvent()
-        self._sync_wakeups: dict[str, asyncio.Event] = {}  # wake each volume's sync loop
-        self._last_syncs: dict[str, VolumeSyncResult] = {}
-        self._schedules = defaultdict[str, VolumeSyncSchedule](VolumeSyncSchedule)
-        self._frozen_seconds = defaultdict[str, float](float)  # total by volume
-        self._sizes: dict[str, int] = {}
-        self._errors: dict[str, str] = {}
-        self._pinned_replicas: dict[str, str] = {}  # by volume: the node that is backing up its replica
+        self._primaries = defaultdict[str, PrimaryVolumeState](PrimaryVolumeState)  # by volume name
         self._locks = KeyedLocks()  # serialize work on each local volume
         self.roles = VolumeRoles(
             volumes,
@@ -143,23 +139,25 @@ class VolumeReplicator:
     def _volume_state(self, name: str, aside: list[str]) -> VolumeState:
         record, replica = self._volumes.epoch_records().get(name), self._replica_store.get(name)
         load_error = self._volumes.load_errors().get(name) or self._replica_store.load_errors.get(name, "")
-        state = VolumeState(preserved_volumes=aside, error=self._errors.get(name) or load_error)
+        state = VolumeState(preserved_volumes=aside, error=self._primaries[name].error or load_error)
         if replica is not None:
             restarted = not self._replica_store.was_contacted(name)
             return replace(
                 state, epoch=replica.epoch, taken_at=replica.taken_at, size=replica.size, restarted=restarted
             )
         if record is not None and not record.original_name:
-            return replace(state, epoch=record.epoch, size=self._sizes.get(name, 0))
+            return replace(state, epoch=record.epoch, size=self._primaries[name].size)
         if name in self._volumes.being_restored and (placement := self._own_placement(name)):
             return replace(state, epoch=placement.epoch)  # a report of no data would trigger a failover
         return state
 
     def collect_metrics(self) -> MetricsPage:
-        page, paused = (
-            MetricsPage("shoal_volume_"),
-            [((name,), seconds) for name, seconds in self._frozen_seconds.items()],
-        )
+        page = MetricsPage("shoal_volume_")
+        paused = [
+            ((name,), state.frozen_seconds)
+            for name, state in self._primaries.items()
+            if state.frozen_seconds is not None
+        ]
         page.add_counters(
             "paused_seconds", "Total time that containers were paused to replicate the volume", ("volume",), paused
         )
@@ -192,7 +190,7 @@ class VolumeReplicator:
             and self.roles.is_stale(placement)
         ):
             await self._loaded.wait()
-            await self.roles.demote(placement, self._sizes.get(name, 0))
+            await self.roles.demote(placement, self._primaries[name].size)
             self._record_error(name, "")
 
     def _own_placement(self, name: str) -> VolumePlacement | None:
@@ -255,9 +253,16 @@ class VolumeReplicator:
     async def _sync_replicas(
         self, placement: VolumePlacement, node_ids: Sequence[str], *, blocks_services: bool = False
     ) -> VolumeSyncResult:
-        name, peers = placement.spec.name, self._peers
-        nodes = [VolumeReplicaClient(peers, id, placement.addresses.get(id, ""), name) for id in node_ids]
-        sync = VolumeSync(
+        """Run one sync as soon as it is this volume's turn. A sync that `blocks_services` does not queue behind other volumes."""
+        slot = nullcontext() if blocks_services else hold_slot_for(self._sync_slots, _MAX_SLOT_SECONDS)
+        async with self._locks[placement.spec.name], slot, self._peers.keep_open():
+            sync = self._create_sync(placement, node_ids, blocks_services=blocks_services)
+            return await self._run_and_record(sync, placement.spec)
+
+    def _create_sync(self, placement: VolumePlacement, node_ids: Sequence[str], *, blocks_services: bool) -> VolumeSync:
+        name = placement.spec.name
+        nodes = [VolumeReplicaClient(self._peers, id, placement.addresses.get(id, ""), name) for id in node_ids]
+        return VolumeSync(
             self._volumes.get(name),
             self._volumes.ensure_identity(name).lineage,
             self._quiescer,
@@ -265,22 +270,24 @@ class VolumeReplicator:
             placement,
             nodes,
             lambda: self._tasks,
-            self._last_syncs.get(name),
+            self._primaries[name].last_sync,
             blocks_services=blocks_services,
         )
-        # a move must not queue behind other volumes
-        slot = nullcontext() if blocks_services else hold_slot(self._sync_slots, placement.spec)
-        async with self._locks[name], slot, peers.keep_open():
-            schedule, started = self._schedules[name], time.monotonic()
-            try:
-                result = await sync.run()
-            except BaseException:
-                schedule.record_failure(placement.spec, started, time.monotonic(), sync.cost)
-                raise
-            finally:
-                self._frozen_seconds[name] += sync.cost.frozen_seconds
-            schedule.record_success(placement.spec, started, time.monotonic(), sync.cost, is_idle=result.is_idle)
-        self._last_syncs[name], self._sizes[name] = result, result.size
+
+    async def _run_and_record(self, sync: VolumeSync, spec: VolumePlacementSpec) -> VolumeSyncResult:
+        state = self._primaries[spec.name]
+        started = time.monotonic()
+        try:
+            result = await sync.run()
+        except BaseException:
+            state.schedule.record_failure(spec, started, time.monotonic(), sync.cost)
+            raise
+        finally:
+            state.frozen_seconds = (state.frozen_seconds or 0.0) + sync.cost.frozen_seconds
+
+        state.schedule.record_success(spec, started, time.monotonic(), sync.cost, is_idle=result.is_idle)
+        state.last_sync = result
+        state.size = result.size
         return result
 
     def consistent_replicas(self, name: str) -> Sequence[tuple[str, str]]:
@@ -292,15 +299,15 @@ class VolumeReplicator:
     @asynccontextmanager
     async def suspend_syncs_to(self, name: str, node_id: str) -> AsyncIterator[None]:
         """Suspend syncs to `node_id` while the block runs, so that the node can read a stable replica."""
-        self._pinned_replicas[name] = node_id
+        state = self._primaries[name]
+        state.pinned_replica = node_id
         try:
             async with self._locks[name]:
                 pass  # wait for a sync in progress
             yield
         finally:
-            del self._pinned_replicas[name]
-            if name in self._sync_wakeups:
-                self._sync_wakeups[name].set()
+            state.pinned_replica = ""
+            state.wakeup.set()
 
     @asynccontextmanager
     async def with_backup_hooks(self, name: str) -> AsyncIterator[bool]:
@@ -346,8 +353,8 @@ class VolumeReplicator:
                 senders.set_keys(
                     group, {name for name, item in self._placements.items() if self._sync_destinations(item)}
                 )
-                for event in self._sync_wakeups.values():
-                    event.set()
+                for state in self._primaries.values():
+                    state.wakeup.set()
                 await self._reconcile_needed.wait()
 
     def _sync_destinations(self, placement: VolumePlacement | None) -> list[str]:
@@ -362,27 +369,26 @@ class VolumeReplicator:
         await run_with_restarts(f"replicate volume {name}", lambda: self._run_sync_loop(name))
 
     async def _run_sync_loop(self, name: str) -> None:
-        wakeup = self._sync_wakeups[name] = asyncio.Event()
+        state = self._primaries[name]
         await self._wait_for_lease()
         while True:
-            wakeup.clear()
+            state.wakeup.clear()
             placement = self._placements.get(name)
-            node_ids = [id for id in self._sync_destinations(placement) if id != self._pinned_replicas.get(name)]
+            node_ids = [id for id in self._sync_destinations(placement) if id != state.pinned_replica]
             if placement and node_ids and await self.roles.prepare_for_sync(placement):
                 self._record_error(name, await self._try_sync(placement, node_ids))
-                await self._wait_until_sync_is_due(placement, node_ids, wakeup)
+                await self._wait_until_sync_is_due(placement, node_ids)
             else:
-                await wait_event(_RETRY_DELAY, wakeup)
+                await wait_event(_RETRY_DELAY, state.wakeup)
 
-    async def _wait_until_sync_is_due(
-        self, synced: VolumePlacement, node_ids: Sequence[str], wakeup: asyncio.Event
-    ) -> None:
+    async def _wait_until_sync_is_due(self, synced: VolumePlacement, node_ids: Sequence[str]) -> None:
         """Wait after a sync of `synced` to `node_ids`.
 
         A new replica is synced as soon as the cooldown allows. The destination of a move is synced immediately.
         """
         name = synced.spec.name
-        schedule = self._schedules[name]
+        schedule = self._primaries[name].schedule
+        wakeup = self._primaries[name].wakeup
         while placement := self._placements.get(name):
             wakeup.clear()
             if placement.move_target not in ("", synced.move_target):
@@ -401,9 +407,10 @@ class VolumeReplicator:
 
     async def _is_still_idle(self, name: str) -> bool:
         """Return whether a sync can be skipped, which spares an idle volume all requests, disk writes and state reports."""
-        if time.monotonic() >= self._schedules[name].idle_until or not self._volume_exists(name):
+        state = self._primaries[name]
+        if state.last_sync is None or time.monotonic() >= state.schedule.idle_until or not self._volume_exists(name):
             return False
-        if (signature := self._last_syncs[name].signature) is None:
+        if (signature := state.last_sync.signature) is None:
             return True  # the tree is too large to check without a scan
         return signature == await asyncio.to_thread(compute_tree_signature, Path(self._volumes.get(name).mountpoint))
 
@@ -418,9 +425,9 @@ class VolumeReplicator:
         )
 
     def _record_error(self, name: str, error: str) -> None:
-        if error and error != self._errors.get(name):
+        if error and error != self._primaries[name].error:
             log.warning("replication failed", volume=name, error=error)
-        self._errors[name] = error
+        self._primaries[name].error = error
         self.changed.set()
 
     async def _reconcile_volume(self, name: str) -> None:
@@ -469,6 +476,6 @@ class VolumeReplicator:
         except Exception as error:  # noqa: BLE001 (one volume must not stop the others)
             log.warning("failed to measure volume", volume=name, error=describe_failure(error))
             return
-        if size != self._sizes.get(name):
-            self._sizes[name] = size
+        if size != self._primaries[name].size:
+            self._primaries[name].size = size
             self.changed.set()

@@ -1,0 +1,22 @@
+"""Holds what a node keeps in memory about each volume that it replicates."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field
+
+from worker.storage.replication.schedule import VolumeSyncSchedule
+from worker.storage.replication.sync import VolumeSyncResult
+
+
+@dataclass
+class PrimaryVolumeState:
+    """Tracks the syncs of one volume since the daemon started."""
+
+    schedule: VolumeSyncSchedule = field(default_factory=VolumeSyncSchedule)
+    wakeup: asyncio.Event = field(default_factory=asyncio.Event)  # wakes the volume's sync loop
+    last_sync: VolumeSyncResult | None = None
+    frozen_seconds: float | None = None  # total; None until a sync has run
+    size: int = 0  # bytes
+    error: str = ""  # of the last sync, promotion or demotion
+    pinned_replica: str = ""  # the ID of the node that is backing up its replica
