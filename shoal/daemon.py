@@ -8,14 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
-import fcntl
 import gc
 import os
 import resource
 import signal
 import sys
-from collections.abc import AsyncIterator, Awaitable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Awaitable, Sequence
 from pathlib import Path
 
 import msgspec
@@ -24,22 +22,21 @@ import structlog
 from common import limits
 from common.aio import asyncio311
 from common.aio.supervise import run_with_restarts
-from common.errors import Conflict, ShoalError, Unavailable, leaf_exceptions
+from common.errors import ShoalError, leaf_exceptions
 from common.fs.durable import write_file_atomically
 from common.identity import NodeIdentity, NodeIdentityFile
 from common.log import configure_logging
 from common.masking import mask_nested_credentials, mask_process_command_line
 from common.settings import DaemonSettings, decode_settings, encode_settings
 from shoal import data_format, memory
+from shoal.directory_lock import ROOT_MODE, STATE_MODE, lock_directory
 from shoal.settings import load_settings
 from shoal.supervisor import ManagerProcessSupervisor
+from worker.volumes.pool.layout import VolumePoolLayout
 
 log = structlog.get_logger()
 _PR_SET_PDEATHSIG = 1
 _MAX_IDENTITY_LINE = 1 << 20  # bytes of one encoded identity, including certificates
-# Blocks other users, because volumes, layers and container files keep their original modes, including setuid.
-_ROOT_MODE = 0o710
-_STATE_MODE = 0o711  # a group needs access to the API socket in it
 
 
 def main(argv: Sequence[str]) -> int:
@@ -58,8 +55,9 @@ def main(argv: Sequence[str]) -> int:
         limits.configure_limits(settings.limits)
         _raise_nofile_limit()
         memory.limit_malloc_arenas()
-        with _lock_directory("root", settings.root, _ROOT_MODE), _lock_directory("state", settings.state, _STATE_MODE):
+        with lock_directory("root", settings.root, ROOT_MODE), lock_directory("state", settings.state, STATE_MODE):
             data_format.check_data_format(settings.root)
+            _open_volume_pool(settings)
             file = NodeIdentityFile(settings.root)
             asyncio311.patch_asyncio()
             asyncio.run(_run_until_signal(_run_node(settings, file, file.load())))
@@ -70,6 +68,15 @@ def main(argv: Sequence[str]) -> int:
         sys.stderr.write(f"shoald: {error}\n")
         return 1
     return 0
+
+
+def _open_volume_pool(settings: DaemonSettings) -> None:
+    from worker.volumes.pool.creation import discard_unfinished_pool
+    from worker.volumes.pool.mounting import mount_volume_pool
+
+    layout = VolumePoolLayout(settings.root)
+    discard_unfinished_pool(layout)
+    mount_volume_pool(layout)
 
 
 def _raise_nofile_limit() -> None:
@@ -114,6 +121,7 @@ def _enable_gc() -> None:
 async def _run_node(settings: DaemonSettings, file: NodeIdentityFile, identity: NodeIdentity) -> None:
     from worker.daemon import run_worker
     from worker.membership.membership import NodeMembership
+    from worker.volumes.pool.resizing import keep_pool_file_sized
 
     _enable_gc()
     write_file_atomically(settings.state / "settings.json", encode_settings(settings), durable=False)
@@ -124,6 +132,8 @@ async def _run_node(settings: DaemonSettings, file: NodeIdentityFile, identity: 
         group.create_task(supervisor.run(), name="manager")
         group.create_task(membership.run(), name="membership")
         group.create_task(run_with_restarts("address watcher", membership.watch_address), name="address watcher")
+        if (pool := VolumePoolLayout(settings.root)).image.exists():
+            group.create_task(run_with_restarts("volume pool", lambda: keep_pool_file_sized(pool)), name="volume pool")
         await run_worker(settings, membership)
 
 
@@ -168,28 +178,3 @@ def _raise_user_error(group: BaseExceptionGroup[BaseException]) -> None:
         if isinstance(error, ShoalError):
             raise error
     raise group
-
-
-@contextmanager
-def _lock_directory(name: str, directory: Path, mode: int) -> Iterator[None]:
-    """Lock a directory for this daemon's exclusive use and set its mode, even if it already exists.
-
-    Raises Conflict if another daemon holds the lock, and Unavailable if the directory is unusable.
-    """
-    try:
-        directory.mkdir(parents=True, exist_ok=True, mode=mode)
-        directory.chmod(mode)
-        lock = open(directory / "lock", "w")  # noqa: SIM115 - closed below
-        os.fchmod(lock.fileno(), 0o600)  # anyone who can open it could lock it and block the daemon
-    except OSError as error:
-        raise Unavailable(
-            f"cannot use {name} directory {directory} ({error.strerror}): choose another with --{name}"
-        ) from None
-    with lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise Conflict(
-                f"{name} directory {directory} is in use by another shoald: stop it, or choose another directory with --{name}"
-            ) from None
-        yield

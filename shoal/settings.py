@@ -142,11 +142,21 @@ def load_settings(argv: Sequence[str], environ: Mapping[str, str] | None = None)
     flags = vars(args)
     check = bool(flags.pop("check"))
     environ = os.environ if environ is None else environ
-    path = flags.pop("config") or environ.get("SHOAL_CONFIG_FILE")
-    values = _from_file(Path(path) if path else DEFAULT_CONFIG_FILE, required=path is not None)
-    values |= _from_environment(environ)
+    values = _from_file_and_environment(flags.pop("config"), environ)
     values |= {name: value for name, value in flags.items() if value is not None}
     return validate_settings(_build_settings(values)), check
+
+
+def find_root_directory() -> Path:
+    """Return the root directory of a daemon that is started without flags. Raises InvalidArgument."""
+    return _build_settings(_from_file_and_environment(None, os.environ)).root
+
+
+def _from_file_and_environment(config_flag: str | None, environ: Mapping[str, str]) -> dict[str, Any]:
+    path = config_flag or environ.get("SHOAL_CONFIG_FILE")
+    values = _from_file(Path(path) if path else DEFAULT_CONFIG_FILE, required=path is not None)
+    values |= _from_environment(environ)
+    return values
 
 
 def build_parser() -> argparse.ArgumentParser:

@@ -1,6 +1,6 @@
 """Plans the steps that set up a node or undo the setup, so that they can be shown before they run.
 
-Steps that are already done are omitted, so a second run is short. No step touches user data.
+Steps that are already done are omitted, so a second run is short. Only the step that creates a volume pool touches user data.
 """
 
 from __future__ import annotations
@@ -19,7 +19,10 @@ from typing import NamedTuple
 from common.errors import ShoalError
 from common.host import kernel_limits, requirements
 from common.settings import DEFAULT_GROUP
+from common.volume_pool import AUTO, OFF
 from shoal.install import docker_shim
+from shoal.install.volume_pool import XFS_TOOLS, VolumePoolPlan, plan_volume_pool
+from shoal.settings import find_root_directory
 
 UNIT_FILE = Path("/etc/systemd/system/shoald.service")
 SYSCTL_FILE = Path("/etc/sysctl.d/10-shoal.conf")  # sorts early, so that other files override it
@@ -33,10 +36,14 @@ class SetupStep(NamedTuple):
     run: Callable[[], object]
 
 
-def plan_install() -> Iterator[SetupStep]:
+def plan_install(volume_pool: str = OFF) -> Iterator[SetupStep]:
     """Yield the setup steps. Raises ShoalError if Python is unsuitable, or if missing packages cannot be installed."""
     requirements.check_python_build()
-    if missing := requirements.missing_requirements():
+    pool = _plan_pool(volume_pool)
+    missing = requirements.missing_requirements()
+    if pool and not XFS_TOOLS.is_installed:
+        missing.append(XFS_TOOLS)
+    if missing:
         if not (command := requirements.package_install_command(missing)):
             names = ", ".join(item.name for item in missing)
             raise ShoalError(
@@ -53,6 +60,10 @@ def plan_install() -> Iterator[SetupStep]:
         yield _command_step("groupadd", "--system", DEFAULT_GROUP)
     if docker_shim.is_docker_missing():
         yield SetupStep(f"write {docker_shim.SHIM_FILE}, for `docker -H ssh://`", docker_shim.install_shim)
+    if pool and volume_pool == AUTO:
+        yield SetupStep(f"{pool.describe()}; --volume-pool off skips this", partial(_create_default_pool, pool))
+    elif pool:
+        yield SetupStep(pool.describe(), partial(_create_requested_pool, pool))
     if SYSTEMD_RUN_DIR.is_dir():
         yield from _kernel_limit_steps()
         text = render_systemd_unit(shoald_path())
@@ -74,6 +85,36 @@ def plan_uninstall() -> Iterator[SetupStep]:
         yield SetupStep(f"remove {docker_shim.SHIM_FILE}", docker_shim.SHIM_FILE.unlink)
     if _has_group():
         yield _command_step("groupdel", DEFAULT_GROUP)
+
+
+def _plan_pool(choice: str) -> VolumePoolPlan | None:
+    """Plan the volume pool. By default, an upgrade creates none, and neither does a host without systemd, which may be a container."""
+    is_new_server = SYSTEMD_RUN_DIR.is_dir() and not UNIT_FILE.exists()
+    can_format = XFS_TOOLS.is_installed or bool(requirements.package_install_command([XFS_TOOLS]))
+    if choice == OFF or (choice == AUTO and not (is_new_server and can_format)):
+        return None
+    return plan_volume_pool(find_root_directory(), choice)
+
+
+def _create_default_pool(pool: VolumePoolPlan) -> None:
+    try:
+        pool.create()
+    except (ShoalError, OSError) as error:  # such as a kernel without XFS or loop devices
+        if pool.layout.has_pool():
+            raise
+        sys.stdout.write(f"  skipped, so volumes stay on the root file system: {error}\n")
+
+
+def _create_requested_pool(pool: VolumePoolPlan) -> None:
+    has_unit = SYSTEMD_RUN_DIR.is_dir() and UNIT_FILE.exists()
+    if has_unit:
+        _command_step("systemctl", "stop", UNIT_FILE.name).run()
+    try:
+        pool.create()
+    except BaseException:
+        if has_unit:
+            _spawn(("systemctl", "start", UNIT_FILE.name)).wait()
+        raise
 
 
 def _kernel_limit_steps() -> Iterator[SetupStep]:

@@ -28,6 +28,7 @@ from worker.membership.node_certificates import collect_node_certificates, load_
 from worker.network.assembly.networks import LocalNetworkManager
 from worker.proxy.proxy import WebProxy
 from worker.runtime.conmon import ConmonRuntime
+from worker.volumes.pool.space import measure_filesystem
 
 MANAGER_METRICS_PATH = "/shoal/v1/metrics"
 # Always reported, even at zero, because alerts do not fire on missing series.
@@ -121,6 +122,17 @@ class MetricsEndpoint:
             "disk_free_bytes",
             "Free space on the file system that holds the root directory, in bytes",
             disk.f_bavail * disk.f_frsize,
+        )
+        volume_disk = measure_filesystem(self.settings.root / "volumes")
+        page.add_gauge(
+            "volume_disk_bytes",
+            "Size of the file system that holds the volumes, in bytes",
+            volume_disk.f_blocks * volume_disk.f_frsize,
+        )
+        page.add_gauge(
+            "volume_disk_free_bytes",
+            "Free space for volumes, including the space by which a pool file can grow, in bytes",
+            volume_disk.f_bavail * volume_disk.f_frsize,
         )
         page.add_gauge(
             "disk_pressure", "Whether the node is under disk pressure (1) or not (0)", self.disk_monitor.has_pressure

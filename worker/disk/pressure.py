@@ -14,6 +14,8 @@ from common.aio.supervise import describe_failure
 from common.disk_settings import MIN_FREE_INODES, DiskAmount
 from common.errors import ShoalError
 from common.model import NodeDescription
+from worker.volumes.pool.layout import VolumePoolLayout
+from worker.volumes.pool.space import measure_filesystem
 
 POLL_INTERVAL = 2.0  # seconds
 RECLAIM_INTERVAL = 15.0  # seconds between attempts to free space
@@ -34,10 +36,12 @@ def has_disk_pressure(disk: os.statvfs_result, min_free: DiskAmount, *, had_pres
 
 
 class DiskPressureMonitor:
-    """Watches the file system of `root`. Under pressure, it calls the `reclaimers` in order until there is enough space."""
+    """Watches the file systems of `root` and its volumes. Under pressure, it calls the `reclaimers` in order until there is space."""
 
     def __init__(self, root: Path, min_free: DiskAmount, reclaimers: Sequence[SpaceReclaimer]) -> None:
         self._root = root
+        self._pool = VolumePoolLayout(root)
+        self._can_reclaim = False  # whether deleting data under `root` relieves the pressure
         self._min_free = min_free
         self._reclaimers = reclaimers
         self._pressure = asyncio.Event()
@@ -58,21 +62,28 @@ class DiskPressureMonitor:
                 self._check_disk()
 
     def _check_disk(self) -> os.statvfs_result:
-        disk = os.statvfs(self._root)
+        """Update the state, and return the status of the root directory's file system."""
+        root_disk = disk = os.statvfs(self._root)
         has_pressure = has_disk_pressure(disk, self._min_free, had_pressure=self.has_pressure)
+        self._can_reclaim = has_pressure
+        if not has_pressure and self._pool.mount_point.is_mount():
+            disk = measure_filesystem(self._pool.mount_point)
+            has_pressure = has_disk_pressure(disk, self._min_free, had_pressure=self.has_pressure)
+            self._can_reclaim = has_pressure and self._pool.image.exists()
+
         if has_pressure and not self.has_pressure:
             log.warning("disk pressure started", free_bytes=disk.f_bavail * disk.f_frsize, free_inodes=disk.f_favail)
             self._pressure.set()
         elif self.has_pressure and not has_pressure:
             log.info("disk pressure ended", free_bytes=disk.f_bavail * disk.f_frsize)
             self._pressure.clear()
-        return disk
+        return root_disk
 
     async def _reclaim_under_pressure(self) -> None:
         while await self._pressure.wait():
             for reclaim in self._reclaimers:
                 disk = self._check_disk()
-                if not self.has_pressure:
+                if not self._can_reclaim:
                     break
                 min_bytes = self._min_free.resolve(disk.f_blocks * disk.f_frsize)
                 # If only inodes are short, each round still frees something.

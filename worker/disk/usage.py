@@ -11,6 +11,7 @@ from pathlib import Path
 
 from common.errors import ShoalError
 from worker.images.components import ImageStoreComponents
+from worker.volumes.pool.layout import VolumePoolLayout
 
 
 async def measure_additional_usage(
@@ -32,7 +33,13 @@ async def measure_additional_usage(
         "Cluster State": [root / "raft", root / "session", root / "usage"],
     }
     sizes = {category: await measure_allocated_bytes(members) for category, members in paths.items()}
-    total = await measure_allocated_bytes([root], excluded=mount_points)
+    pool = VolumePoolLayout(root)
+    trees = [root, pool.mount_point] if pool.has_pool() else [root]
+    shadows = await asyncio.to_thread(
+        lambda: [*pool.mount_point.glob("[!.]*/shadows")]
+    )  # they share their volume's blocks
+    excluded = [*mount_points, *map(str, (pool.image, pool.ballast_dir, *shadows))]
+    total = await measure_allocated_bytes(trees, excluded)
     return sizes | {"Other": max(total - reported_bytes - sum(sizes.values()), 0)}
 
 

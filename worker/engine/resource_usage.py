@@ -19,6 +19,8 @@ from worker.network.assembly.networks import LocalNetworkManager
 from worker.proxy.proxy import WebProxy
 from worker.runtime.cgroup_stats import host_cpu_busy_time
 from worker.runtime.conmon import ConmonRuntime
+from worker.volumes.pool.layout import VolumePoolLayout
+from worker.volumes.pool.space import measure_pool_space
 
 _REBOOT_SAFE_POLICIES = ("always", "unless-stopped")
 
@@ -103,8 +105,12 @@ class UsageSampler:
 
 
 def _disk_space(root: Path) -> DiskSpace:
+    """Measure the disk of `root`. Unused space inside a pool file counts as free."""
     stats = os.statvfs(root)
-    return DiskSpace((stats.f_blocks - stats.f_bfree) * stats.f_frsize, stats.f_bavail * stats.f_frsize)
+    pool = VolumePoolLayout(root)
+    pool_free = measure_pool_space(pool).pool_free if pool.image.exists() else 0
+    used = (stats.f_blocks - stats.f_bfree) * stats.f_frsize
+    return DiskSpace(used - pool_free, stats.f_bavail * stats.f_frsize + pool_free)
 
 
 def count_standalone_containers(containers: Iterable[Container]) -> StandaloneContainerCounts:

@@ -9,12 +9,12 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
+from typing import Any, NamedTuple
 
 from common.errors import InvalidArgument
 from worker.host.userns import UserNamespace
@@ -111,15 +111,30 @@ async def lazy_unmount(point: Path) -> None:
     await asyncio.to_thread(unmount, str(point), MNT_DETACH | UMOUNT_NOFOLLOW)
 
 
+class MountTableEntry(NamedTuple):
+    """States that the directory `root` of the file system on `device` is mounted at `point`."""
+
+    device: str
+    root: str
+    point: str
+
+
+def read_mount_table(pid: str = "self") -> Iterator[MountTableEntry]:
+    """Yield the mounts that a process sees, oldest first."""
+    with open(f"/proc/{pid}/mountinfo", encoding="utf-8", errors="surrogateescape") as table:
+        for line in table:
+            _, _, device, root, point, _ = line.split(" ", 5)
+            yield MountTableEntry(device, _unescape_path(root), _unescape_path(point))
+
+
+def _unescape_path(path: str) -> str:
+    if "\\" not in path:
+        return path
+    return re.sub(r"\\(\d{3})", lambda code: chr(int(code[1], 8)), path)
+
+
 def mounts_below(directory: Path) -> list[Path]:
     """Return the mount points under `directory` from the kernel's mount table, most recent first."""
     prefix = f"{directory.resolve()}/"
-    points = []
-    with open("/proc/self/mountinfo", encoding="utf-8", errors="surrogateescape") as table:
-        for line in table:
-            point = line.split(" ", 5)[4]
-            if "\\" in point:
-                point = re.sub(r"\\(\d{3})", lambda code: chr(int(code[1], 8)), point)
-            if point.startswith(prefix):
-                points.append(Path(point))
+    points = [Path(entry.point) for entry in read_mount_table() if entry.point.startswith(prefix)]
     return points[::-1]

@@ -46,6 +46,7 @@ from worker.volumes.epoch_record import (
     read_epoch_record,
 )
 from worker.volumes.options import mount_volume, validate_volume_options
+from worker.volumes.pool.layout import BALLAST_DIR
 from worker.volumes.project_record import has_application_data
 
 log = structlog.get_logger()
@@ -74,7 +75,7 @@ class LocalVolumeStore:
         """Load the volumes and their mount state, and clean up any that a crash left partly created or removed."""
         self._directory.mkdir(parents=True, exist_ok=True, mode=0o711)
         for directory in [*self._directory.iterdir()]:
-            if directory == self.replicas_dir:
+            if directory == self.replicas_dir or directory.name == BALLAST_DIR:
                 continue
             info_path = directory / "volume.json"
             if directory.name.startswith(".") or not info_path.exists():

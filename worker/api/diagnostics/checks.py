@@ -25,6 +25,8 @@ from worker.host import host
 from worker.membership.node_certificates import collect_node_certificates
 from worker.network.kernel import links
 from worker.runtime.cgroups import cgroup_hierarchies
+from worker.volumes.pool.layout import VolumePoolLayout
+from worker.volumes.pool.space import measure_filesystem, measure_pool_space
 
 _TIME_ERROR = 5  # adjtimex(2): the clock is not synchronized
 _MIN_FREE_DISK_RATIO = 0.1  # same threshold as in packaging/monitoring
@@ -55,6 +57,21 @@ def check_disk(context: NodeCheckContext) -> Iterator[DoctorFinding]:
     devices = {directory.stat().st_dev: directory for directory in (context.settings.state, context.settings.root)}
     for directory in devices.values():
         yield from check_free_space(directory, os.statvfs(directory))
+    yield from check_volume_pool(VolumePoolLayout(context.settings.root))
+
+
+def check_volume_pool(pool: VolumePoolLayout) -> Iterator[DoctorFinding]:
+    if not pool.mount_point.is_mount():
+        if pool.has_pool():
+            text = f"the volume pool is no longer mounted at {pool.mount_point}"
+            yield DoctorFinding(level=ERROR, topic="disk", text=text, next="run `systemctl restart shoald`")
+        return
+
+    yield from check_free_space(pool.mount_point, measure_filesystem(pool.mount_point))
+    space = measure_pool_space(pool)
+    if pool.image.exists() and space.steps_to_grow() and space.pool_free < space.headroom // 2:
+        text = "the volume pool has not grown, although its disk has free space"
+        yield DoctorFinding(level=WARNING, topic="disk", text=text, next="see `journalctl -u shoald` for the cause")
 
 
 def check_free_space(directory: Path, stats: os.statvfs_result) -> Iterator[DoctorFinding]:

@@ -1,0 +1,75 @@
+"""Provides small real file systems and disks on loop devices. A test is skipped if the machine does not support them."""
+
+import errno
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from worker.volumes.pool import devices
+
+MIB = 1 << 20
+
+
+def require_filesystem(kind: str) -> None:
+    if os.geteuid() != 0 or not Path("/dev/loop-control").exists():
+        pytest.skip("needs root and loop devices")
+    if kind not in Path("/proc/filesystems").read_text().split():
+        pytest.skip(f"the kernel has no {kind} loaded")
+    if shutil.which(f"mkfs.{kind}") is None:
+        pytest.skip(f"mkfs.{kind} is not installed")
+
+
+@contextmanager
+def mounted_filesystem(directory: Path, kind: str, size: int = 320 * MIB) -> Iterator[Path]:
+    """Yield the mount point of a new "ext4" or "xfs" file system in `directory`. XFS is set up like a pool file."""
+    require_filesystem(kind)
+    image = directory / f"{kind}.img"
+    mount_point = directory / kind
+    mount_point.mkdir()
+    if kind == "xfs":
+        devices.format_image(image, size)
+        devices.mount_image(image, mount_point)
+        devices.configure_loop_device(mount_point)
+    else:
+        devices.run_tool("mkfs.ext4", "-q", "-m", "0", "-b", "4096", image, f"{size >> 10}k")
+        devices.run_tool("mount", "-o", "loop", image, mount_point)
+    try:
+        yield mount_point
+    finally:
+        try:
+            devices.unmount_pool(mount_point)
+        finally:
+            if mount_point.is_mount():
+                subprocess.run(["umount", "--lazy", mount_point], check=True)
+            image.unlink()
+
+
+@contextmanager
+def blank_disk(image: Path, size: int) -> Iterator[Path]:
+    """Yield a block device that is backed by the new file `image`."""
+    image.touch(exist_ok=False)
+    os.truncate(image, size)
+    disk = Path(devices.run_tool("losetup", "--find", "--show", image))
+    try:
+        yield disk
+    finally:
+        devices.run_tool("losetup", "--detach", disk)
+        image.unlink()
+
+
+def fill_filesystem(file: Path) -> None:
+    """Extend `file` until not one more block fits."""
+    with file.open("ab") as filler:
+        chunk = 1 << 30
+        while chunk >= 1024:
+            try:
+                os.posix_fallocate(filler.fileno(), file.stat().st_size, chunk)
+            except OSError as error:
+                if error.errno != errno.ENOSPC:
+                    raise
+                chunk //= 2

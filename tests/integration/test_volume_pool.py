@@ -1,0 +1,191 @@
+"""Tests the volume pool on real file systems: creation, migration, interruptions and resizing."""
+
+import json
+import os
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from common.disk_settings import DiskAmount
+from common.errors import Conflict, NoSpace, Unavailable
+from shoal import data_format
+from shoal.install.volume_pool import plan_volume_pool
+from tests.harness.filesystems import MIB, blank_disk, fill_filesystem, mounted_filesystem, require_filesystem
+from tests.unit.worker.storage.replication.replica_pair import describe_tree
+from worker.api.diagnostics.checks import check_volume_pool
+from worker.disk.pressure import DiskPressureMonitor
+from worker.storage.replication.reflink import supports_reflink
+from worker.volumes.pool import creation, devices, mounting
+from worker.volumes.pool.layout import VolumePoolLayout
+from worker.volumes.pool.mounting import mount_volume_pool
+from worker.volumes.pool.resizing import resize_pool_file
+from worker.volumes.pool.space import free_bytes, measure_filesystem, measure_pool_space
+
+
+@pytest.fixture
+def layout(tmp_path: Path) -> Iterator[VolumePoolLayout]:
+    """Provide a root directory on ext4 that has one volume and no pool."""
+    require_filesystem("xfs")
+    with mounted_filesystem(tmp_path, "ext4", 2048 * MIB) as host:
+        layout = VolumePoolLayout(host / "shoal")
+        data = data_dir(layout)
+        data.mkdir(parents=True)
+        (data / "table").write_bytes(os.urandom(MIB))
+        os.chown(data / "table", 999, 999)
+        os.setxattr(data / "table", "user.kind", b"heap")
+        (data / "hard").hardlink_to(data / "table")
+        (data / "soft").symlink_to("/nowhere")
+        yield layout
+        if layout.mount_point.is_mount():
+            devices.unmount_pool(layout.mount_point)
+
+
+def data_dir(layout: VolumePoolLayout) -> Path:
+    return layout.mount_point / "db/_data"
+
+
+def create_pool(layout: VolumePoolLayout, choice: str = "file") -> None:
+    plan = plan_volume_pool(layout.root, choice)
+    assert plan is not None
+    plan.create()
+
+
+def remount(layout: VolumePoolLayout) -> None:
+    devices.unmount_pool(layout.mount_point)
+    mount_volume_pool(layout)
+
+
+def allocate(file: Path, size: int) -> None:
+    file.touch()
+    devices.allocate_range(file, file.stat().st_size, size)
+
+
+def has_holes(file: Path) -> bool:
+    return file.stat().st_blocks * 512 < file.stat().st_size
+
+
+def test_volumes_move_into_the_pool_and_older_releases_are_locked_out(layout: VolumePoolLayout) -> None:
+    before = describe_tree(data_dir(layout))
+    create_pool(layout)
+    remount(layout)
+    assert describe_tree(data_dir(layout)) == before
+    assert supports_reflink(layout.mount_point)
+    assert {*os.listdir(layout.root)} == {"format.json", "lock", "volume-pool.img", "volumes"}
+    assert plan_volume_pool(layout.root, "file") is None
+
+    data_format.check_data_format(layout.root)
+    assert json.loads((layout.root / "format.json").read_text())["format"] == 2
+
+
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_interrupted_migration_keeps_the_data(layout: VolumePoolLayout, is_committed: bool) -> None:
+    before = describe_tree(data_dir(layout))
+    creation.prepare_volume_pool(layout, None)
+    if is_committed:
+        creation.commit_volume_pool(layout)
+    else:
+        layout.new_mount_point.mkdir()
+        devices.mount_image(layout.new_image, layout.new_mount_point)
+
+    creation.discard_unfinished_pool(layout)
+    mount_volume_pool(layout)
+    assert describe_tree(data_dir(layout)) == before
+    assert layout.mount_point.is_mount() == is_committed
+    assert {*os.listdir(layout.root)} - {"volume-pool.img"} == {"volumes"}
+
+
+def test_migration_is_refused_without_space_for_the_copy(layout: VolumePoolLayout) -> None:
+    allocate(data_dir(layout) / "large", 1000 * MIB)
+    with pytest.raises(NoSpace, match="the volume pool needs"):
+        create_pool(layout)
+    assert os.listdir(layout.root) == ["volumes"]
+
+
+def test_migration_is_refused_while_another_namespace_mounts_a_volume(layout: VolumePoolLayout) -> None:
+    script = 'mount --bind "$0" /mnt && echo ready && cat'
+    command = ["unshare", "--mount", "sh", "-c", script, str(data_dir(layout))]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as container:
+        assert container.stdout is not None
+        assert container.stdout.readline() == b"ready\n"
+        with pytest.raises(Conflict, match=r"while containers use them \(db\)"):
+            create_pool(layout)
+
+
+def test_pool_grows_returns_its_space_and_grows_again(layout: VolumePoolLayout) -> None:
+    before = describe_tree(data_dir(layout))
+    create_pool(layout)
+    assert layout.image.stat().st_size < 700 * MIB
+    assert free_bytes(measure_filesystem(data_dir(layout))) > 1500 * MIB
+
+    large = layout.mount_point / "large"
+    for count in (14, 15):
+        for _ in range(count):
+            allocate(large, 100 * MIB)
+            resize_pool_file(layout)
+        assert not has_holes(layout.image)
+        assert measure_pool_space(layout).host_free > 140 * MIB
+
+        os.truncate(large, 0)
+        resize_pool_file(layout)
+        assert measure_pool_space(layout).host_free > 1100 * MIB
+        remount(layout)
+        assert describe_tree(data_dir(layout)) == before
+
+    devices.unmount_pool(layout.mount_point)
+    devices.run_tool("xfs_repair", "-n", "-f", layout.image)
+
+
+def test_trimmed_pool_accepts_writes_while_the_root_file_system_is_full(layout: VolumePoolLayout) -> None:
+    create_pool(layout)
+    subprocess.run(["fstrim", layout.mount_point], capture_output=True, check=False)
+    assert not has_holes(layout.image)
+
+    fill_filesystem(layout.root / "logs")
+    content = os.urandom(20 * MIB)
+    (data_dir(layout) / "new").write_bytes(content)
+    remount(layout)
+    assert (data_dir(layout) / "new").read_bytes() == content
+
+
+def test_damaged_pool_is_an_error_instead_of_empty_volumes(layout: VolumePoolLayout) -> None:
+    layout.image.write_bytes(bytes(MIB))
+    with pytest.raises(Unavailable, match="cannot mount the volume pool"):
+        mount_volume_pool(layout)
+
+
+def test_missing_disk_is_an_error(layout: VolumePoolLayout, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mounting, "DISK_WAIT_TIMEOUT", 0)
+    layout.uuid_file.write_text("6f1d1c0e-0000-4000-8000-000000000000")
+    with pytest.raises(Unavailable, match="no disk has the UUID"):
+        mount_volume_pool(layout)
+
+
+def test_spare_disk_becomes_a_monitored_pool_after_an_interruption(layout: VolumePoolLayout, tmp_path: Path) -> None:
+    before = describe_tree(data_dir(layout))
+    with blank_disk(tmp_path / "disk", 400 * MIB) as disk:
+        creation.prepare_volume_pool(layout, disk)
+        create_pool(layout, str(disk))
+        remount(layout)
+        assert describe_tree(data_dir(layout)) == before
+        assert plan_volume_pool(layout.root, str(disk)) is None
+        assert not DiskPressureMonitor(layout.root, DiskAmount(percentage=5), []).has_pressure
+
+        fill_filesystem(data_dir(layout) / "large")
+        assert DiskPressureMonitor(layout.root, DiskAmount(percentage=5), []).has_pressure
+        assert "0.0% free space" in next(check_volume_pool(layout)).text
+
+
+@pytest.mark.parametrize("content", ["ext4", "unknown format"])
+def test_disk_with_data_is_never_formatted(layout: VolumePoolLayout, tmp_path: Path, content: str) -> None:
+    with blank_disk(tmp_path / "disk", 400 * MIB) as disk:
+        plan = plan_volume_pool(layout.root, str(disk))
+        assert plan is not None
+        if content == "ext4":
+            devices.run_tool("mkfs.ext4", "-q", disk)
+        else:
+            disk.write_bytes(bytes(MIB) + b"rows")
+        with pytest.raises(Conflict, match=rf"contains data \({content}\)"):
+            plan.create()
+        assert not layout.has_pool()

@@ -1,0 +1,41 @@
+"""Names the files of the volume pool. A node has a pool if one of the first two exists.
+
+volume-pool.img     the pool file
+volume-pool.uuid    the UUID of the pool's file system on a spare disk
+volume-pool.*.new   either of these, until the pool holds all volumes
+volumes.new/        where the new pool is mounted while the volumes are copied
+volumes.migrated/   the original volumes; renaming them to this commits the new pool
+volumes/.ballast/   files that occupy the parts of a pool file that were returned to the root file system
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+BALLAST_DIR = ".ballast"
+
+
+class VolumePoolLayout:
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        self.mount_point = root / "volumes"
+        self.image = root / "volume-pool.img"
+        self.uuid_file = root / "volume-pool.uuid"
+        self.new_image = root / "volume-pool.img.new"
+        self.new_uuid_file = root / "volume-pool.uuid.new"
+        self.new_mount_point = root / "volumes.new"
+        self.migrated_volumes = root / "volumes.migrated"
+        self.ballast_dir = self.mount_point / BALLAST_DIR
+
+    def has_pool(self) -> bool:
+        if self.image.exists() or self.uuid_file.exists():
+            return True
+        return self.migrated_volumes.exists() and (self.new_image.exists() or self.new_uuid_file.exists())
+
+
+def find_enclosing_pool_file(path: Path) -> VolumePoolLayout | None:
+    """Return the layout of the pool file that holds `path`, if any."""
+    for directory in (path, *path.parents):
+        if directory.name == "volumes" and (layout := VolumePoolLayout(directory.parent)).image.exists():
+            return layout
+    return None

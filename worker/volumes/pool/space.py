@@ -1,0 +1,85 @@
+"""Decides how a pool file and the root file system share the free space of their disk. All sizes are in bytes.
+
+The pool holds a third of the free space in advance, so no writer can outrun its growth, and it keeps working while the daemon is down.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import NamedTuple
+
+from worker.volumes.pool.layout import VolumePoolLayout, find_enclosing_pool_file
+
+_HOST_RESERVE = 3 << 30  # with its cap, the level at which disk pressure ends by default
+_HOST_RESERVE_CAP = 0.075  # of the disk
+_MIN_HEADROOM = 2 << 30
+_MIN_HEADROOM_CAP = 0.1  # of the disk
+_STEPS_PER_HEADROOM = 8
+_INODE_SIZE = 512
+
+
+class VolumePoolSpace(NamedTuple):
+    """Holds the size and the free space of the root file system, and the free space inside the pool."""
+
+    host_size: int
+    host_free: int
+    pool_free: int
+
+    @property
+    def host_spare(self) -> int:
+        """The space by which the pool can still grow."""
+        reserve = min(_HOST_RESERVE, int(self.host_size * _HOST_RESERVE_CAP))
+        return max(self.host_free - reserve, 0)
+
+    @property
+    def headroom(self) -> int:
+        """The free space that the pool should have."""
+        return max((self.pool_free + self.host_spare) // 3, self._min_headroom)
+
+    @property
+    def step(self) -> int:
+        """The unit in which space changes sides, a whole number of MiB."""
+        return max(self._min_headroom // _STEPS_PER_HEADROOM >> 20, 1) << 20
+
+    @property
+    def _min_headroom(self) -> int:
+        return min(_MIN_HEADROOM, int(self.host_size * _MIN_HEADROOM_CAP))
+
+    def steps_to_grow(self) -> int:
+        if self.pool_free >= self.headroom * 3 // 4:
+            return 0
+        return min(self.headroom - self.pool_free, self.host_spare) // self.step
+
+    def steps_to_return(self) -> int:
+        if self.pool_free <= 2 * self.headroom:
+            return 0
+        return (self.pool_free - self.headroom) // self.step
+
+
+def measure_pool_space(layout: VolumePoolLayout) -> VolumePoolSpace:
+    """Measure both file systems. A pool that is not mounted has no free space."""
+    host = os.statvfs(layout.root)
+    pool_free = free_bytes(os.statvfs(layout.mount_point)) if layout.mount_point.is_mount() else 0
+    return VolumePoolSpace(host.f_blocks * host.f_frsize, free_bytes(host), pool_free)
+
+
+def measure_filesystem(path: Path) -> os.statvfs_result:
+    """Return the result of statvfs(3). A pool file is described as it will be when it has grown as far as it can."""
+    disk = os.statvfs(path)
+    layout = find_enclosing_pool_file(path)
+    if layout is None:
+        return disk
+
+    space = measure_pool_space(layout)
+    growth = space.host_spare // space.step * space.step
+    blocks = growth // disk.f_frsize
+    inodes = growth // _INODE_SIZE
+    total_blocks = min(disk.f_blocks + blocks, space.host_size // disk.f_frsize)
+    block_counts = (total_blocks, disk.f_bfree + blocks, disk.f_bavail + blocks)
+    inode_counts = (disk.f_files + inodes, disk.f_ffree + inodes, disk.f_favail + inodes)
+    return os.statvfs_result((disk.f_bsize, disk.f_frsize, *block_counts, *inode_counts, disk.f_flag, disk.f_namemax))
+
+
+def free_bytes(disk: os.statvfs_result) -> int:
+    return disk.f_bavail * disk.f_frsize
