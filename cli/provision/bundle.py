@@ -1,32 +1,31 @@
 """Packs the running client's own code as a wheel, so that servers get exactly this version and need no Shoal from a package index.
 
 Shoal is pure Python and every installation contains the daemon, so this works on any platform, from a checkout as well as from an
-installed wheel. The dependencies contain native code: each server gets them from its package index, or from wheels in the bundle.
+installed wheel. The dependencies contain native code: each server gets the pinned versions from its package index, or from wheels
+in the bundle.
 """
 
 from __future__ import annotations
 
 import base64
-import email
 import hashlib
 import io
-import tomllib
 import zipfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
 from cli.api.errors import CliError
-from common.version import VERSION
+from cli.provision import build_metadata
 
+NO_DASHBOARD_SUFFIX = "-nodashboard"
 _SOURCE_ROOT = Path(__file__).parents[2]  # a checkout, or the installed package `shoal`
 _NESTED_DIRS = ("cli", "common", "manager", "worker", "dashboard/dist")  # as in pyproject.toml
-_DIST_INFO = f"shoal-{VERSION}.dist-info"
 _CLIENT_SCRIPT = b"#!python\nfrom shoal.__main__ import main\n\nmain()\n"  # see packaging/bin/shoal
 
 
 class ReleaseBundle(NamedTuple):
-    """Holds a zip archive of wheels. `name` identifies Shoal's code, because development builds share a version."""
+    """Holds a zip archive of wheels. `name` is VERSION-DIGEST, because uncommitted changes do not change the version."""
 
     name: str
     data: bytes
@@ -36,33 +35,43 @@ class ReleaseBundle(NamedTuple):
 def build_bundle(dependencies_dir: str = "", source_root: Path = _SOURCE_ROOT) -> ReleaseBundle:
     """Return this client's wheel, together with the wheels in `dependencies_dir` if it is given. Raises CliError."""
     try:
-        files = _collect_wheel_files(source_root)
+        version = build_metadata.find_build_version(source_root)
+        files = _collect_wheel_files(source_root, version)
         wheels = _read_dependencies(Path(dependencies_dir)) if dependencies_dir else {}
     except OSError as error:
         raise CliError(f"cannot read {error.filename}: {error.strerror}") from None
     record = "".join(f"{path},sha256={_record_digest(data)},{len(data)}\n" for path, data in sorted(files.items()))
-    files[f"{_DIST_INFO}/RECORD"] = f"{record}{_DIST_INFO}/RECORD,,\n".encode()
-    wheels[f"shoal-{VERSION}-py3-none-any.whl"] = _zip(files, zipfile.ZIP_DEFLATED)
-    name = f"{VERSION}-{hashlib.sha256(record.encode()).hexdigest()[:12]}"
+    record_path = f"shoal-{version}.dist-info/RECORD"
+    files[record_path] = f"{record}{record_path},,\n".encode()
+    wheels[f"shoal-{version}-py3-none-any.whl"] = _zip(files, zipfile.ZIP_DEFLATED)
+
+    name = f"{version}-{hashlib.sha256(record.encode()).hexdigest()[:12]}"
+    if "shoal/dashboard/dist/index.html" not in files:
+        name += NO_DASHBOARD_SUFFIX
     return ReleaseBundle(name, _zip(wheels, zipfile.ZIP_STORED), bool(dependencies_dir))
 
 
-def _collect_wheel_files(root: Path) -> dict[str, bytes]:
+def release_version(name: str) -> str:
+    """Return the version in a release's name."""
+    return name.partition("-")[0]
+
+
+def _collect_wheel_files(root: Path, version: str) -> dict[str, bytes]:
     if (root / "pyproject.toml").exists():
         directories = {"shoal": root / "shoal", **{f"shoal/{name}": root / name for name in _NESTED_DIRS}}
-        requirements = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))["project"]["dependencies"]
     else:
         directories = {"shoal": root}
-        installed = email.message_from_bytes((root.parent / _DIST_INFO / "METADATA").read_bytes())
-        requirements = [line for line in installed.get_all("Requires-Dist", ()) if "extra ==" not in line]
-    headers = ["Metadata-Version: 2.1", "Name: shoal", f"Version: {VERSION}"]
-    headers += [f"Requires-Dist: {requirement}" for requirement in sorted(requirements)]
+
+    headers = ["Metadata-Version: 2.1", "Name: shoal", f"Version: {version}"]
+    headers += [f"Requires-Dist: {pin}" for pin in build_metadata.read_pinned_requirements(directories["shoal"])]
+    dist_info = f"shoal-{version}.dist-info"
     return {
         **{f"{prefix}/{path}": data for prefix, source in directories.items() for path, data in _read_tree(source)},
-        f"shoal-{VERSION}.data/scripts/shoal": _CLIENT_SCRIPT,
-        f"{_DIST_INFO}/METADATA": "".join(f"{header}\n" for header in headers).encode(),
-        f"{_DIST_INFO}/WHEEL": b"Wheel-Version: 1.0\nGenerator: shoal\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
-        f"{_DIST_INFO}/entry_points.txt": b"[console_scripts]\nshoald = shoal.__main__:daemon\n",
+        f"shoal/{build_metadata.VERSION_MODULE}": build_metadata.render_version_module(root, version),
+        f"shoal-{version}.data/scripts/shoal": _CLIENT_SCRIPT,
+        f"{dist_info}/METADATA": "".join(f"{header}\n" for header in headers).encode(),
+        f"{dist_info}/WHEEL": b"Wheel-Version: 1.0\nGenerator: shoal\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
+        f"{dist_info}/entry_points.txt": b"[console_scripts]\nshoald = shoal.__main__:daemon\n",
     }
 
 

@@ -7,7 +7,6 @@ import os
 import shutil
 import subprocess
 import tempfile
-import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -20,6 +19,8 @@ CACHE = Path("/var/tmp/shoal-distributions")
 SHOAL_BIN = "/opt/shoal/bin"
 _PACKAGES = "busybox-static,ca-certificates,python3-venv,systemd"  # `shoald setup` must install the rest
 _WHEELS = "opt/wheels"
+# tests/wheel covers the dashboard, which takes most of a build's time.
+BUILD_WHEEL = ("env", "SHOAL_SKIP_DASHBOARD=1", str(REPO / ".venv/bin/pip"), "wheel", "--quiet", "--no-deps")
 
 # PID 1 of the machine. It mounts a temporary writable overlay on the root file system.
 _INIT_SCRIPT = """
@@ -65,11 +66,9 @@ def install(root: Path) -> None:
     wheels = root / _WHEELS
     for old in wheels.glob("shoal-*"):
         old.unlink()
-    run(
-        str(REPO / ".venv/bin/pip"), "wheel", "--quiet", "--no-deps", "--wheel-dir", str(wheels), str(REPO), timeout=600
-    )
+    run(*BUILD_WHEEL, "--wheel-dir", str(wheels), str(REPO), timeout=600)
     stamp_file = wheels / "asked"
-    dependencies = "\n".join(tomllib.loads((REPO / "pyproject.toml").read_text())["project"]["dependencies"])
+    dependencies = (REPO / "shoal/requirements.txt").read_text()
     if not stamp_file.exists() or stamp_file.read_text() != dependencies:
         python = run("chroot", str(root), "python3", "-c", "import sys; print('%d.%d' % sys.version_info[:2])").strip()
         download_flags = [
@@ -92,8 +91,8 @@ def install(root: Path) -> None:
         )
         stamp_file.write_text(dependencies)
     pip = ["chroot", str(root), f"{SHOAL_BIN}/pip", "install", "--quiet", "--no-index", "--find-links", f"/{_WHEELS}"]
-    run(*pip, "shoal", timeout=600)
     run(*pip, "--no-deps", "--force-reinstall", "shoal", timeout=600)
+    run(*pip, "shoal", timeout=600)
     run("chroot", str(root), f"{SHOAL_BIN}/shoald", "setup", "--yes", timeout=900)
 
 

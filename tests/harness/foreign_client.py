@@ -19,7 +19,7 @@ from typing import Any
 from packaging.requirements import Requirement
 
 _OWN_PACKAGES = ("cli", "common", "shoal", "manager", "worker")
-_IMPORT_NAMES = {"dns-lexicon": "lexicon", "pyjwt": "jwt", "prometheus-client": "prometheus_client"}
+_IMPORT_NAMES = {"dnspython": "dns", "dns-lexicon": "lexicon", "pyjwt": "jwt", "prometheus-client": "prometheus_client"}
 _MISSING_MODULES = {"darwin": "", "win32": "fcntl termios tty pty pwd grp resource syslog"}
 _LINUX_ONLY_OS = (
     r"fdatasync|pipe2|memfd_create|MFD_.*|pidfd_open|sched_.*affinity|.*xattr|splice|eventfd|O_(PATH|TMPFILE|NOATIME)"
@@ -98,11 +98,9 @@ _WINDOWS_REPLACEMENTS: dict[str, dict[str, Any]] = {
 
 def _uninstalled_packages(platform: str) -> list[str]:
     project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
-    return [
-        _IMPORT_NAMES.get(requirement.name, requirement.name)
-        for requirement in map(Requirement, project["dependencies"])
-        if requirement.marker and not requirement.marker.evaluate({"sys_platform": platform})
-    ]
+    requirements = [Requirement(line) for line in project["dependencies"]]
+    installed = {r.name for r in requirements if not r.marker or r.marker.evaluate({"sys_platform": platform})}
+    return [_IMPORT_NAMES.get(r.name, r.name) for r in requirements if r.name not in installed]
 
 
 def simulate_platform(platform: str) -> None:

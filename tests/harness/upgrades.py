@@ -9,6 +9,8 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+from cli.provision.build_metadata import VERSION_MODULE, find_build_version, render_version_module
+from common.web.dashboard import DIST_DIR
 from examples.lab.host import REPO
 from examples.lab.processes import run
 from tests.harness.release import PREVIOUS_RELEASE
@@ -24,12 +26,15 @@ shoald setup --yes
 """
 
 
-def write_newer_client(laptop: Laptop, *, broken_on: str = "") -> list[str]:
+def write_newer_client(laptop: Laptop, *, broken_on: str = "", version: str = "") -> list[str]:
     """Return the command that runs a client whose code differs from all others. Its daemon crashes on the host `broken_on`."""
     source = laptop.directory.with_name(f"client-{os.urandom(4).hex()}")
     for package in _PACKAGES:
         shutil.copytree(REPO / package, source / package)
     shutil.copy(REPO / "pyproject.toml", source)
+    if DIST_DIR.exists():
+        shutil.copytree(DIST_DIR, source / "dashboard/dist")
+    (source / VERSION_MODULE).write_bytes(render_version_module(REPO, version or find_build_version(REPO)))
     with (source / "shoal/daemon.py").open("a") as module:
         condition = (
             f"os.uname().nodename == {broken_on!r} and '--check' not in sys.argv and '--version' not in sys.argv"

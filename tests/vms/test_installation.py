@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from cli.provision.build_metadata import VERSION_MODULE, render_version_module
 from common.host.kernel_limits import KERNEL_LIMITS
 from common.version import VERSION
 from tests.distributions import debian
@@ -38,19 +39,8 @@ def build_wheel(version: str, directory: Path) -> Path:
     shutil.copytree(
         REPO, tree, ignore=shutil.ignore_patterns(".*", "__pycache__", "node_modules", "tests", "bench"), symlinks=True
     )
-    for name in ("pyproject.toml", "common/version.py"):
-        file = tree / name
-        file.write_text(file.read_text().replace(f'"{VERSION}"', f'"{version}"', 1))
-    run(
-        str(REPO / ".venv/bin/pip"),
-        "wheel",
-        "--quiet",
-        "--no-deps",
-        "--wheel-dir",
-        str(directory),
-        str(tree),
-        timeout=600,
-    )
+    (tree / VERSION_MODULE).write_bytes(render_version_module(REPO, version))
+    run(*debian.BUILD_WHEEL, "--wheel-dir", str(directory), str(tree), timeout=600)
     return next(directory.glob("shoal-*.whl"))
 
 

@@ -10,9 +10,9 @@ import hashlib
 import os
 import shutil
 import subprocess
-import tomllib
 from pathlib import Path
 
+from cli.provision.build_metadata import read_pinned_requirements
 from examples.lab.layout import LabError, VmConfig
 from examples.lab.processes import run
 from examples.lab.vms.accelerator import choose_accelerator
@@ -33,7 +33,7 @@ _PACKAGES = (
 )  # fmt: skip
 _DRIVERS = ("virtio_pci", "virtio_blk")
 _TOOLS = {"debootstrap": "debootstrap", "mke2fs": "e2fsprogs", "qemu-img": "qemu-utils", "ssh-keygen": "openssh-client"}
-_TOOLS |= {"qemu-system-x86_64": "qemu-system-x86"}
+_TOOLS |= {"qemu-system-x86_64": "qemu-system-x86", "busybox": "busybox-static"}
 
 
 def prepare_vms(cache: Path, name: str, *, memory: int = 320, cpus: int = 1) -> VmConfig:
@@ -118,12 +118,12 @@ def add_kernel(image: VmImage, tree: Path) -> None:
     release = next((tree / "lib/modules").iterdir()).name
     run(*inside, "depmod", release)
     drivers = run(*inside, "modprobe", "-S", release, "--show-depends", "-a", *_DRIVERS)
-    _write_initramfs(
+    write_initramfs(
         image, tree, list(dict.fromkeys(line.split()[1] for line in drivers.splitlines() if "insmod" in line))
     )
 
 
-def _write_initramfs(image: VmImage, tree: Path, modules: list[str]) -> None:
+def write_initramfs(image: VmImage, tree: Path, modules: list[str]) -> None:
     work = image.folder / "initramfs.d"
     for folder in ("bin", "proc", "dev", "root"):
         (work / folder).mkdir(parents=True)
@@ -135,7 +135,7 @@ def _write_initramfs(image: VmImage, tree: Path, modules: list[str]) -> None:
     run(
         "sh",
         "-c",
-        f"cd '{work}' && find . | '{tree}/bin/busybox' cpio -o -H newc 2>/dev/null | gzip -1 >'{image.initramfs}'",
+        f"cd '{work}' && find . | busybox cpio -o -H newc 2>/dev/null | gzip -1 >'{image.initramfs}'",
     )
     shutil.rmtree(work)
 
@@ -182,8 +182,7 @@ def _debian_packages() -> list[str]:
 
 
 def _dependencies() -> list[str]:
-    project = tomllib.loads((PROJECT / "pyproject.toml").read_text())["project"]
-    return [*project["dependencies"]]
+    return read_pinned_requirements(PROJECT / "shoal")
 
 
 def _fingerprint() -> str:

@@ -1,6 +1,7 @@
 """Tests the wheel that the client makes of its own files."""
 
 import io
+import shutil
 import tomllib
 import zipfile
 from pathlib import Path
@@ -22,6 +23,8 @@ def checkout(tmp_path: Path) -> Path:
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(name)
     (root / "pyproject.toml").write_text(project)
+    for name in ("common/version.py", "shoal/requirements.txt"):
+        shutil.copy(REPO / name, root / name)
     return root
 
 
@@ -34,7 +37,13 @@ def open_wheel(bundle: ReleaseBundle) -> zipfile.ZipFile:
 def test_checkout_is_packed_in_the_layout_of_the_wheel(checkout: Path) -> None:
     names = {name for name in open_wheel(build_bundle("", checkout)).namelist() if name.startswith("shoal/")}
     nested = {f"shoal/{package}/a.py" for package in ("cli", "common", "manager", "worker")}
-    assert names == {"shoal/a.py", *nested, "shoal/dashboard/dist/index.html"}
+    assert names == {
+        "shoal/a.py",
+        *nested,
+        "shoal/common/version.py",
+        "shoal/requirements.txt",
+        "shoal/dashboard/dist/index.html",
+    }
 
 
 def test_installed_client_packs_the_same_release_as_its_checkout(checkout: Path, tmp_path: Path) -> None:
