@@ -18,6 +18,7 @@ import msgspec
 from common.errors import InvalidArgument
 
 BACKDATE_SECONDS = 3600.0  # notBefore precedes the time of issue, to allow for clock skew
+ROOT_BACKDATE_SECONDS = 3650 * 86400.0  # a root is not renewed, so it must survive the correction of a wrong clock
 _PEM = re.compile(r"-----BEGIN CERTIFICATE-----(.+?)-----END CERTIFICATE-----", re.DOTALL)
 _VERSION_TAG, _UTC_TIME, _BMP_STRING = 0xA0, 0x17, 0x1E
 _COMMON_NAME, _ORGANIZATION = b"\x55\x04\x03", b"\x55\x04\x0a"
@@ -32,6 +33,9 @@ class Certificate(msgspec.Struct, frozen=True):
     public_key: bytes
     not_before: float
     not_after: float
+
+    def is_valid_at(self, now: float) -> bool:
+        return self.not_before <= now < self.not_after
 
     @classmethod
     def from_der(cls, der: bytes) -> Certificate:
@@ -77,6 +81,16 @@ def parse_pem_bundle(text: str) -> list[bytes]:
     if not certificates:
         raise InvalidArgument("invalid certificate: no BEGIN CERTIFICATE block found")
     return certificates
+
+
+def first_to_expire(bundle: str) -> Certificate:
+    """Return the certificate in PEM text that expires first, ignoring any that has a successor with the same subject.
+
+    Raises InvalidArgument.
+    """
+    certificates = sorted(map(Certificate.from_der, parse_pem_bundle(bundle)), key=lambda item: item.not_after)
+    newest_by_subject = {item.subject: item for item in certificates}
+    return min(newest_by_subject.values(), key=lambda item: item.not_after)
 
 
 def der_to_pem(der: bytes) -> str:

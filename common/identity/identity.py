@@ -67,6 +67,10 @@ class NodeIdentity(msgspec.Struct, frozen=True, kw_only=True):
         jitter = crc32(self.node_id.encode()) / (1 << 32)
         return start + (0.5 + RENEWAL_JITTER * jitter) * (cert.not_after - start)
 
+    def is_renewal_due(self, now: float) -> bool:
+        """Return whether the certificate is old, or is not valid yet because it was issued while a clock was ahead."""
+        return bool(self.certificate) and not Certificate.from_pem(self.certificate).not_before <= now < self.renew_at
+
     @property
     def cluster_key_digests(self) -> list[str]:
         """Return the digests of the cluster keys that this node holds as a manager."""

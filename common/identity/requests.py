@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import ssl
 import time
+from contextlib import suppress
 
 import msgspec
 
-from common.errors import Unavailable
+from common.errors import InvalidArgument, Unavailable
 from common.identity.certificate import Certificate
 from common.identity.client import ManagerClient
 from common.identity.csr import generate_key_and_csr, make_csr
@@ -89,7 +90,7 @@ async def request_certificate_renewal(address: str, context: ssl.SSLContext, csr
 
 
 async def renew_expired_certificate(address: str, roots: str, expired: str, key: str) -> CertificateResponse:
-    """Request a new certificate for the key of an expired one, which TLS handshakes no longer accept."""
+    """Request a new certificate for the key of one that has expired or is not valid yet, which TLS handshakes reject."""
     request = RenewCertificateRequest(csr=make_csr(key), expired=expired)
     return _decode_response(
         await call_manager_once("POST", address, RENEW_EXPIRED_PATH, pinned_roots_tls_context(roots), request)
@@ -108,10 +109,10 @@ async def renew_node_certificate(address: str, identity: NodeIdentity) -> tuple[
         return _decode_response(
             await call_manager_once("POST", address, RENEW_PATH, body=RenewCertificateRequest(csr=csr))
         ), key
-    if Certificate.from_pem(identity.certificate).not_after <= time.time():
-        return await renew_expired_certificate(
-            address, identity.roots, identity.certificate, identity.keys.tls
-        ), identity.keys.tls
+    if not Certificate.from_pem(identity.certificate).is_valid_at(time.time()):
+        with suppress(InvalidArgument):  # it is valid by the manager's clock
+            key = identity.keys.tls
+            return await renew_expired_certificate(address, identity.roots, identity.certificate, key), key
     key, csr = generate_key_and_csr()
     return await request_certificate_renewal(address, NodeTlsContexts(identity).client, csr), key
 

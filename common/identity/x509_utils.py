@@ -11,9 +11,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from common.errors import InvalidArgument
-from common.identity.certificate import BACKDATE_SECONDS
+from common.identity.certificate import BACKDATE_SECONDS, ROOT_BACKDATE_SECONDS
 
 BACKDATE = timedelta(seconds=BACKDATE_SECONDS)
+ROOT_BACKDATE = timedelta(seconds=ROOT_BACKDATE_SECONDS)
 _PRIVATE_KEY_PEM = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]*PRIVATE KEY-----\n?", re.DOTALL)
 _DER, _PEM = serialization.Encoding.DER, serialization.Encoding.PEM
 PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey

@@ -9,6 +9,7 @@ from __future__ import annotations
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
+from common.clock import restart_if_future
 from common.model.base import Spec
 
 REPLACED_IMAGE_RETENTION = timedelta(minutes=1)
@@ -24,7 +25,9 @@ class ImageCollectionState(Spec, frozen=True, kw_only=True):
     def after_check(self, now: datetime, *, is_needed: bool) -> ImageCollectionState:
         if is_needed:
             return ImageCollectionState(was_needed=True)
-        return ImageCollectionState(was_needed=self.was_needed, unneeded_since=self.unneeded_since or now)
+        return ImageCollectionState(
+            was_needed=self.was_needed, unneeded_since=restart_if_future(self.unneeded_since or now, now)
+        )
 
 
 class ImageRetentionPolicy(NamedTuple):

@@ -133,17 +133,26 @@ def network_finding(difference: NetworkDifference) -> DoctorFinding:
 def certificate_expiry_findings(
     subject: str, certificate: Certificate, now: float, remedy: str
 ) -> Iterator[DoctorFinding]:
-    """Yield a finding if the certificate has expired, or has less than 30 days and less than a quarter of its lifetime left."""
-    remaining, lifetime = certificate.not_after - now, certificate.not_after - certificate.not_before
+    """Yield a finding if the certificate is not valid, or expires soon."""
+    subject = f"the certificate of {subject}"
+    if now < certificate.not_before:
+        hint = "check its dates and the nodes' clocks"
+        yield DoctorFinding(level=ERROR, topic="certificates", text=f"{subject} is not valid yet", next=hint)
+    else:
+        yield from expiry_findings(subject, certificate.not_before, certificate.not_after, now, remedy)
+
+
+def expiry_findings(
+    subject: str, issued_at: float, expires_at: float, now: float, remedy: str
+) -> Iterator[DoctorFinding]:
+    """Yield a finding if `subject` has expired, or has less than 30 days and less than a quarter of its lifetime left."""
+    remaining = expires_at - now
+    lifetime = expires_at - issued_at
     if remaining <= 0:
-        yield DoctorFinding(
-            level=ERROR, topic="certificates", text=f"the certificate of {subject} has expired", next=remedy
-        )
+        yield DoctorFinding(level=ERROR, topic="certificates", text=f"{subject} has expired", next=remedy)
     elif remaining < min(_EXPIRY_WARNING_PERIOD, lifetime / 4):
         period = f"{remaining / _DAY:.0f} days" if remaining > 2 * _DAY else f"{remaining / 3600:.0f} hours"
-        yield DoctorFinding(
-            level=WARNING, topic="certificates", text=f"the certificate of {subject} expires in {period}", next=remedy
-        )
+        yield DoctorFinding(level=WARNING, topic="certificates", text=f"{subject} expires in {period}", next=remedy)
 
 
 def clock_skew_findings(ahead: float, behind: float, other: str = "the manager's") -> Iterator[DoctorFinding]:

@@ -105,7 +105,7 @@ class NodeCertificateApi(Endpoints):
         return await self._renew_certificate(_cluster_with_ca(self._context.view), self._get_node(node_id), body.csr)
 
     async def renew_expired(self, request: web.Request) -> web.Response:
-        """Renew a certificate that expired while its node was offline. The node authenticates with that certificate's key."""
+        """Renew a certificate that has expired or is not valid yet. The node authenticates with that certificate's key."""
         from manager.auth.ca.certificates import certificate_identity, matches_csr, verify_certificate_chain
 
         body = await http.read_json(request, RenewCertificateRequest)
@@ -118,10 +118,17 @@ class NodeCertificateApi(Endpoints):
         verify_certificate_chain(body.expired, cluster.tls_info.trust_root)
         if not matches_csr(body.expired, body.csr):
             raise Forbidden("the certificate signing request is not signed with the key of the expired certificate")
-        _check_grace_period(Certificate.from_pem(body.expired).not_after)
+        old = Certificate.from_pem(body.expired)
+        now = datetime.now(UTC).timestamp()
+        lifetime = None
+        if now < old.not_before:
+            # If it is this clock that is wrong, a regular lifetime could be over once the clock is corrected.
+            lifetime = timedelta(seconds=old.not_after - now)
+        else:
+            _check_grace_period(old.not_after)
         if peer.cluster_id != cluster.id:
             raise Forbidden(f"node {peer.node_id} belongs to another cluster")
-        return await self._renew_certificate(cluster, self._get_node(peer.node_id), body.csr)
+        return await self._renew_certificate(cluster, self._get_node(peer.node_id), body.csr, lifetime=lifetime)
 
     async def issue_stand_in_certificate(self, request: web.Request) -> web.Response:
         """Issue the certificate that the local node uses while its manager is locked. Remote requests are refused."""
@@ -143,9 +150,11 @@ class NodeCertificateApi(Endpoints):
             raise _node_removed_error(id)
         return node
 
-    async def _renew_certificate(self, cluster: Cluster, node: Node, csr: str, role: str = "") -> web.Response:
+    async def _renew_certificate(
+        self, cluster: Cluster, node: Node, csr: str, role: str = "", lifetime: timedelta | None = None
+    ) -> web.Response:
         """Issue a new certificate, even without quorum: managers may need new certificates to reach each other again."""
-        response = await self._issue_certificate(cluster, node, csr, role)
+        response = await self._issue_certificate(cluster, node, csr, role, lifetime)
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             current = view.get(Node, node.id)
@@ -162,9 +171,11 @@ class NodeCertificateApi(Endpoints):
             log.warning("failed to record certificate expiry: no quorum", node=node.id)
         return http.json_response(response)
 
-    async def _issue_certificate(self, cluster: Cluster, node: Node, csr: str, role: str = "") -> CertificateResponse:
+    async def _issue_certificate(
+        self, cluster: Cluster, node: Node, csr: str, role: str = "", lifetime: timedelta | None = None
+    ) -> CertificateResponse:
         peer = PeerIdentity(node.id, role or effective_role(node), cluster.id)
-        certificate = await issue_certificate(cluster, self._context.vault, csr, peer)
+        certificate = await issue_certificate(cluster, self._context.vault, csr, peer, lifetime)
         return certificate_response(self._context, cluster, peer, certificate)
 
 

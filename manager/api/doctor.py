@@ -34,10 +34,12 @@ from manager.api.base import Endpoints
 from manager.api.cluster_checks import CHECKS, ClusterCheckInput
 from manager.api.data_path.findings import peer_port_finding
 from manager.api.data_path.runner import check_data_path
-from manager.api.web_doctor import check_custom_certificates, check_web_routes
+from manager.api.expiry import find_expiring
+from manager.api.web_doctor import check_web_routes
 from manager.auth.ca.authorizer import is_manager_request
 from manager.context import Context
 from manager.state.lookup import find_object, node_name, require_object
+from manager.store.base import StoreView
 
 READ_BARRIER_TIMEOUT = 2.0  # seconds
 NodeResponse = wire.NetworkReport | UnreachableNode
@@ -64,8 +66,7 @@ class DoctorApi(Endpoints):
         findings = [finding for check in CHECKS for finding in run_doctor_check(check, state)]
         nodes = [node for node in view.all(Node) if node.status.state != "down"]
         slots = asyncio.Semaphore(MAX_CONCURRENT_NODES)
-        unseal = self._context.vault.unseal_secret
-        findings += await await_doctor_check("custom certificates", check_custom_certificates(view, unseal))
+        findings += run_doctor_check(self.check_expiry, view)
         web_findings, responses, data_path = await asyncio.gather(
             await_doctor_check("web routes", check_web_routes(view, nodes, self._context.hostname_checker)),
             asyncio.gather(*(self._check_node(node, body, slots) for node in nodes)),
@@ -83,6 +84,9 @@ class DoctorApi(Endpoints):
         findings += await check_peer_ports([node for node in checked if node.id not in data_path.probed], slots)
         names = sorted(map(node_name, checked))
         return http.json_response(ClusterCheckup(nodes=names, findings=findings, unreachable=unreachable))
+
+    def check_expiry(self, view: StoreView) -> list[DoctorFinding]:
+        return [finding for _, finding in find_expiring(view, self._context.vault.unseal_secret)]
 
     async def _verify_data_path(self, references: Sequence[str]) -> ClusterCheckup:
         """Test only the data path of these nodes. A cluster's only node has none, and counts as verified."""

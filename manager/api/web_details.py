@@ -94,10 +94,6 @@ def inspect_custom_certificate(
         return CustomCertificateStatus(None, [error(f"{subject} contains no valid certificate", hint)])
     leaf, now = Certificate.from_pem(parsed.chain), view.now.timestamp()
     findings = [*certificate_expiry_findings(subject, leaf, now, "use a secret with a renewed certificate")]
-    if leaf.not_before > now:
-        findings.append(
-            error(f"the certificate of {subject} is not valid yet", "check its dates and the managers' clocks")
-        )
     names = _subject_alternative_names(parsed.chain)
     hosts = route_hostnames([route]) if route.certificate else {route.host}
     if uncovered := sorted(host for host in hosts if not covers_hostname(names, host)):

@@ -1,22 +1,21 @@
-"""Doctor checks for the external dependencies of web routes: DNS, firewalls, custom certificates and the ACME CA."""
+"""Doctor checks for the external dependencies of web routes: DNS, firewalls and the ACME CA."""
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Iterator, Sequence
 from email.utils import parsedate_to_datetime
 
 import aiohttp
 
-from common.model import Node, Secret, WebConfig
+from common.model import Node, WebConfig
 from common.net import tls_trust
 from common.net.error_messages import describe_request_error
 from common.net.outbound import outbound_request
 from common.protocol.checkup import WARNING, DoctorFinding, clock_skew_findings
 from common.web.service_routes import acme_hostnames, explicit_web_routes
 from manager.api.verdict import public_hostnames
-from manager.api.web_details import inspect_custom_certificate
 from manager.dispatcher.proxy_config import services_with_routes
 from manager.state.lookup import node_name, summarize_names
 from manager.state.web_certificates import get_web_config
@@ -41,12 +40,6 @@ async def check_web_routes(view: StoreView, nodes: Sequence[Node], checker: Host
     if acme_hostnames(routes):
         checks.append(check_acme_ca(get_web_config(view)))
     return [finding for findings in await asyncio.gather(*checks) for finding in findings]
-
-
-async def check_custom_certificates(view: StoreView, unseal: Callable[[Secret], Secret]) -> list[DoctorFinding]:
-    routes = (route for service in services_with_routes(view) for route in service.spec.web if route.certificate)
-    statuses = (inspect_custom_certificate(view, route, route.certificate, unseal) for route in routes)
-    return [*{finding.text: finding for status in statuses for finding in status.findings}.values()]
 
 
 async def _check_hostnames(view: StoreView, hosts: Sequence[str], checker: HostnameChecker) -> list[DoctorFinding]:

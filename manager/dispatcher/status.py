@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
+from datetime import datetime
 from itertools import islice
 
 import msgspec
 import structlog
 
 from common.aio.change_signal import ChangeSignal
+from common.clock import is_in_future
 from common.model import Task, TaskState, TaskStatus
 from common.protocol.wire import TaskUpdate
 from manager.dispatcher.readiness import ManagerReadiness
@@ -87,8 +89,19 @@ def task_status_changes(view: StoreView, batch: Mapping[str, tuple[str, TaskStat
     for id, (node_id, status) in batch.items():
         task = view.get(Task, id)
         if task is not None and task.node_id == node_id and is_newer_status(task.status, status):
+            status = _correct_future_times(task.status, status, view.now)
             changes.append(PutObject(msgspec.structs.replace(task, status=_preserve_timestamps(task.status, status))))
     return changes
+
+
+def _correct_future_times(old: TaskStatus, new: TaskStatus, now: datetime) -> TaskStatus:
+    """Return `new` with the times of a node's clock that is or was ahead moved back, preserving the uptime."""
+    if is_in_future(new.timestamp, now):
+        offset = new.timestamp - now
+        new = msgspec.structs.replace(new, timestamp=now, up_since=new.up_since and new.up_since - offset)
+    if new.up_since and is_in_future(new.up_since, now):
+        new = msgspec.structs.replace(new, up_since=old.up_since or new.timestamp)
+    return new
 
 
 def _preserve_timestamps(old: TaskStatus, new: TaskStatus) -> TaskStatus:

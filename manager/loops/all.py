@@ -10,6 +10,7 @@ from manager.loops.allocator import NetworkAllocationLoop
 from manager.loops.balance import TaskRebalancer
 from manager.loops.base import ControlLoop
 from manager.loops.blob_replication import BlobGarbageCollector, BlobReplicationLoop
+from manager.loops.clock_repair import ClockRepairLoop
 from manager.loops.dependencies import ServiceDependencyLoop
 from manager.loops.enforcer import ConstraintEnforcer
 from manager.loops.globals import GlobalServiceLoop
@@ -47,6 +48,7 @@ def create_control_loops(
     """Return one instance of each loop, in pipeline order. Key rotation is included only if there is a `vault`."""
     usage = NodeLoadCache()
     return [
+        ClockRepairLoop(),
         SlotPinLoop(),
         VolumeLineageLoop(),
         VolumePlacementLoop(heartbeat_age),

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
+from math import inf
 
 import structlog
 
@@ -88,7 +89,8 @@ class ControlLoopDriver:
                 await self._commit(queue, batch)
             elif view.revision == revision:
                 wake = queue.wake_at
-                await self._wait_for_change(None if wake is None else (wake - view.now).total_seconds())
+                # Without timers, the queue must still notice a clock that is set back.
+                await self._wait_for_change(inf if wake is None else (wake - view.now).total_seconds())
 
     async def _wait_for_change(self, timeout: float | None) -> None:
         self._store_changed.clear()

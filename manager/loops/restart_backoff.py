@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import datetime, timedelta
 
 from common.aio.backoff import backoff_delay
+from common.clock import is_in_future
 from common.model import Service, Task, TaskState
 from manager.state.health import STABLE_UPTIME
 from manager.state.slots import restart_delay, task_uptime
@@ -12,7 +13,6 @@ from manager.state.slots import restart_delay, task_uptime
 RESTARTS_BEFORE_BACKOFF = 8  # consecutive restarts before the delay starts to double
 MIN_BACKOFF_BASE = timedelta(seconds=1)  # used if the configured delay is shorter
 MAX_BACKOFF = timedelta(minutes=5)  # unless the configured delay is longer
-MAX_CLOCK_SKEW = timedelta(minutes=1)
 
 
 def is_task_start_held(task: Task) -> bool:
@@ -27,7 +27,7 @@ def pending_deadline(since: datetime, delay: timedelta, now: datetime) -> dateti
     of that.
     """
     deadline = since + delay
-    return deadline if now < deadline and since <= now + MAX_CLOCK_SKEW else None
+    return deadline if now < deadline and not is_in_future(since, now) else None
 
 
 def restart_due_at(service: Service, task: Task, now: datetime) -> datetime | None:

@@ -12,11 +12,12 @@ from itertools import islice
 
 import msgspec
 
+from common.clock import MAX_CLOCK_SKEW
 from common.model import EPOCH, Node, Service, Task, TaskState, UpdateConfig
 from common.model.service import Canary
 from common.model.task import UNHEALTHY_ERROR
 from manager.loops.handover import expects_freed_resources, is_prepared
-from manager.loops.restart_backoff import MAX_CLOCK_SKEW, is_task_start_held, pending_deadline
+from manager.loops.restart_backoff import is_task_start_held, pending_deadline
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.usage import NO_RESERVATION, task_reservation
 from manager.state.canary import requires_approval

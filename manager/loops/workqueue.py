@@ -12,9 +12,10 @@ from itertools import islice
 
 import msgspec
 
+from common.clock import is_in_future
 from common.model import Task
 from manager.loops.base import ControlLoop, Requeue, TaskEvent, classify_task_change
-from manager.loops.restart_backoff import MAX_CLOCK_SKEW
+from manager.loops.clock_repair import ClockRepairLoop
 from manager.store.base import Change, CommitEvent, StoreView
 
 MAX_BATCH_KEYS = 256
@@ -65,7 +66,12 @@ class ReconcileQueue:
 
     def reconcile_next(self, view: StoreView) -> ReconcileBatch | None:
         """Reconcile some keys of the first loop that has any. Return the batch, which may be empty, or None if no key is due."""
-        self._fire_timers(view.now)
+        now = view.now
+        clock_reset = self._now is not None and is_in_future(self._now, now)
+        self._now = now
+        if clock_reset:
+            self._start_clock_repair(view)
+        self._fire_timers(now, clock_reset)
         return next((self._build_batch(number, view) for number, keys in enumerate(self._keys) if keys), None)
 
     def backlog(self) -> dict[str, int]:
@@ -115,10 +121,13 @@ class ReconcileQueue:
             self._timers[number, requeue.key] = requeue.at
             heapq.heappush(self._timer_heap, (requeue.at, number, requeue.key))
 
-    def _fire_timers(self, now: datetime) -> None:
+    def _start_clock_repair(self, view: StoreView) -> None:
+        for number, loop in enumerate(self._loops):
+            if isinstance(loop, ClockRepairLoop):
+                self._enqueue(number, loop.start(view))
+
+    def _fire_timers(self, now: datetime, clock_reset: bool) -> None:
         """Enqueue the keys whose timers are due. If the clock was set back, all timers are invalid and fire immediately."""
-        clock_reset = self._now is not None and now < self._now - MAX_CLOCK_SKEW
-        self._now = now
         while self._timer_heap and (clock_reset or self._timer_heap[0][0] <= now):
             at, number, key = heapq.heappop(self._timer_heap)
             if self._timers.get((number, key)) == at:

@@ -8,6 +8,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from common.clock import is_in_future
 from common.model import Credential, Token, User
 from common.model.user import CERTIFICATE, DASHBOARD, TOKEN
 from common.protocol import users_api
@@ -52,6 +53,16 @@ def prune_login_sessions(user: User, now: datetime) -> User:
     )
 
 
+def limit_login_sessions(user: User, now: datetime) -> User:
+    """Return the user with no session that lasts longer than a new one would."""
+    latest = now + SESSION_LIFETIME
+    tokens = [
+        token if token.kind == TOKEN else replace(token, expires_at=min(token.expires_at, latest))
+        for token in user.tokens
+    ]
+    return replace(user, tokens=tokens)
+
+
 def new_dashboard_token(source: Credential, digest: bytes, now: datetime) -> Token:
     """Create the token of a dashboard session that signed in with `source`."""
     name = source.name if isinstance(source, Token) else ""
@@ -81,7 +92,8 @@ def record_credential_use(user: User, digests: Collection[bytes], now: datetime)
     """Update the last-use time of the given credentials. Return `user` itself if they were all recorded recently."""
 
     def mark_used(cred: C) -> C:
-        if cred.digest not in digests or now - cred.last_used_at < USE_RECORD_INTERVAL / 2:
+        is_recent = now - cred.last_used_at < USE_RECORD_INTERVAL / 2 and not is_in_future(cred.last_used_at, now)
+        if cred.digest not in digests or is_recent:
             return cred
         until = cred.expires_at
         if isinstance(cred, Token) and cred.kind == DASHBOARD and (source := find_credential(user, cred.source)):

@@ -71,7 +71,8 @@ T = TypeVar(
 class PutObject(msgspec.Struct, frozen=True, gc=False):
     """Creates or replaces one object. `object.version.index` is the version that the writer read, or 0 for a new object.
 
-    The commit sets the new version, `updated_at` and, on creation, `created_at`. Writers must not set them.
+    The commit sets the new version, `updated_at` and, on creation, `created_at`. Writers must not set them, except to correct a
+    `created_at` that lies in the future.
     """
 
     object: StoredObject

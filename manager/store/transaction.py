@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import VersionConflict
-from common.model import Service, Task, Version
+from common.model import EPOCH, Service, Task, Version
 from common.model.kinds import kind_noun
 from manager.store.base import CommitEvent, ObjectChange, StoredObject
 from manager.store.indices import object_name
@@ -89,6 +89,8 @@ def _name_conflict(object: StoredObject) -> VersionConflict:
 def _stamp(object: StoredObject, before: StoredObject | None, version: Version, at: datetime) -> StoredObject:
     """Set the object's version and timestamps, and share equal values with other objects."""
     created_at = at if before is None else before.created_at
+    if created_at > at and EPOCH < object.created_at < created_at:
+        created_at = object.created_at  # corrected by manager/loops/clock_repair.py
     if isinstance(object, Task):
         # Decoding creates new strings, while indices and sessions still hold those of the task's earlier versions.
         known = before if isinstance(before, Task) and before.name == object.name else object

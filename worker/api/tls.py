@@ -54,6 +54,7 @@ class ApiTls:
         self.context = _new_server_context()
         self.context.sni_callback = self._select_context
         self._issued_for: tuple[object, ...] = ()  # names and roots that the issued certificate is for
+        self._valid_from = 0.0
         self._renew_at = 0.0
         self.ready = asyncio.Event()  # set after the first attempt to get a certificate
         if self._server_pem:
@@ -96,7 +97,9 @@ class ApiTls:
         addresses = (str(address) for assigned in interfaces.values() for address in assigned)
         names = [*self._settings.tls_names, *_LOOPBACK_NAMES, *filter(str.isascii, [host.hostname()]), *addresses]
         desired = (names, self._membership.identity.roots)
-        if not self._membership.runs_manager or (desired == self._issued_for and time.time() < self._renew_at):
+        if not self._membership.runs_manager or (
+            desired == self._issued_for and self._valid_from <= time.time() < self._renew_at
+        ):
             return CERTIFICATE_CHECK_INTERVAL
         try:
             key, csr = await asyncio.to_thread(generate_key_and_csr)
@@ -109,6 +112,7 @@ class ApiTls:
         certificate = msgspec.json.decode(response, type=str)
         parsed = Certificate.from_pem(certificate)
         self._server_pem, self._identity = key + certificate, None
+        self._valid_from = parsed.not_before
         self._issued_for, self._renew_at = desired, (parsed.not_before + parsed.not_after) / 2
         return CERTIFICATE_CHECK_INTERVAL
 

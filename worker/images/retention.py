@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from common.clock import restart_if_future
 from common.fs.durable import fsync_directory
 from worker.images.layout import translate_disk_full
 
@@ -26,7 +27,11 @@ class RetainedBlobs:
 
     def age(self, digest: str) -> float:
         """Return the seconds since the marker was last written."""
-        return time.time() - self._markers().get(digest, 0.0)
+        markers = self._markers()
+        now = time.time()
+        if digest in markers:
+            markers[digest] = restart_if_future(markers[digest], now)
+        return now - markers.get(digest, 0.0)
 
     def add(self, digest: str) -> None:
         """Durably create or refresh the marker. Blocking."""

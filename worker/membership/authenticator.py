@@ -15,6 +15,7 @@ import aiohttp
 import msgspec
 
 from common.auth import tickets
+from common.clock import is_due
 from common.errors import ShoalError, Unauthorized, Unavailable
 from common.protocol import users_api
 from common.protocol.users_api import CredentialDigest, UserRecord
@@ -134,7 +135,7 @@ class UserAuthenticator:
         """Queue a usage report for the credential, unless one was sent recently."""
         now = asyncio.get_running_loop().time()
         if (
-            time.time() - credential.last_used_at > users_api.USE_REPORT_INTERVAL
+            is_due(credential.last_used_at, users_api.USE_REPORT_INTERVAL, time.time())
             and now - self._last_report_times.get(credential.digest, -users_api.USE_REPORT_INTERVAL)
             >= users_api.USE_REPORT_INTERVAL
         ):

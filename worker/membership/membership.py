@@ -310,7 +310,7 @@ class NodeMembership:
             await self._store_cluster_settings(update)
         if self.is_locked:
             return
-        due, missing_key = self._identity.renew_at <= time.time(), _missing_cluster_key(update, self._identity)
+        due, missing_key = self._identity.is_renewal_due(time.time()), _missing_cluster_key(update, self._identity)
         if due or missing_key or (update is not None and _requires_renewal(update, self._identity)):
             await self._renew_certificate("" if due else missing_key)
             self._check_role(update)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from common.errors import InvalidArgument
 from common.fs.textfiles import read_text
 from common.identity import NodeIdentity
-from common.identity.certificate import Certificate, parse_pem_bundle
+from common.identity.certificate import Certificate, first_to_expire, parse_pem_bundle
 
 
 def collect_node_certificates(identity: NodeIdentity, server: Certificate | None) -> dict[str, Certificate]:
@@ -18,6 +18,14 @@ def collect_node_certificates(identity: NodeIdentity, server: Certificate | None
     if server is not None:
         certs["server"] = server
     return certs
+
+
+def load_ca_certificate(path: str) -> Certificate | None:
+    """Read the CA in a file that expires first. Errors yield None, because the file's user reports them."""
+    try:
+        return first_to_expire(read_text(path)) if path else None
+    except (InvalidArgument, OSError, ValueError):
+        return None
 
 
 def load_server_certificate(path: str) -> Certificate | None:

@@ -16,6 +16,7 @@ RAW_ERRORS_FILE, DISABLED_ROUTES_FILE = "refused", "disabled"
 CERTIFICATES_DIR, LUA_SCRIPT, USERLISTS_DIR = "certificates", "shoal.lua", "accounts"
 PAGES_DIR, CLIENT_CAS_DIR = "pages", "client-cas"
 CRT_LIST_FILE = f"{CERTIFICATES_DIR}/list"
+LOCAL_CA_FILE = "authority.pem"  # in the persistent directory, which HAProxy cannot read
 
 
 def certificate_path(host: str) -> str:

@@ -19,6 +19,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from common.fs.durable import ensure_private_dir, write_file_atomically
 from common.identity.x509_utils import (
     BACKDATE,
+    ROOT_BACKDATE,
     PrivateKey,
     certificate_builder,
     certificate_to_pem,
@@ -30,8 +31,8 @@ from common.identity.x509_utils import (
 )
 from common.web.service_routes import PRIVATE_TLDS
 from worker.host import host
+from worker.proxy.layout import LOCAL_CA_FILE
 
-_CA_FILE = "authority.pem"
 _CA_LIFETIME = timedelta(days=3650)
 # for leaf certificates
 _LEAF_LIFETIME, _RENEW_BEFORE = (
@@ -49,7 +50,7 @@ class LocalCA:
     """Implements the node's local CA. `directory` must be persistent, and only root can read it."""
 
     def __init__(self, directory: Path) -> None:
-        self._path = directory / _CA_FILE
+        self._path = directory / LOCAL_CA_FILE
 
     @property
     def certificate(self) -> str:
@@ -65,7 +66,7 @@ class LocalCA:
         leaf = load_certificate(pem.decode())
         return (
             is_issued_by(leaf, self._issuer.certificate)
-            and leaf.not_valid_after_utc > datetime.now(UTC) + _RENEW_BEFORE
+            and leaf.not_valid_before_utc <= datetime.now(UTC) < leaf.not_valid_after_utc - _RENEW_BEFORE
         )
 
     @cached_property
@@ -86,9 +87,9 @@ def _subject_name(name: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name[:64])])
 
 
-def _validity_period(length: timedelta) -> tuple[datetime, datetime]:
+def _validity_period(length: timedelta, backdate: timedelta = BACKDATE) -> tuple[datetime, datetime]:
     now = datetime.now(UTC)
-    return now - BACKDATE, now + length
+    return now - backdate, now + length
 
 
 def _create_root() -> bytes:
@@ -97,7 +98,7 @@ def _create_root() -> bytes:
     subject = _subject_name(f"Shoal on {host.hostname()} {os.urandom(3).hex()}"[-64:])
     constraints = x509.NameConstraints([x509.DNSName(name) for name in PRIVATE_TLDS], None)
     builder = certificate_builder(
-        subject, key.public_key(), _validity_period(_CA_LIFETIME), path_length=0
+        subject, key.public_key(), _validity_period(_CA_LIFETIME, ROOT_BACKDATE), path_length=0
     ).add_extension(constraints, critical=True)
     return f"{sign_certificate(builder, key)}{private_key_to_pem(key)}".encode()
 

@@ -39,7 +39,7 @@ PORT_RETRY_INTERVAL = 2.0  # seconds between attempts to bind ports that are in 
 _RETRY_DELAY = 10.0  # seconds before retrying if HAProxy failed or is not installed
 _RESTART_DELAY = 0.1  # seconds before replacing a process that died
 _UPDATE_TIMEOUT = 5.0  # seconds that a proxy update may delay stopping a task
-_RENEWAL_CHECK_INTERVAL = 86400.0  # seconds between checks for expiring certificates
+_RENEWAL_CHECK_INTERVAL = 3600.0  # seconds between checks for certificates that expire or are not valid yet
 
 log = structlog.get_logger()
 

@@ -15,7 +15,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from common.errors import Forbidden, InvalidArgument
+from common.errors import Forbidden, InvalidArgument, Unavailable
 from common.identity.tls import PeerIdentity
 from common.identity.x509_utils import (
     BACKDATE,
@@ -45,6 +45,8 @@ def sign_csr(csr: str, node: PeerIdentity, lifetime: timedelta, root: str, key: 
     ca, now = load_certificate(root), datetime.now(UTC)
     not_before = max(now - BACKDATE, ca.not_valid_before_utc)
     not_after = min(now + lifetime, ca.not_valid_after_utc)
+    if not_after <= not_before:
+        raise Unavailable(f"the root CA is not valid on {now:%Y-%m-%d}: check this manager's clock")
     usage = x509.ExtendedKeyUsage(_KEY_USAGE_BY_ROLE.get(node.role, [_SERVER, _CLIENT]))
     alt_names = x509.SubjectAlternativeName(
         [_general_name(name) for name in (*node_certificate_dns_names(node), *names)]

@@ -11,7 +11,7 @@ from cryptography.x509.oid import NameOID
 
 from common.errors import InvalidArgument
 from common.identity.x509_utils import (
-    BACKDATE,
+    ROOT_BACKDATE,
     certificate_builder,
     certificate_to_pem,
     is_ca,
@@ -32,7 +32,7 @@ def generate_root_certificate() -> tuple[str, str]:
     """Generate a root certificate and its key as PEM. Each root has a unique subject, so that roots cannot be confused."""
     key, now = ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"shoal-ca-{secrets.token_hex(4)}")])
-    builder = certificate_builder(name, key.public_key(), (now - BACKDATE, now + ROOT_LIFETIME), path_length=1)
+    builder = certificate_builder(name, key.public_key(), (now - ROOT_BACKDATE, now + ROOT_LIFETIME), path_length=1)
     return sign_certificate(builder, key), private_key_to_pem(key)
 
 

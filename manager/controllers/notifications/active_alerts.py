@@ -13,9 +13,10 @@ from itertools import islice
 from common.model import Alert, Node, Service, Task
 from common.protocol import wire
 from manager.api.doctor import request_node_report
+from manager.api.expiry import find_expiring
 from manager.api.verdict import public_hostnames
 from manager.context import Context
-from manager.controllers.notifications.alert_rules import cluster_alerts, node_alerts, service_alerts
+from manager.controllers.notifications.alert_rules import cluster_alerts, expiry_alerts, node_alerts, service_alerts
 from manager.dispatcher.proxy_config import services_with_routes
 from manager.state.health import HEALTHY, assess_health
 from manager.state.lookup import node_name
@@ -33,11 +34,15 @@ class AlertTracker:
         self._dirty_service_ids = dict.fromkeys(service.id for service in context.store.view().all(Service))
         self._service_alerts: dict[str, list[Alert]] = {}  # by ID, for services that need attention
         self._node_alerts: dict[str, list[Alert]] = {}  # by ID, for nodes that responded
+        self._expiry_alerts = self._find_expiry_alerts()
+
+    def _find_expiry_alerts(self) -> list[Alert]:
+        return expiry_alerts(find_expiring(self._context.store.view(), self._context.vault.unseal_secret))
 
     def current_alerts(self) -> dict[str, Alert]:
         view = self._context.store.view()
         self._evaluate_services(view)
-        active = [*cluster_alerts(view, self._context.group.votes)]
+        active = [*cluster_alerts(view, self._context.group.votes), *self._expiry_alerts]
         for source in (self._service_alerts, self._node_alerts):
             active += [alert for alerts in source.values() for alert in alerts]
         # for duplicate keys, the first alert is the most severe and wins
@@ -64,6 +69,7 @@ class AlertTracker:
         self._dirty_service_ids |= dict.fromkeys(_affected_service_ids(self._context.store.view(), change))
 
     async def poll_nodes(self) -> None:
+        self._expiry_alerts = self._find_expiry_alerts()
         nodes, semaphore = [*self._context.store.view().all(Node)], asyncio.Semaphore(MAX_CONCURRENT_NODES)
         self._node_alerts = {node.id: self._node_alerts[node.id] for node in nodes if node.id in self._node_alerts}
         polls = (self._poll_node(node, semaphore) for node in nodes if node.status.state != "down")

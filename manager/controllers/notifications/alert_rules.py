@@ -19,6 +19,7 @@ from manager.api.cluster_checks import (
     check_web,
     service_findings,
 )
+from manager.api.expiry import ExpiryFinding
 from manager.api.summaries import stack_name_of
 from manager.api.volume_checks import loss_findings, replica_findings
 from manager.state.canary import awaits_approval
@@ -89,6 +90,10 @@ def service_alerts(view: StoreView, service: Service, hostnames: HostnameChecker
         yield _alert_from_finding(finding, service.spec.name, stack_name_of(service))
 
 
+def expiry_alerts(expiring: Iterable[ExpiryFinding]) -> list[Alert]:
+    return [replace(_alert_from_finding(finding, ""), subject=subject) for subject, finding in expiring]
+
+
 def node_alerts(node: Node, findings: Iterable[DoctorFinding]) -> list[Alert]:
     subject = node_name(node)
     return [
@@ -122,6 +127,8 @@ def alert_resolution_message(view: StoreView, alert: Alert, reporting: Collectio
             if exists
             else f"volume {alert.subject} was removed"
         )
+    if alert.topic == CERTIFICATES and " " in alert.subject:  # see ExpiryFinding
+        return f"{alert.subject} was replaced or is no longer in use"
     if not alert.subject:
         return _RESOLUTION_MESSAGES[alert.topic]
     node = next(iter(view.find(Node, "hostname", alert.subject)), None)

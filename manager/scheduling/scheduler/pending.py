@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 
+from common.clock import is_in_future
 from common.model import Task, TaskState
 from manager.state.slots import FAILURE_STATES
 from manager.store.base import StoreView
@@ -79,5 +80,5 @@ class RecentTaskFailures:
 
     def faulty_nodes(self, service_id: str, now: datetime) -> frozenset[str]:
         failed = self._services.get(service_id, {}).values()
-        counts = Counter(node for node, when in failed if now - when < FAILURE_WINDOW)
+        counts = Counter(node for node, when in failed if now - when < FAILURE_WINDOW and not is_in_future(when, now))
         return frozenset(node for node, count in counts.items() if count >= FAILURE_THRESHOLD)

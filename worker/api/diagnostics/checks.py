@@ -22,8 +22,9 @@ from common.protocol.checkup import ERROR, MEMBERSHIP, REPAIRED, WARNING, Doctor
 from common.settings import DaemonSettings
 from worker.api.diagnostics import connectivity
 from worker.host import host
-from worker.membership.node_certificates import collect_node_certificates
+from worker.membership.node_certificates import collect_node_certificates, load_server_certificate
 from worker.network.kernel import links
+from worker.proxy.layout import LOCAL_CA_FILE
 from worker.runtime.cgroups import cgroup_hierarchies
 from worker.volumes.pool.layout import VolumePoolLayout
 from worker.volumes.pool.space import measure_filesystem, measure_pool_space
@@ -108,6 +109,10 @@ def check_certificates(context: NodeCheckContext) -> Iterator[DoctorFinding]:
     if node_cert := collect_node_certificates(context.identity, None).get("node"):
         step = "automatic renewal failed: check `journalctl -u shoald` on this node"
         yield from certificate_expiry_findings("this node", node_cert, now, step)
+    local_ca_file = context.settings.root / "web" / LOCAL_CA_FILE
+    if local_ca := load_server_certificate(str(local_ca_file)):
+        step = f"delete {local_ca_file}, restart shoald, and run `shoal trust` again"
+        yield from certificate_expiry_findings("this node's local CA", local_ca, now, step)
     for flag, certificate in context.server_certificates.items():
         yield from certificate_expiry_findings(
             f"--{flag}", certificate, now, "replace the certificate file and restart shoald"

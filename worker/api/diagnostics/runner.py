@@ -17,7 +17,7 @@ from common.protocol.checkup import DoctorFinding, finding_for_failed_check, run
 from common.settings import DaemonSettings
 from worker.api.diagnostics.checks import CHECKS, Check, NodeCheckContext
 from worker.membership.membership import NodeMembership
-from worker.membership.node_certificates import load_server_certificate
+from worker.membership.node_certificates import load_ca_certificate, load_server_certificate
 
 CHECK_TIMEOUT = 5.0  # seconds
 
@@ -38,6 +38,8 @@ class NodeDoctor:
         self._server_certificates = {
             flag: cert for flag, path in files.items() if (cert := load_server_certificate(path))
         }
+        ca_files = {"tls-ca": self.settings.tls_ca, "store-ca": self.settings.store_ca}
+        self._server_certificates |= {flag: ca for flag, path in ca_files.items() if (ca := load_ca_certificate(path))}
         self._running_checks: dict[tuple[Check, bool], Future[list[DoctorFinding]]] = {}
 
     async def run_checks(self, repair: bool) -> list[DoctorFinding]:

@@ -16,6 +16,7 @@ from typing import NamedTuple
 import structlog
 from yarl import URL
 
+from common.clock import is_due
 from common.errors import NotFound, ShoalError, Unavailable
 from common.protocol.registry_api import Manifest, PutManifest
 from common.settings import DaemonSettings
@@ -108,11 +109,11 @@ class PullThroughCache:
         self, cached: PullThroughRepository, reference: str, stored: Manifest | None
     ) -> Manifest | None:
         """Return the upstream's manifest, or None if not found. If the upstream is down, use the cache or raise Unavailable."""
-        if stored is not None and (names.is_digest(reference) or _age(stored) < TAG_TTL):
+        if stored is not None and (names.is_digest(reference) or _is_fresh(stored)):
             return stored
         async with self._locks[f"{cached.repository} {reference}"]:
             stored = (await self._metadata.find_manifest(cached.repository, reference)).manifest
-            if stored is not None and _age(stored) < TAG_TTL:
+            if stored is not None and _is_fresh(stored):
                 return stored
             try:
                 return await self._refresh_manifest(cached, reference, stored)
@@ -240,6 +241,5 @@ class PullThroughUpstream:
         await self._attempts.wait_or_raise(error)
 
 
-def _age(manifest: Manifest) -> float:
-    """Return the seconds since the manifest was last stored."""
-    return (datetime.now(UTC) - manifest.at).total_seconds() if manifest.at else TAG_TTL
+def _is_fresh(manifest: Manifest) -> bool:
+    return manifest.at is not None and not is_due(manifest.at.timestamp(), TAG_TTL, datetime.now(UTC).timestamp())

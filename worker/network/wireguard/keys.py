@@ -16,6 +16,7 @@ from ipaddress import IPv6Address, IPv6Network
 import msgspec
 from msgspec.structs import replace
 
+from common.clock import restart_if_future
 from common.model import WireGuard
 
 TUNNEL_PREFIX = IPv6Network("fd53:686f:616c::/48")  # contains all in-tunnel addresses
@@ -100,6 +101,11 @@ def advance_key_rotation(
     ring: WireGuardKeyring, now: float, rank: int, generate: Callable[[], bytes]
 ) -> WireGuardKeyring:
     """Apply the transitions that are due at `now`. `rank` is the number of peer nodes that switch keys before this one."""
+    ring = replace(
+        ring,
+        activated_at=restart_if_future(ring.activated_at, now),
+        announced_at=restart_if_future(ring.announced_at, now),
+    )
     if ring.next and ring.announced_at and now >= ring.announced_at + ACTIVATION_DELAY + ROTATION_STAGGER * rank:
         ring = replace(
             ring, current=ring.next, activated_at=now, next=None, announced_at=0.0, previous=ring.current.public

@@ -13,8 +13,8 @@ from common.model import Node, Secret, Service, Task, TaskState, TaskStatus, Web
 from common.model.feature_gates import ROUTE_OPTIONS, SUPPORTED_FEATURES
 from common.model.node import EngineDescription
 from common.model.web import ProxyListenConfig
+from manager.api.expiry import find_expiring
 from manager.api.web import PATH
-from manager.api.web_doctor import check_custom_certificates
 from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.state.web_certificates import get_web_config
@@ -247,7 +247,7 @@ async def test_custom_certificate_for_another_hostname_is_reported_for_every_pat
     await create(manager, "web", Web=[{**SHOP, "Certificate": "own"}, {**SHOP, "Path": "/api"}])
     error = "the certificate of secret own is not valid for shop.example.com"
     assert [error in " ".join(route["Troubles"]) for route in await manager.get(PATH)] == [True, True]
-    (finding,) = await check_custom_certificates(manager.store.view(), manager.vault.unseal_secret)
+    ((_, finding),) = find_expiring(manager.store.view(), manager.vault.unseal_secret)
     assert finding.text == error
 
 

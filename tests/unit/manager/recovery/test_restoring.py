@@ -33,7 +33,8 @@ async def test_restore_demotes_former_managers_and_keeps_other_state() -> None:
     assert isinstance(restored_cluster, Cluster)
     assert restored_cluster.grant_salt != cluster.grant_salt  # former managers know the keys derived from it
     stamped = {"version": cluster.version, "updated_at": cluster.updated_at, "grant_salt": cluster.grant_salt}
-    assert replace(restored_cluster, **stamped) == cluster
+    assert [branch.parent for branch in restored_cluster.backup_branches] == [cluster.id]
+    assert replace(restored_cluster, **stamped, backup_branches=[]) == cluster
     assert vault.unseal_secret(objects[Secret, "s"]).spec.data == b"hush"  # type: ignore[arg-type]
     former_manager, new_manager, worker_node = (objects[Node, id] for id in (MANAGER_ID, "new", worker.node_id))
     for node in (former_manager, new_manager, worker_node):
