@@ -244,7 +244,13 @@ class WorkerDaemon:
             self._host,
             self._services,
             consumers=[self._registry, self._volume_remover, self._backups, self._proxy],
-            reporters=[self._volume_remover, self._task_volumes, self._proxy, self._disk_monitor],
+            reporters=[
+                self._networks.firewall_watcher,
+                self._volume_remover,
+                self._task_volumes,
+                self._proxy,
+                self._disk_monitor,
+            ],
             wait_for_proxy=self._proxy.wait_applied,
             current=self._connection,
             metrics=self._session_metrics,
@@ -300,6 +306,7 @@ class WorkerDaemon:
             group.create_task(self._registry.run(observers, users, self._networks.registry_sockets), name="registry")
             group.create_task(self._builder.cache.run(), name="build cache")
             group.create_task(run_with_restarts("collect images", self._image_collector.run), name="collect images")
+            group.create_task(run_with_restarts("firewall", self._networks.firewall_watcher.run), name="firewall")
             group.create_task(run_with_restarts("disk pressure", self._disk_monitor.run), name="disk pressure")
             group.create_task(relay_cluster_events(self._events, manager), name="cluster events")
             group.create_task(users.watch_user_updates(), name="users")

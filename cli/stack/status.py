@@ -22,7 +22,8 @@ def warn_about_unreachable_services(client: DaemonClient, stack: str, names: Col
     except ApiError:
         return  # an earlier release lacks the endpoint, or the stack was removed; the deploy itself has succeeded
     for problem in problems:
-        if problem["Subject"] in names and problem["Check"] in _REACHABILITY_CHECKS:
+        is_unreachable = problem["Subject"] in names and problem["Check"] in _REACHABILITY_CHECKS
+        if is_unreachable or problem["Check"] == "firewall":
             remedy = f"; {problem['Remedy']}" if problem["Remedy"] else ""
             echo(escape_control_chars(f"WARNING: {problem['Text']}{remedy}"), err=True)
 

@@ -19,6 +19,7 @@ class HostRequirement(NamedTuple):
     """Describes an executable on the PATH or a shared library, with its `apt` and `dnf` packages.
 
     If it is `essential`, the daemon cannot start without it. Otherwise, only the feature in `purpose` depends on it.
+    `other_paths` are locations outside the PATH, and `rhel_repository` has the package if RHEL's default repositories do not.
     """
 
     name: str
@@ -26,11 +27,16 @@ class HostRequirement(NamedTuple):
     apt: str
     dnf: str
     essential: bool = False
+    other_paths: tuple[str, ...] = ()
+    rhel_repository: str = "EPEL"
+
+    def find_executable(self) -> str | None:
+        return next(filter(None, map(shutil.which, (self.name, *self.other_paths))), None)
 
     @property
     def is_installed(self) -> bool:
         if ".so" not in self.name:
-            return shutil.which(self.name) is not None
+            return self.find_executable() is not None
         try:
             ctypes.CDLL(self.name)
         except OSError:
@@ -38,6 +44,14 @@ class HostRequirement(NamedTuple):
         return True
 
 
+CATATONIT = HostRequirement(
+    "catatonit",
+    "shoal run --init",
+    "catatonit",
+    "catatonit",
+    other_paths=("/usr/libexec/catatonit/catatonit", "/usr/libexec/podman/catatonit"),
+    rhel_repository="CRB",
+)
 REQUIREMENTS = (
     HostRequirement("conmon", "captures container output and exit codes", "conmon", "conmon", essential=True),
     HostRequirement("crun", "runs containers", "crun", "crun", essential=True),
@@ -46,7 +60,7 @@ REQUIREMENTS = (
     ),
     HostRequirement("mount", "volumes on NFS and other file systems", "mount", "util-linux"),
     HostRequirement("ps", "shoal top", "procps", "procps-ng"),
-    HostRequirement("catatonit", "shoal run --init", "catatonit", "catatonit"),
+    CATATONIT,
     HostRequirement("haproxy", "HTTP and HTTPS routing to services", "haproxy", "haproxy"),
     HostRequirement("git", "builds and deployments from git repositories", "git", "git-core"),
     HostRequirement("restic", "volume backups", "restic", "restic"),

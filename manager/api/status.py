@@ -13,6 +13,7 @@ from common.api import http
 from common.auth import caller
 from common.compose.service_names import display_service_name
 from common.errors import NotFound
+from common.host.firewall.config import SETUP_COMMAND
 from common.model import EPOCH, SECOND, Cluster, Node, Service, Stack, VolumePlacement, VolumeState
 from common.model.stack import FAILED
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding
@@ -25,7 +26,7 @@ from manager.api.volume_checks import loss_findings, replica_findings
 from manager.api.web import service_urls
 from manager.scheduling.scheduler.replicas import has_current_replica, replication_lag
 from manager.state.health import CONVERGING
-from manager.state.lookup import node_name
+from manager.state.lookup import node_name, summarize_names
 from manager.state.pin_findings import data_location_findings
 from manager.state.problems import TASKS
 from manager.state.rehearsal import is_rehearsal
@@ -76,6 +77,7 @@ class StatusApi(Endpoints):
             problems += (_finding_json(finding, service.spec.name) for finding in data_location_findings(view, service))
         for placement in placements:
             problems += (_finding_json(finding, placement.spec.name) for finding in _volume_findings(view, placement))
+        problems += _firewall_problems(view)
         shows_cluster = not stack_name and caller.current_caller().role != caller.DEPLOY
         if shows_cluster:
             problems += self._cluster_problems(view)
@@ -165,6 +167,18 @@ def _service_problems(service: Service, verdict: ServiceVerdict) -> Iterator[Jso
     if _service_state(service, verdict) == "starting":
         text = f"service {name} is not ready yet: {verdict.health.reason or 'its tasks are starting'}"
         yield _problem_json(WARNING, TASKS, name, text, f"wait, or check `shoal service ps {name}`")
+
+
+def _firewall_problems(view: StoreView) -> Iterator[Json]:
+    """Report nodes whose firewall drops container traffic. This concerns every stack, because all nodes serve published ports."""
+    nodes = sorted(
+        (node for node in view.find(Node, "firewall", "blocking") if node.status.state == "ready"), key=node_name
+    )
+    if nodes:
+        names = summarize_names([node_name(node) for node in nodes])
+        chain = nodes[0].description.blocking_firewall_chain
+        text = f"the firewall on {names} blocks published ports or outbound connections of containers ({chain})"
+        yield _problem_json(WARNING, "firewall", names, text, f"run `{SETUP_COMMAND}` there as root")
 
 
 def _deploy_json(view: StoreView, stack: Stack) -> Json:

@@ -268,6 +268,9 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         ),
         "state": _index_on("status.state")(lambda node: (node.status.state,)),
         "role": _index_on("spec.role")(lambda node: (node.spec.role,)),
+        "firewall": _index_on("description.blocking_firewall_chain")(
+            lambda node: ("blocking",) if node.description.blocking_firewall_chain else ()
+        ),
         "taken": _index_on("description.taken_ports")(lambda node: node.description.taken_ports),
         "volume": _index_on("description.volumes")(lambda node: node.description.volumes or ()),
         "anonymous_volume": _index_on("description.anonymous_volumes")(

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import argparse
 import os
+import shlex
 import sys
 from collections.abc import Sequence
 
 from common.errors import ShoalError
 from common.host import requirements
 from common.settings import DEFAULT_GROUP, DEFAULT_ROOT
-from shoal.install import steps
+from shoal.install import firewall, steps
 
 _INSTALLED_MESSAGE = (
     "Shoal is running. Try `shoal info`. To use it without sudo, add a user to its group, which grants root-level "
@@ -23,9 +24,9 @@ def main(argv: Sequence[str]) -> int:
     """Run the setup. If a step fails, print the error and return 1; completed steps stay, and the next run continues from there."""
     args = _parser().parse_args(argv)
     try:
-        plan = [*(steps.plan_uninstall() if args.remove else steps.plan_install())]
+        plan = _plan_steps(args)
         if not args.yes:
-            _print_plan(plan, remove=args.remove)
+            _print_plan(plan, argv, installs=not (args.remove or args.firewall))
             return 0
         if os.geteuid() != 0:
             raise ShoalError("setup must run as root")
@@ -35,16 +36,22 @@ def main(argv: Sequence[str]) -> int:
     except (ShoalError, OSError) as error:
         sys.stderr.write(f"shoald: {error}\n")
         return 1
-    if not args.remove:
+    if args.firewall:
+        _print_line("Shoal's firewall rules are removed." if args.remove else "Shoal's firewall rules are in place.")
+    elif args.remove:
+        _print_line(_REMOVED_MESSAGE)
+    else:
         _warn_about_skipped_packages()
-    _print_line(
-        _REMOVED_MESSAGE
-        if args.remove
-        else _INSTALLED_MESSAGE
-        if steps.SYSTEMD_RUN_DIR.is_dir()
-        else _no_systemd_message()
-    )
+        _print_line(_INSTALLED_MESSAGE if steps.SYSTEMD_RUN_DIR.is_dir() else _no_systemd_message())
     return 0
+
+
+def _plan_steps(args: argparse.Namespace) -> list[steps.SetupStep]:
+    if args.firewall:
+        return [*(firewall.plan_removal() if args.remove else firewall.plan_rules())]
+    if args.remove:
+        return [*steps.plan_uninstall(), *(() if args.no_firewall else firewall.plan_removal())]
+    return [*firewall.plan_initial_rules(opt_out=args.no_firewall), *steps.plan_install()]
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -52,36 +59,41 @@ def _parser() -> argparse.ArgumentParser:
         prog="shoald setup",
         description=(
             "Set up this host as a Shoal node: install the required packages, create the group and the systemd "
-            "unit, and raise kernel limits."
+            "unit, raise kernel limits, and allow Shoal's traffic in the firewall."
         ),
     )
     parser.add_argument("--yes", action="store_true", help="Apply the changes (default: only show them)")
     parser.add_argument(
         "--remove",
         action="store_true",
-        help="Remove the systemd unit, the group and the sysctl file, but keep all data",
+        help="Remove the systemd unit, the group, the sysctl file and the firewall rules, but keep all data",
     )
+    scope = parser.add_mutually_exclusive_group()
+    scope.add_argument(
+        "--firewall", action="store_true", help="Only add the firewall rules, or with --remove, only remove them"
+    )
+    scope.add_argument("--no-firewall", action="store_true", help="Leave the firewall unchanged")
     return parser
 
 
-def _print_plan(plan: Sequence[steps.SetupStep], *, remove: bool) -> None:
-    if not remove and (missing := requirements.missing_requirements()):
+def _print_plan(plan: Sequence[steps.SetupStep], argv: Sequence[str], *, installs: bool) -> None:
+    if installs and (missing := requirements.missing_requirements()):
         _print_line("Missing dependencies:")
         for requirement in missing:
             _print_line(f"  {requirement.name:18}{requirement.purpose}")
-    if not remove and (owner := steps.shoald_path().stat().st_uid):
+    if installs and (owner := steps.shoald_path().stat().st_uid):
         _print_line(
             f"Warning: {steps.shoald_path()} is owned by user {owner}, who can gain root by modifying it. Install Shoal as root instead."
         )
     if plan:
         _print_line(
-            f"No changes were made. Run `{steps.shoald_path()} setup {'--remove ' if remove else ''}--yes` as root to apply these steps:"
+            f"No changes were made. Run `{steps.shoald_path()} setup {shlex.join([*argv, '--yes'])}` as root to apply these steps:"
         )
         for step in plan:
             _print_line(f"  {step.description}")
     else:
         _print_line("Nothing to do.")
-    if not remove and not steps.SYSTEMD_RUN_DIR.is_dir():
+    if installs and not steps.SYSTEMD_RUN_DIR.is_dir():
         _print_line(_no_systemd_message())
 
 
@@ -89,7 +101,7 @@ def _warn_about_skipped_packages() -> None:
     for requirement in requirements.missing_requirements():
         _print_line(
             f"Warning: {requirement.name} ({requirement.purpose}) is not available in this host's package repositories. "
-            "Enable one that has it, such as EPEL on RHEL, and run the setup again."
+            f"Enable one that has it, such as {requirement.rhel_repository} on RHEL, and run the setup again."
         )
 
 

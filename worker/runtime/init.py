@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from common.errors import Unavailable
+from common.host.requirements import CATATONIT
 
 INIT_MOUNT_PATH = "/sbin/docker-init"  # mount target; run as [INIT_MOUNT_PATH, "--", *args]
 _INIT_CANDIDATES = (
@@ -20,4 +21,8 @@ def find_init_binary() -> Path:
     for candidate in map(Path, _INIT_CANDIDATES):
         if candidate.exists():
             return candidate
-    raise Unavailable("no init binary found on this host: install the catatonit package, or omit --init")
+    if path := CATATONIT.find_executable():
+        return Path(path)
+    raise Unavailable(
+        "no init binary found on this host: install the catatonit package (from CRB on RHEL), or omit --init"
+    )

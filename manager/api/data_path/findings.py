@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
+from common.host.firewall.config import SETUP_COMMAND
 from common.model import WireGuard
 from common.net.connect import CONNECTION_REFUSED
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding
@@ -95,6 +96,7 @@ def _firewall_findings(results: DataPathResults, links: Sequence[LinkResult], po
         else:
             text, direction = f"{kind} from {others} does not reach this node at {data_path_address(receiver)}", "from"
         step = f"allow {ports} {direction} the other nodes in this node's firewall and in the provider's"
+        step += f". VXLAN is untracked, so a rule for state NEW does not match it; `{SETUP_COMMAND}` adds one that does"
         yield _finding(results, node_id, text, step)
 
 

@@ -7,10 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from common.errors import InvalidArgument
+from common.errors import InvalidArgument, Unavailable
 from common.host import kernel_limits, requirements
+from common.host.firewall import config as firewall_config
 from common.settings import DaemonSettings
 from shoal.install import command, docker_shim, steps
+from worker.runtime import init
 
 PACKAGES = Path(__file__).parents[3] / "packaging/apt.txt"
 
@@ -26,6 +28,7 @@ class FakeMachine:
         monkeypatch.setenv("PATH", str(self.bin_dir))
         monkeypatch.setattr(steps, "UNIT_FILE", self.unit)
         monkeypatch.setattr(steps, "SYSCTL_FILE", folder / "etc/sysctl.d/10-shoal.conf")
+        monkeypatch.setattr(firewall_config, "CONFIG_FILE", folder / "etc/shoal/firewall.json")
         monkeypatch.setattr(docker_shim, "SHIM_FILE", folder / "local/docker")
         monkeypatch.setattr(kernel_limits, "SYSCTL_DIR", folder / "sys")
         for limit in kernel_limits.KERNEL_LIMITS:
@@ -84,6 +87,44 @@ def test_setup_installs_the_service_and_remove_uninstalls_it(machine: FakeMachin
     assert command.main(["--remove", "--yes"]) == 0
     assert machine.calls[-3:] == ["systemctl disable --now shoald.service", "systemctl daemon-reload", "groupdel shoal"]
     assert not machine.unit.exists()
+
+
+def test_only_a_first_installation_enables_firewall_rules_by_default(machine: FakeMachine) -> None:
+    machine.add_commands("conmon", "crun", "git")
+    assert command.main(["--yes"]) == 0
+    assert "443/tcp" in firewall_config.load_config().open_ports
+
+    assert command.main(["--remove", "--firewall", "--yes"]) == 0
+    assert command.main(["--yes"]) == 0
+    assert firewall_config.load_config() is None
+
+
+def test_firewall_rules_can_be_declined_and_added_later_without_a_restart(machine: FakeMachine) -> None:
+    machine.add_commands("conmon", "crun", "git")
+    assert command.main(["--no-firewall", "--yes"]) == 0
+    assert not firewall_config.load_config().enabled
+
+    calls = machine.calls
+    assert command.main(["--firewall", "--yes"]) == 0
+    assert firewall_config.load_config().enabled
+    assert machine.calls == calls
+
+    assert command.main(["--remove", "--yes"]) == 0
+    assert firewall_config.load_config() is None
+
+
+def test_catatonit_is_found_outside_the_path(machine: FakeMachine, monkeypatch: pytest.MonkeyPatch) -> None:
+    libexec = machine.bin_dir.with_name("libexec-catatonit")
+    catatonit = requirements.CATATONIT._replace(other_paths=(str(libexec),))
+    monkeypatch.setattr(init, "CATATONIT", catatonit)
+    monkeypatch.setattr(init, "_INIT_CANDIDATES", ())
+    (machine.bin_dir / "catatonit").rename(libexec)
+    assert catatonit.is_installed
+    assert init.find_init_binary() == libexec
+
+    libexec.unlink()
+    with pytest.raises(Unavailable, match="CRB"):
+        init.find_init_binary()
 
 
 def test_docker_shim_is_installed_and_removed_if_docker_is_missing(machine: FakeMachine) -> None:

@@ -44,6 +44,7 @@ from worker.network.doctor.devices import NetworkDeviceChecks
 from worker.network.doctor.dns_checks import DnsChecks
 from worker.network.doctor.doctor import NetworkDoctor
 from worker.network.doctor.encryption import OverlayEncryptionChecks
+from worker.network.doctor.firewall_watcher import HostFirewallWatcher
 from worker.network.doctor.flows import ConntrackFlowChecks
 from worker.network.doctor.foreign_firewalls import ForeignFirewallChecks
 from worker.network.doctor.interfaces import SandboxInterfaceChecks
@@ -163,6 +164,7 @@ class LocalNetworkManager:
                 ConntrackFlowChecks(self._catalog, overlays, self._sandboxes, self._vips, self._threads).checks,
             ],
         )
+        self.firewall_watcher = HostFirewallWatcher(settings, self._catalog, self._firewall, self.doctor, self._threads)
         self._stack = AsyncExitStack()
         self._group: asyncio.TaskGroup | None = None
         self.resync_requested = asyncio.Event()

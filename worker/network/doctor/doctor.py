@@ -71,6 +71,12 @@ class NetworkDoctor:
             results = await asyncio.gather(*(self._run_check_limited(check, slots) for check in checks))
         return [difference for differences in results for difference in differences]
 
+    async def repair_host(self) -> None:
+        """Repair the node-wide state now, instead of during the next scan."""
+        for check in [*self._current_checks()]:
+            if check.automatic and not check.networks:
+                await self._run_check(check, repair=True)
+
     async def run(self) -> None:
         """Run the automatic checks forever. The scan speeds up at startup and after it finds a difference."""
         fast = True

@@ -1,7 +1,7 @@
 """Detects other firewalls that block container traffic. In nftables, one table cannot accept a packet that another table drops.
 
-The check finds `forward` chains that drop by default and do not accept a network's bridge in both directions. Shoal does not own
-those chains, so it only reports them, along with the command that adds the missing rules.
+The check finds `forward` chains that deny by default and do not accept a network's traffic in both directions. Changing them needs the
+administrator's consent (common/host/firewall), so the check only reports them.
 """
 
 from __future__ import annotations
@@ -11,75 +11,112 @@ import re
 from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from functools import lru_cache, partial
+from ipaddress import ip_network
+from typing import NamedTuple
 
 import msgspec
 
+from common.host.firewall.config import BRIDGE_GROUP, SETUP_COMMAND
+from common.host.firewall.nft_listing import NftChain, find_default_denial, parse_chains
 from common.protocol.doctor import FORWARDING_BLOCKED
 from worker.network.checks import CheckedNetworkResource, Facts, NetworkDriftCheck
 from worker.network.doctor.tables import nft_ruleset_generation
 from worker.network.kernel import nft
 from worker.network.model.catalog import NetworkCatalog
-from worker.network.model.live import BridgeFirewallRules
+from worker.network.model.live import BridgeFirewallRules, LiveNetwork
 
-_TABLE = re.compile(r"table (\S+) (\S+) {")
-_CHAIN = re.compile(r"chain (\S+) {")
-_FORWARD = re.compile(r"type filter hook forward .*; policy (\w+);")
-_DROP_VERDICTS = ("drop", "reject")
 _ACCEPT_RULE = re.compile(r"\b(accept|\S*trusted)$")  # firewalld's trusted zone accepts everything
+_JUMP_TARGET = re.compile(r"\b(?:jump|goto) ([^\s,]+)")
+_UNTRANSLATED_GROUP = re.compile(r'xt match "?devgroup|# xt_devgroup')  # from an nft that lacks libxtables
 
 
 class BlockingFirewallChain(msgspec.Struct, frozen=True):
-    """Describes a forward chain that drops packets by default. `rules` are all the rules of the chain's table."""
+    """Describes a forward chain that denies packets by default. `rules` are the accept rules that come before that default."""
 
     family: str
     table: str
     chain: str
     rules: tuple[str, ...]
 
+    @property
+    def description(self) -> str:
+        return f"chain {self.chain} of table {self.family} {self.table}"
+
     def blocks_network(self, network: BridgeFirewallRules) -> bool:
         versions = {"ip": {4}, "ip6": {6}}.get(self.family, {4, 6})
-        applies = any(subnet.version in versions for subnet in network.subnets)
-        return applies and not all(self._accepts_interface(key, network.interface) for key in ("iifname", "oifname"))
-
-    def _accepts_interface(self, key: str, interface: str) -> bool:
-        patterns = (re.search(rf'{key} "([^"]+)"', rule) for rule in self.rules if _ACCEPT_RULE.search(rule))
-        return any(match and fnmatchcase(interface, match[1]) for match in patterns)
-
-    def fix_command(self, interface: str) -> str:
-        """Return the command that allows the bridge's traffic, for the tool that manages the chain."""
-        if self.table == "firewalld":
-            return f"firewall-cmd --permanent --zone=trusted --add-interface={interface} && firewall-cmd --reload"
-        flags = ("-i", "-o")
-        if self.table == "filter" and self.chain == "FORWARD":
-            chain = "DOCKER-USER" if any("jump DOCKER-USER" in rule for rule in self.rules) else self.chain
-            tool = "ip6tables" if self.family == "ip6" else "iptables"
-            return " && ".join(f"{tool} -I {chain} {flag} {interface} -j ACCEPT" for flag in flags)
-        rule = f"nft insert rule {self.family} {self.table} {self.chain}"
-        return " && ".join(f"{rule} {flag}ifname {interface} accept" for flag in ("i", "o"))
+        if not any(subnet.version in versions for subnet in network.subnets):
+            return False
+        accepts_outbound = any(_matches_network(rule, "iif", "saddr", network) for rule in self.rules)
+        accepts_inbound = any(
+            rule == "ct status dnat accept" or _matches_network(rule, "oif", "daddr", network) for rule in self.rules
+        )
+        return not (accepts_outbound and accepts_inbound)
 
 
-def parse_blocking_chains(listing: str) -> Iterator[BlockingFirewallChain]:
-    family, table, chain, current = "", "", "", ""
-    verdicts: dict[str, str] = {}  # default verdict of each base chain
-    rules = []
-    for line in map(str.strip, listing.splitlines()):
-        if match := _TABLE.fullmatch(line):
-            family, table = match[1], match[2]
-        elif match := _CHAIN.fullmatch(line):
-            chain = current = match[1]
-        elif hook := _FORWARD.fullmatch(line):
-            verdicts[chain] = hook[1]
-        elif line == "}":
-            current = ""
-        elif current:
-            rules.append(line)
-            if chain in verdicts and line.split()[0] in _DROP_VERDICTS:
-                verdicts[chain] = "drop"
-    yield from (
-        BlockingFirewallChain(family, table, name, tuple(rules))
-        for name, verdict in verdicts.items()
-        if verdict == "drop"
-    )
+def _matches_network(rule: str, interface_key: str, address_key: str, network: BridgeFirewallRules) -> bool:
+    if rule == "accept" or _UNTRANSLATED_GROUP.match(rule):
+        return True
+    if group := re.search(rf"{interface_key}group (0x[0-9a-f]+|\d+)", rule):
+        return int(group[1], 0) == BRIDGE_GROUP
+    if names := re.search(rf'{interface_key}(?:name)? ("[^"]+"|{{[^}}]+}})', rule):
+        return any(fnmatchcase(network.interface, pattern) for pattern in re.findall(r'"([^"]+)"', names[1]))
+    if prefix := re.search(rf"ip6? {address_key} ([0-9a-f.:]+/\d+)", rule):
+        return any(subnet.network_address in ip_network(prefix[1], strict=False) for subnet in network.subnets)
+    return False
+
+
+def find_blocking_chains(table: list[NftChain]) -> Iterator[BlockingFirewallChain]:
+    for chain in table:
+        position = find_default_denial(chain, table) if chain.hook == "forward" else None
+        if position is not None:
+            rules = _expand_jumps([rule.text for rule in chain.rules[: position + 1]], table)
+            yield BlockingFirewallChain(chain.family, chain.table, chain.name, (*filter(_ACCEPT_RULE.search, rules),))
+
+
+def _expand_jumps(rules: list[str], table: list[NftChain]) -> Iterator[str]:
+    """Yield the rules and those of the chains that they lead to, each prefixed with the conditions of the jumps to it."""
+    unvisited = {chain.name: chain for chain in table}
+    pending = [*rules]
+    while pending:
+        rule = pending.pop()
+        yield rule
+        condition = _JUMP_TARGET.split(rule)[0]
+        for name in _JUMP_TARGET.findall(rule):
+            if target := unvisited.pop(name, None):
+                pending += [condition + inner.text for inner in target.rules]
+
+
+class HostRuleset(NamedTuple):
+    tables: frozenset[str]  # the names of all tables that have chains
+    chains: list[NftChain]  # of the other firewalls
+    blocking_chains: list[BlockingFirewallChain]
+
+
+def read_host_ruleset() -> HostRuleset:
+    """Read the firewalls of the calling thread's namespace. This blocks, and returns the same object until a rule changes."""
+    return _read_ruleset(os.stat("/proc/thread-self/ns/net").st_ino, nft_ruleset_generation())
+
+
+@lru_cache(maxsize=1)
+def _read_ruleset(namespace: int, generation: int) -> HostRuleset:
+    """The arguments only serve as the cache key."""
+    headers = parse_chains(nft.apply_nft_script("list chains\n"))
+    ruleset = HostRuleset(frozenset(chain.table for chain in headers), [], [])
+    for name in dict.fromkeys(f"{chain.family} {chain.table}" for chain in headers if chain.is_foreign_filter):
+        try:
+            table = parse_chains(nft.apply_nft_script(f"list table {name}\n"))
+        except nft.NftError as error:
+            if "No such file" in str(error):  # its firewall is reloading
+                continue
+            raise
+        ruleset.chains.extend(table)
+        ruleset.blocking_chains.extend(find_blocking_chains(table))
+    return ruleset
+
+
+def list_routed_networks(catalog: NetworkCatalog) -> list[LiveNetwork]:
+    """Return the networks whose traffic the host forwards."""
+    return [network for network in catalog if network.mode == "bridge" and not network.firewall_rules.internal]
 
 
 class ForeignFirewallChecks:
@@ -87,46 +124,24 @@ class ForeignFirewallChecks:
         self._catalog = catalog
 
     def checks(self) -> Iterator[NetworkDriftCheck]:
-        for network in self._catalog:
-            if network.mode == "bridge" and network.index and not network.firewall_rules.internal:
-                yield NetworkDriftCheck(
-                    name=f"other firewalls on {network.options.interface}",
-                    networks=frozenset({network.id}),
-                    desired=dict,
-                    read=partial(_read_blocking_facts, network.name, network.firewall_rules),
-                    repair=_skip_repair,
-                    automatic=False,
-                )
+        for network in list_routed_networks(self._catalog):
+            yield NetworkDriftCheck(
+                name=f"other firewalls on {network.options.interface}",
+                networks=frozenset({network.id}),
+                desired=dict,
+                read=partial(_read_blocking_facts, network.name, network.firewall_rules),
+                repair=_skip_repair,
+                automatic=False,
+            )
 
 
 def _read_blocking_facts(name: str, network: BridgeFirewallRules) -> Facts:
-    subject = FORWARDING_BLOCKED + " in chain {0.chain} of table {0.family} {0.table}"
-    hint = "set by another firewall; run `{}` to allow container traffic"
+    hint = f"set by another firewall; run `{SETUP_COMMAND}` on that node to allow container traffic permanently"
     return {
-        CheckedNetworkResource(name, subject.format(chain)): hint.format(chain.fix_command(network.interface))
-        for chain in _load_blocking_chains(os.stat("/proc/thread-self/ns/net").st_ino, nft_ruleset_generation())
+        CheckedNetworkResource(name, f"{FORWARDING_BLOCKED} in {chain.description}"): hint
+        for chain in read_host_ruleset().blocking_chains
         if chain.blocks_network(network)
     }
-
-
-@lru_cache(maxsize=1)
-def _load_blocking_chains(namespace: int, generation: int) -> tuple[BlockingFirewallChain, ...]:
-    """Return the blocking chains in the calling thread's namespace. The arguments only serve as the cache key."""
-    tables = _forwarding_tables(nft.apply_nft_script("list chains\n"))
-    return tuple(
-        chain for table in tables for chain in parse_blocking_chains(nft.apply_nft_script(f"list table {table}\n"))
-    )
-
-
-def _forwarding_tables(chains: str) -> list[str]:
-    """Return the tables that have a forward hook, given the output of `list chains`."""
-    table, tables = "", []
-    for line in map(str.strip, chains.splitlines()):
-        if match := _TABLE.fullmatch(line):
-            table = f"{match[1]} {match[2]}"
-        elif _FORWARD.fullmatch(line):
-            tables.append(table)
-    return tables
 
 
 async def _skip_repair() -> None:

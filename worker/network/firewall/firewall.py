@@ -165,12 +165,16 @@ class Firewall:
         self._name = name
         self._nft = NftContext()
         self._data_paths: frozenset[tuple[str, int]] = frozenset()
-        self._listening_ports: frozenset[int] = frozenset()
+        self.listening_ports: frozenset[int] | None = None  # None until the services are known
+
+    @property
+    def tunnel_ports(self) -> set[int]:
+        return {port for _, port in self._data_paths}
 
     def render_nft_script(self, networks: Iterable[BridgeFirewallRules], ports: Iterable[PortForward]) -> str:
         elements = "".join(nft_network_commands(self._name, rules) for rules in networks)
         elements += nft_blocked_host_commands(self._name, self._data_paths) + _element_command(
-            "add", self._name, "served", _port_strings(self._listening_ports)
+            "add", self._name, "served", _port_strings(self.listening_ports or ())
         )
         elements += _tunnel_port_elements(self._name, self._data_paths)
         return firewall_table_script(self._name) + elements + nft_port_forward_commands(self._name, ports)
@@ -198,11 +202,13 @@ class Firewall:
 
     def set_listening_ports(self, ports: Collection[int]) -> None:
         """Set the TCP ports on which this node listens for services. Internal networks are blocked from them."""
-        removed, added = self._listening_ports.difference(ports), set(ports) - self._listening_ports
+        current = self.listening_ports or frozenset()
+        removed = current.difference(ports)
+        added = set(ports) - current
         script = _element_command("delete", self._name, "served", _port_strings(removed))
         if script := script + _element_command("add", self._name, "served", _port_strings(added)):
             self._nft.apply(script)
-            self._listening_ports = frozenset(ports)
+        self.listening_ports = frozenset(ports)
 
     def update_forwards(self, removed: Iterable[PortForward], added: Iterable[PortForward]) -> None:
         script = nft_port_forward_commands(self._name, removed, "delete") + nft_port_forward_commands(self._name, added)

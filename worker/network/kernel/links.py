@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 
 from common.errors import Conflict, InvalidArgument
+from common.host.firewall.config import BRIDGE_GROUP
 from worker.network.kernel import rtnl
 from worker.network.kernel.netlink import NetlinkSocket
 from worker.network.kernel.rtnl import Interface
@@ -87,7 +88,7 @@ def ensure_bridge(spec: BridgeSpec) -> int:
         _set_bridge_sysctls(spec.name, ipv6=ipv6)
         addresses = (rtnl.new_address(link.index, address) for address in spec.addresses)
         # Keep the link-local address: the kernel needs it for neighbor discovery when forwarding packets.
-        sock.send(rtnl.set_link_up(link.index), *addresses)
+        sock.send(rtnl.set_link_group(link.index, BRIDGE_GROUP), rtnl.set_link_up(link.index), *addresses)
         if link.alias != spec.alias:
             sock.send(rtnl.set_link_alias(link.index, spec.alias))
         if spec.exact:

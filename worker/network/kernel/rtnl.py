@@ -43,6 +43,7 @@ _IFINFO = struct.Struct("=BxHiII")
 _UP = 1
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_MASTER, _IFLA_LINKINFO, _IFLA_IFALIAS = 1, 3, 4, 10, 18, 20
 _IFLA_LINK, _IFLA_NUM_TX_QUEUES, _IFLA_NUM_RX_QUEUES = 5, 31, 32
+_IFLA_GROUP = 27
 # A veth uses only one queue. By default the kernel allocates one per CPU and then blocks while it removes the extra ones.
 _ONE_QUEUE = u32_attribute(_IFLA_NUM_TX_QUEUES, 1) + u32_attribute(_IFLA_NUM_RX_QUEUES, 1)
 _IFLA_NET_NS_FD, _IFLA_STATS64, _IFLA_AF_SPEC, _IFLA_PROTINFO = 28, 23, 26, 12
@@ -188,6 +189,10 @@ def set_mtu(index: int, mtu: int) -> NetlinkMessage:
 def set_link_alias(index: int, alias: str) -> NetlinkMessage:
     """Set the alias that `ip link` shows, truncated to the kernel's limit of 255 bytes."""
     return NetlinkMessage(_SETLINK, _ifinfo(index) + netlink_attribute(_IFLA_IFALIAS, alias.encode()[:255]))
+
+
+def set_link_group(index: int, group: int) -> NetlinkMessage:
+    return NetlinkMessage(_SETLINK, _ifinfo(index) + u32_attribute(_IFLA_GROUP, group))
 
 
 def set_link_up(index: int) -> NetlinkMessage:

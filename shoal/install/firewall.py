@@ -1,0 +1,51 @@
+"""Plans the setup's changes to the host's firewall."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+from functools import partial
+
+from common.host.firewall import config, sync
+from common.settings import DaemonSettings
+from shoal.install import steps
+from shoal.install.steps import SetupStep
+
+_MANAGER_PORT = 2377
+
+
+def plan_initial_rules(*, opt_out: bool) -> Iterator[SetupStep]:
+    """Yield the firewall step of a first installation. An upgrade never opens ports.
+
+    Neither does a host without systemd, which may be a chroot that shares another system's network.
+    """
+    if steps.UNIT_FILE.exists() or not steps.SYSTEMD_RUN_DIR.is_dir() or os.path.exists(config.CONFIG_FILE):
+        return
+    if opt_out:
+        yield SetupStep(f"write {config.CONFIG_FILE}, to leave the firewall unchanged", sync.opt_out)
+    else:
+        yield from plan_rules()
+
+
+def plan_rules() -> Iterator[SetupStep]:
+    """Yield the step that adds the rules. shoald adds non-default ports, and the VXLAN port once it filters that traffic."""
+    settings = DaemonSettings()
+    tcp_ports = (settings.web_http_port, settings.web_https_port, _MANAGER_PORT, settings.peers_port)
+    ports = [*(f"{port}/tcp" for port in tcp_ports), f"{settings.wireguard_port}/udp"]
+    is_enabled, commands = sync.preview_enable(ports)
+    if commands or not is_enabled:
+        summary = (
+            f"allow container traffic, {', '.join(ports)} and a cluster's VXLAN port in any current or future firewall"
+        )
+        yield SetupStep(_describe(summary, commands), partial(sync.enable, ports))
+
+
+def plan_removal() -> Iterator[SetupStep]:
+    if config.CONFIG_FILE.exists():
+        yield SetupStep(_describe(f"remove {config.CONFIG_FILE} and its rules", sync.preview_remove()), sync.remove)
+
+
+def _describe(summary: str, commands: Sequence[str]) -> str:
+    if os.geteuid() != 0:
+        return f"{summary} (only root can list the rules)"
+    return "\n    ".join([summary, *commands])

@@ -1,0 +1,133 @@
+"""Watches the host's own firewall. It reports a block to the managers, and restores Shoal's rules if the setup has enabled them.
+
+This makes the rules persistent for firewalls that are loaded from the administrator's files, which Shoal never edits.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+import structlog
+from msgspec.structs import replace
+
+from common.host.firewall import sync
+from common.host.firewall.config import load_config
+from common.host.firewall.firewalld import select_bridge_patterns
+from common.host.firewall.iptables import CHAIN_PREFIX
+from common.host.firewall.nft_listing import NftChain
+from common.model import NodeDescription
+from common.settings import DaemonSettings
+from worker.network.doctor.doctor import SCAN_PERIOD, NetworkDoctor
+from worker.network.doctor.foreign_firewalls import HostRuleset, list_routed_networks, read_host_ruleset
+from worker.network.firewall.firewall import Firewall
+from worker.network.kernel.links import enable_ip_forwarding
+from worker.network.kernel.namespaces import NetnsThreadPool
+from worker.network.model.catalog import NetworkCatalog
+
+POLL_INTERVAL = 1.0  # seconds
+_RETRY_INTERVAL = 10.0  # seconds; also the period with iptables-legacy, whose changes cannot be observed
+_MAX_CPU_SHARE = 0.02  # slows polling down if the ruleset is large and keeps changing
+_LEGACY_TABLES = Path("/proc/net/ip_tables_names")
+
+log = structlog.get_logger()
+
+
+class _SyncInputs(NamedTuple):
+    """Holds everything whose change calls for a new comparison."""
+
+    chains: list[NftChain]
+    has_own_table: bool
+    ports: list[str]
+    service_ports: list[str] | None
+    bridges: list[str]
+
+
+class HostFirewallWatcher:
+    def __init__(
+        self,
+        settings: DaemonSettings,
+        catalog: NetworkCatalog,
+        firewall: Firewall,
+        doctor: NetworkDoctor,
+        threads: NetnsThreadPool,
+    ) -> None:
+        self._settings = settings
+        self._catalog = catalog
+        self._firewall = firewall
+        self._doctor = doctor
+        self._threads = threads
+        self._blocking_chain = ""
+        self._synced: _SyncInputs | None = None
+        self._next_sync = 0.0
+
+    def describe(self, node: NodeDescription) -> NodeDescription:
+        return replace(node, blocking_firewall_chain=self._blocking_chain)
+
+    async def run(self) -> None:
+        previous = None
+        while True:
+            ruleset, cpu_seconds = await self._threads.run(_read_ruleset_timed)
+            is_due = time.monotonic() >= self._next_sync
+            # The setup covers only the daemon with the default root.
+            if (is_due or ruleset is not previous) and not self._settings.instance_suffix:
+                await self._restore_rules(ruleset, is_due=is_due)
+            if ruleset is not previous or self._blocking_chain:
+                self._blocking_chain = self._find_blocking_chain(await self._threads.run(read_host_ruleset))
+            previous = ruleset
+            await asyncio.sleep(max(POLL_INTERVAL, cpu_seconds / _MAX_CPU_SHARE))
+
+    def _find_blocking_chain(self, ruleset: HostRuleset) -> str:
+        for chain in ruleset.blocking_chains:
+            if any(chain.blocks_network(network.firewall_rules) for network in list_routed_networks(self._catalog)):
+                return chain.description
+        return ""
+
+    async def _restore_rules(self, ruleset: HostRuleset, *, is_due: bool) -> None:
+        try:
+            config = load_config()
+            if not (config and config.enabled):
+                self._next_sync = time.monotonic() + _RETRY_INTERVAL
+                return
+            inputs = await self._collect_inputs(ruleset)
+            if is_due or inputs != self._synced:
+                await self._sync(inputs)
+        except OSError as error:
+            log.warning("failed to update the host's firewall", error=str(error), retry_in=_RETRY_INTERVAL)
+            self._next_sync = time.monotonic() + _RETRY_INTERVAL
+
+    async def _sync(self, inputs: _SyncInputs) -> None:
+        # A reload may have flushed the tables that isolate containers, and Docker changes the bridge sysctls when it starts.
+        if self._synced and (inputs.chains != self._synced.chains or not inputs.has_own_table):
+            await self._threads.run(partial(enable_ip_forwarding, ipv6=False))
+            await self._doctor.repair_host()
+        self._synced = inputs._replace(has_own_table=True)
+
+        commands = await asyncio.to_thread(sync.refresh, inputs.ports, inputs.service_ports, inputs.bridges)
+        if commands:
+            log.info("updated the host's firewall", commands=commands)
+            self._next_sync = 0.0  # the firewall may have been reloading meanwhile
+        elif _LEGACY_TABLES.exists() and "filter" in _LEGACY_TABLES.read_text():
+            self._next_sync = time.monotonic() + _RETRY_INTERVAL
+        else:
+            self._next_sync = time.monotonic() + SCAN_PERIOD
+
+    async def _collect_inputs(self, ruleset: HostRuleset) -> _SyncInputs:
+        udp_ports = [self._settings.wireguard_port, *sorted(self._firewall.tunnel_ports)]
+        listening = self._firewall.listening_ports
+        bridges = [network.options.interface for network in list_routed_networks(self._catalog)]
+        return _SyncInputs(
+            chains=[chain for chain in ruleset.chains if chain.hook or chain.name.startswith(CHAIN_PREFIX)],
+            has_own_table=self._settings.nft_table in ruleset.tables,
+            ports=[f"{self._settings.peers_port}/tcp", *(f"{port}/udp" for port in udp_ports)],
+            service_ports=None if listening is None else [f"{port}/tcp" for port in sorted(listening)],
+            bridges=await asyncio.to_thread(select_bridge_patterns, bridges),
+        )
+
+
+def _read_ruleset_timed() -> tuple[HostRuleset, float]:
+    started = time.thread_time()
+    return read_host_ruleset(), time.thread_time() - started
