@@ -8,6 +8,7 @@ from dataclasses import replace
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError, SilentExit
 from cli.api.ssh import SshDestination, parse_ssh_destination
+from cli.commands.swarm.encryption import encryption_option
 from cli.flags import grammar
 from cli.flags.field import option_group
 from cli.flags.grammar import command
@@ -64,12 +65,7 @@ _join_options = option_group(
     ],
 )
 @grammar.option("--name", default="cluster", help="Name of the context to save (default cluster)")
-@grammar.option(
-    "--data-path-encryption",
-    "encryption",
-    type=grammar.ChoiceType(["on", "off"]),
-    help="Encrypt container traffic between nodes with WireGuard: on or off (default on)",
-)
+@encryption_option("default on")
 @_join_options
 def create(
     name: str,

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from cli.api.errors import CliError
 from cli.commands.node.rebalance import BALANCE_PATH as BALANCE
 from cli.commands.swarm.current import manager_address, show_unlock_key, update_swarm
+from cli.commands.swarm.encryption import encryption_option, switch_encryption
 from cli.commands.web import WEB_PATH as WEB
 from cli.commands.web import route_labels_option, route_labels_setting
 from cli.data_loss import run_with_data_loss_check, yes_option
@@ -154,14 +156,26 @@ def _node_options() -> Sequence[Decorator]:
 @request_field_flag(
     "ForceNewCluster", "--force-new-cluster", help="Create a new single-manager cluster from this node's current state"
 )
+@encryption_option("default off")
 @swarm_spec_options("Spec.")
 @root_ca_options("Spec.")
 @grammar.pass_session
-def init(session: CliSession, /, **_: object) -> None:
+def init(session: CliSession, /, encryption: str | None, **_: object) -> None:
     request = {"Spec": {}, **build_request_body(grammar.current_invocation())}
+    if encryption and request.get("ForceNewCluster"):
+        raise grammar.UsageError(
+            "--force-new-cluster keeps the encryption setting: change it with `shoal swarm update`"
+        )
+    if encryption:
+        request["DataPathEncryption"] = encryption == "on"
     node_id = session.client.post("/swarm/init", request)
     print(f"Swarm initialized: current node ({node_id}) is now a manager.\n")
-    token = session.client.get("/swarm")["JoinTokens"]["Worker"]
+    swarm = session.client.get("/swarm")
+    if encryption == "on" and not swarm.get("DataPathEncryption"):
+        raise CliError(
+            "the daemon runs an older release that ignores --data-path-encryption: upgrade it, then use `shoal swarm update`"
+        )
+    token = swarm["JoinTokens"]["Worker"]
     print("To add a worker to this swarm, run the following command:\n")
     print(f"    shoal swarm join --token {token} {manager_address(session)}\n")
     print("To add a manager to this swarm, run `shoal swarm join-token manager` and follow the instructions.")
@@ -211,14 +225,23 @@ def leave(session: CliSession, force: bool, yes: bool) -> None:
     help="Automatically move running tasks to new or recovered nodes (see `shoal node rebalance`)",
 )
 @route_labels_option("--web-labels")
+@encryption_option("tests the nodes first, and restarts no task")
 @grammar.pass_session
 def update(
-    session: CliSession, /, volumes: str | None, shared_paths: str | None, web_labels: str | None, **_: object
+    session: CliSession,
+    /,
+    volumes: str | None,
+    shared_paths: str | None,
+    web_labels: str | None,
+    encryption: str | None,
+    **_: object,
 ) -> None:
     changes, web = build_request_body(grammar.current_invocation()), route_labels_setting(web_labels)
     rebalance = changes.pop("Rebalance", None)
-    if not changes and not volumes and shared_paths is None and rebalance is None and not web:
+    if not changes and not volumes and shared_paths is None and rebalance is None and not web and not encryption:
         raise grammar.UsageError("nothing to update: specify at least one option")
+    if encryption:
+        switch_encryption(session.client, enabled=encryption == "on")
     if changes:
         update_swarm(session, changes)
     if volumes:
