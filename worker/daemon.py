@@ -120,6 +120,7 @@ from worker.storage.recovery.recovery import ClusterRecovery
 from worker.storage.recovery.saving import ClusterBackupWriter
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.replicator import VolumeReplicator
+from worker.storage.shutdown import sync_volumes_on_host_shutdown
 from worker.volumes.local import LocalVolumeStore
 
 log = structlog.get_logger()
@@ -202,7 +203,7 @@ class WorkerDaemon:
             lambda: lease.placements,
             self._connection.is_responsive,
         )
-        quiescer = VolumeQuiescer(volumes, self._containers, self._execs)
+        self._quiescer = quiescer = VolumeQuiescer(volumes, self._containers, self._execs)
         self._replicator = replicator = VolumeReplicator(
             volumes, quiescer, peers, self._node_id, lease.wait_for_first_ack, self._lease_server.wait_until_promotable
         )
@@ -291,7 +292,7 @@ class WorkerDaemon:
         async with asyncio.TaskGroup() as group:
             if audit_queue:
                 group.create_task(audit_queue.run(), name="audit log")
-            group.create_task(self._containers.run(), name="containers")
+            engine_task = group.create_task(self._containers.run(), name="containers")
             group.create_task(VolumePeerLeaseClient(self._lease, self._peers).run(), name="peer lease client")
             isolation = IsolationMonitor(self._lease, membership.managers)
             group.create_task(run_with_restarts("isolation monitor", isolation.run), name="isolation monitor")
@@ -310,14 +311,20 @@ class WorkerDaemon:
             group.create_task(run_with_restarts("disk pressure", self._disk_monitor.run), name="disk pressure")
             group.create_task(relay_cluster_events(self._events, manager), name="cluster events")
             group.create_task(users.watch_user_updates(), name="users")
-            group.create_task(self._backups.run(), name="backups")
+            backup_task = group.create_task(self._backups.run(), name="backups")
             if tls is not None:
                 group.create_task(run_with_restarts("API certificates", tls.run), name="API certificates")
             async with server.serve_api(app, settings, tls):
                 group.create_task(refresh_socket_mounts(self._containers.list(), settings.socket), name="socket mounts")
                 self._events.publish("daemon", "start", membership.node_id, {"name": settings.socket.name})
                 log.info("ready", socket=str(settings.socket), node=membership.node_id)
-                await asyncio.Event().wait()
+                try:
+                    await asyncio.Event().wait()
+                finally:
+                    conflicting_tasks = (engine_task, backup_task)
+                    await sync_volumes_on_host_shutdown(
+                        self._containers, self._quiescer, self._replicator, conflicting_tasks
+                    )
 
     def _peer_routes(self, serve_tunnel: Handler) -> list[PeerRoute]:
         blobs = BlobServer(self._images.components.blobs, self._sharing.downloads, lambda: self._peer_server.grant_key)

@@ -137,3 +137,16 @@ def test_manual_failover_keeps_the_writes_of_the_unfenced_primary(lab_cluster: C
     late_write = written_lines(old)[-1]
     lab_cluster.heal()
     cluster.until(lambda: late_write in written_lines(old, "shop_data.before-2"), "its data is set aside", timeout=120)
+
+
+def test_clean_shutdown_loses_no_write(lab_cluster: ClusterLab, tmp_path: Path) -> None:
+    old, new = redeploy(lab_cluster, tmp_path, "failover_after: never, every: 1h")
+    (old.root / "run/shutting-down").touch()
+    old.stop()
+    written = written_lines(old)
+    old.kill()
+
+    choose = ("volume", "choose", "shop_data", new.name)
+    lab_cluster.cluster.until(lambda: lab_cluster.managers[0].shoal(*choose), "the primary is marked down")
+    lab_cluster.cluster.until(lambda: len(written_lines(new)) > len(written), "the new primary writes", timeout=120)
+    assert written_lines(new)[: len(written)] == written

@@ -61,6 +61,8 @@ class ContainerManager:
         index: ContainerIndex,
         user_namespace: UserNamespace,
     ) -> None:
+        self._starts_allowed = asyncio.Event()
+        self._starts_allowed.set()
         self.log_archive = TaskLogArchive(settings)
         self._deps = ContainerDeps(
             settings,
@@ -94,7 +96,15 @@ class ContainerManager:
     async def stop_on_host_shutdown(self) -> None:
         """Stop all containers if the host is shutting down, but not if only the daemon is. Call after `run()` has ended."""
         if await asyncio.to_thread(stopping.is_host_shutting_down):
-            await stopping.stop_all_for_shutdown(self._deps)
+            await self.stop_for_shutdown(self.list())
+
+    def block_starts(self) -> None:
+        """Make `start` wait until the daemon exits."""
+        self._starts_allowed.clear()
+
+    async def stop_for_shutdown(self, containers: Sequence[Container]) -> None:
+        """Stop containers without recording it, so that they restart after the reboot. Call after `run()` is canceled."""
+        await stopping.stop_all_for_shutdown(self._deps, containers)
 
     def get(self, ref: str) -> Container:
         """Look up a container by name, ID or unique ID prefix. Raises NotFound, InvalidArgument."""
@@ -144,6 +154,7 @@ class ContainerManager:
 
     async def start(self, ref: str) -> bool:
         """Start a container. Return False if it is already running."""
+        await self._starts_allowed.wait()
         return await running.start_container(self._deps, self.get(ref))
 
     async def stop(self, ref: str, hook: StopHook, timeout: int | None = None, signal: str = "") -> bool:

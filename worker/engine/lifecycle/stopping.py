@@ -6,6 +6,7 @@ import asyncio
 import os
 import signal as signals
 import subprocess
+from collections.abc import Sequence
 from contextlib import suppress
 
 import structlog
@@ -136,20 +137,25 @@ def is_host_shutting_down() -> bool:
     return output == b"stopping\n"
 
 
-async def stop_all_for_shutdown(deps: ContainerDeps) -> None:
-    """Stop all containers for a host shutdown, each with its own stop signal and timeout.
+async def stop_all_for_shutdown(deps: ContainerDeps, containers: Sequence[Container]) -> None:
+    """Stop the containers for a host shutdown, each with its own stop signal and timeout.
 
     Otherwise they would wait for init's final SIGKILL, which systemd sends after 90 seconds. Their saved state is left unchanged,
     so the next daemon detects the reboot and applies the restart policies. Background tasks have already stopped, so this daemon
     does not record the exits.
     """
-    running = [container for container in deps.index if container.running and container.state.pid]
+    running = [container for container in containers if container.running or container.lock.locked()]
     log.info("host is shutting down, stopping containers", count=len(running))
     await asyncio.gather(*(_stop_for_shutdown(deps, container) for container in running))
 
 
 async def _stop_for_shutdown(deps: ContainerDeps, container: Container) -> None:
-    pid, grace = container.state.pid, stop_grace_period(container)
+    async with container.lock:  # wait for a start in progress
+        pid = container.state.pid
+    if not container.running or not pid:
+        return
+
+    grace = stop_grace_period(container)
     await signal_container(deps, container, stop_signal(container))
     if not await _poll_for_exit(pid, MAX_SHUTDOWN_GRACE if grace < 0 else min(grace, MAX_SHUTDOWN_GRACE)):
         await signal_container(deps, container, signals.SIGKILL)

@@ -91,6 +91,7 @@ class VolumeReplicator:
         self._reconcile_needed = asyncio.Event()
         self._placements_changed: RecurringEvent[None] = RecurringEvent()
         self._primaries = defaultdict[str, PrimaryVolumeState](PrimaryVolumeState)  # by volume name
+        self._runs_periodic_syncs = True
         self._locks = KeyedLocks()  # serialize work on each local volume
         self.roles = VolumeRoles(
             volumes,
@@ -250,6 +251,26 @@ class VolumeReplicator:
             raise Unavailable(describe_errors(result.failed[node_id]))
         self._volumes.record_epoch(name, placement.epoch, VolumeHandover(node_id, placement.epoch + 1, started))
 
+    def replicated_volume_names(self) -> list[str]:
+        """Return the local volumes that have this node as their primary, and replicas on other nodes."""
+        own = (name for name, placement in self._placements.items() if placement.replicas and self._own_placement(name))
+        return [name for name in own if self._volume_exists(name)]
+
+    def stop_periodic_syncs(self) -> None:
+        self._runs_periodic_syncs = False
+        self._reconcile_needed.set()
+
+    async def sync_stopped_volume(self, name: str) -> None:
+        """Sync a volume whose writers were stopped for a host shutdown. Raises ShoalError or OSError if no replica was updated."""
+        placement = self._own_placement(name)
+        if placement is None or not placement.replicas or not await self.roles.prepare_for_sync(placement):
+            return
+        # A new replica's first sync must not delay the others.
+        node_ids = [id for id in placement.replicas if id in placement.states] or placement.replicas
+        # The writers' exits are not recorded, so they still appear to be running.
+        spec = replace(placement.spec, pause=False, pre_copy=[], post_copy=[])
+        await self._sync_replicas(replace(placement, spec=spec), node_ids, blocks_services=True)
+
     async def _sync_replicas(
         self, placement: VolumePlacement, node_ids: Sequence[str], *, blocks_services: bool = False
     ) -> VolumeSyncResult:
@@ -358,6 +379,8 @@ class VolumeReplicator:
                 await self._reconcile_needed.wait()
 
     def _sync_destinations(self, placement: VolumePlacement | None) -> list[str]:
+        if not self._runs_periodic_syncs:
+            return []
         if placement is None or placement.primary != self._node_id() or placement.closed:
             return []
         return [
