@@ -13,17 +13,13 @@ from common.api import http
 from common.model import (
     EPOCH,
     ClusterCredentials,
-    Config,
-    Network,
     Node,
-    Secret,
     Service,
     Task,
-    User,
     VolumePlacement,
     WebCertificate,
 )
-from common.model.kinds import kind_noun
+from common.model.kinds import STORED_KINDS
 from common.model.service import ScalingStatus
 from manager.api.base import Endpoints
 from manager.state.canary import awaits_approval
@@ -31,13 +27,7 @@ from manager.state.lookup import node_name, object_names
 from manager.state.runs import COMPLETE, FAILED
 from manager.store.base import ObjectChange, StoredObject, StoreView
 
-EVENT_KINDS = (Service, Node, Secret, Config, Network, User, WebCertificate, VolumePlacement, ClusterCredentials)
-# Other kinds use their lowercase class name as the event type.
-_EVENT_TYPES: dict[type[Any], str] = {
-    WebCertificate: "certificate",
-    VolumePlacement: "volume",
-    ClusterCredentials: "registry",
-}
+EVENT_KINDS = tuple(kind for kind, declared in STORED_KINDS.items() if declared.event_type)
 
 
 class EventsApi(Endpoints):
@@ -86,7 +76,7 @@ def rebalance_events(view: StoreView, change: ObjectChange) -> Iterator[dict[str
 def _build_event(subject: StoredObject, action: str, attributes: dict[str, str]) -> dict[str, Any]:
     now = time.time_ns()
     return {
-        "Type": _EVENT_TYPES.get(type(subject), kind_noun(type(subject))),
+        "Type": STORED_KINDS[type(subject)].event_type,
         "Action": action,
         "Actor": {"ID": subject.id, "Attributes": attributes},
         "scope": "swarm",

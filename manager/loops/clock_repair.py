@@ -26,6 +26,7 @@ from common.model import (
     WebCertificate,
 )
 from manager.loops.base import Requeue
+from manager.state.field_paths import map_field
 from manager.state.user_credentials import limit_login_sessions
 from manager.store.base import Change, ObjectChange, PutObject, StoredObject, StoreView
 
@@ -95,7 +96,7 @@ def _redate_objects(objects: Sequence[StoredObject], now: datetime) -> Iterator[
         corrected = item
         for path, time in _read_times(item).items():
             if time in corrections:
-                corrected = _replace_path(corrected, path, corrections[time])
+                corrected = map_field(corrected, path, corrections.get)
         if corrected is not item:
             yield PutObject(_reset_deadlines(corrected, now))
 
@@ -118,9 +119,3 @@ def _read_times(item: StoredObject) -> Mapping[str, datetime]:
         if value:
             times[path] = value
     return times
-
-
-def _replace_path(struct: Any, path: str, time: datetime) -> Any:
-    name, _, rest = path.partition(".")
-    value = _replace_path(getattr(struct, name), rest, time) if rest else time
-    return replace(struct, **{name: value})

@@ -13,32 +13,28 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from datetime import timedelta
+from functools import partial
 from itertools import islice
 from typing import Any
 
 from msgspec.structs import replace
 
 from common.model import (
-    BackupTarget,
     Cluster,
-    ClusterCredentials,
     Node,
-    Receiver,
-    Secret,
-    Service,
     Stack,
-    User,
-    WebCertificate,
 )
 from common.model.cluster_backups import CLUSTER_BACKUP_PASSPHRASE_CONTEXT
+from common.model.kinds import STORED_KINDS
 from common.model.node import JoinSecrets, RootCA
 from common.model.web import WEB_SECRET_CONTEXTS
 from manager.auth.ca import authority, removal, tokens
 from manager.auth.ca.rotation import desired_cluster_key_digest, managers_missing_next_key
 from manager.loops.base import Requeue
 from manager.state import pull_credentials, revision_contents
+from manager.state.field_paths import map_field
 from manager.state.vault import Vault
-from manager.store.base import Change, ObjectChange, PutObject, StoreView
+from manager.store.base import Change, ObjectChange, PutObject, StoredObject, StoreView
 
 QUEUE_KEY = "cluster key"
 BATCH_SIZE = 100  # objects re-encrypted per commit
@@ -88,40 +84,22 @@ def _manager_key_state(node: Any) -> Any:
 
 def _reencrypt_objects(view: StoreView, vault: Vault, key: bytes) -> Iterator[PutObject]:
     """Re-encrypt every object that is not yet encrypted with `key`. Plaintext stays in memory."""
-    for secret in view.all(Secret):
-        sealed = vault.reseal(secret.id, secret.spec.data, key)
-        if sealed != secret.spec.data:
-            yield PutObject(replace(secret, spec=replace(secret.spec, data=sealed)))
-    for certificate in view.all(WebCertificate):
-        current = certificate.sealed_key, certificate.order
-        sealed_key, order = (vault.reseal(certificate.id, item, key) for item in current)
-        if (sealed_key, order) != current:
-            yield PutObject(replace(certificate, sealed_key=sealed_key, order=order))
-    objects: list[Receiver | BackupTarget | ClusterCredentials] = [
-        *view.all(Receiver),
-        *view.all(BackupTarget),
-        *view.all(ClusterCredentials),
-    ]
-    for item in objects:
-        if (sealed := vault.reseal(item.id, item.sealed, key)) != item.sealed:
-            yield PutObject(replace(item, sealed=sealed))
-    for user in view.all(User):
-        tokens = [replace(item, refresh=vault.reseal(user.id, item.refresh, key)) for item in user.tokens]
-        if tokens != user.tokens:
-            yield PutObject(replace(user, tokens=tokens))
-    for stack in view.all(Stack):
-        accounts = vault.reseal(pull_credentials.credentials_seal_id(stack.id), stack.credentials, key)
-        if (
-            updated := replace(revision_contents.reseal_stack_contents(stack, vault, key), credentials=accounts)
-        ) != stack:
-            yield PutObject(updated)
-    for service in view.all(Service):
-        seal_id = pull_credentials.credentials_seal_id(service.id)
-        account, previous = (
-            vault.reseal(seal_id, item, key) for item in (service.credentials, service.previous_credentials)
-        )
-        if (account, previous) != (service.credentials, service.previous_credentials):
-            yield PutObject(replace(service, credentials=account, previous_credentials=previous))
+    for kind, declared in STORED_KINDS.items():
+        if declared.encrypted or declared.pull_credentials:
+            for item in view.all(kind):
+                if (updated := _reencrypt_object(item, vault, key)) != item:
+                    yield PutObject(updated)
+
+
+def _reencrypt_object(item: StoredObject, vault: Vault, key: bytes) -> StoredObject:
+    declared = STORED_KINDS[type(item)]
+    for path in declared.encrypted:
+        item = map_field(item, path, partial(vault.reseal, item.id, key=key))
+    for path in declared.pull_credentials:
+        item = map_field(item, path, partial(vault.reseal, pull_credentials.credentials_seal_id(item.id), key=key))
+    if isinstance(item, Stack):
+        item = revision_contents.reseal_stack_contents(item, vault, key)
+    return item
 
 
 def _reencrypt_cluster(cluster: Cluster, vault: Vault, key: bytes) -> Cluster:

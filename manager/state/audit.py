@@ -11,23 +11,13 @@ import msgspec
 
 from common.auth import caller
 from common.model import (
-    BackupTarget,
-    Cluster,
-    ClusterCredentials,
-    Config,
-    Network,
     Node,
-    Receiver,
     RegistryTag,
     Secret,
     Service,
-    SlotPin,
-    Stack,
-    User,
     Volume,
-    VolumePlacement,
 )
-from common.model.kinds import kind_noun
+from common.model.kinds import STORED_KINDS, kind_noun
 from manager.state.lookup import node_name
 from manager.store.audit_trail import AuditEntry
 from manager.store.base import Change, DeleteObject, StoredObject, StoreView
@@ -36,35 +26,6 @@ from manager.store.indices import object_name, referenced_secret_ids
 MAX_OBJECTS = 50  # per record
 MAX_FIELDS = 20  # per object
 MAX_TEXT_LENGTH = 200  # characters in a name or an action
-_AUDITED_FIELDS: dict[type, tuple[str, ...]] = {  # user-controlled fields; the cluster maintains the rest
-    Service: ("spec",),
-    Node: ("spec",),
-    Secret: ("spec",),
-    Config: ("spec",),
-    Network: ("spec",),
-    Volume: ("spec",),
-    VolumePlacement: ("move_target", "revert_to", "losses"),
-    SlotPin: ("node_id",),
-    Stack: ("revisions", "follow"),
-    User: ("spec", "token", "certificate", "tokens"),
-    Receiver: ("spec", "sealed"),
-    BackupTarget: ("spec", "sealed"),
-    ClusterCredentials: ("spec", "sealed"),
-    RegistryTag: ("digest",),
-    Cluster: (
-        "spec",
-        "join_secrets",
-        "unlock_key",
-        "root_rotation",
-        "next_key",
-        "network_keys",
-        "registry",
-        "web",
-        "places_all_volumes",
-        "shared_paths",
-        "backup_plan",
-    ),
-}
 _action: ContextVar[str] = ContextVar("action", default="")
 
 
@@ -150,7 +111,8 @@ def _format_time(at: datetime) -> str:
 def _describe_change(view: StoreView, change: Change) -> AuditedObject | None:
     after: Any = change.object
     kind: type[Any] = type(after)
-    if kind not in _AUDITED_FIELDS:
+    audited = STORED_KINDS[kind].audited
+    if not audited:
         return None
     before = view.get(kind, after.id)
     action, fields = "update", []
@@ -158,7 +120,7 @@ def _describe_change(view: StoreView, change: Change) -> AuditedObject | None:
         action = "remove"
     elif before is None:
         action = "create"
-    elif not (fields := [*_changed_fields(before, after, _AUDITED_FIELDS[kind])]):
+    elif not (fields := [*_changed_fields(before, after, audited)]):
         return None
     name = _display_name(after)[:MAX_TEXT_LENGTH]
     return AuditedObject(

@@ -16,24 +16,11 @@ from cli.flags.shared import list_format_option, no_trunc_option
 from cli.show.listing import Columns, print_list
 from common import model
 from common.errors import ShoalError
-from common.model.kinds import stored_name
+from common.model.kinds import STORED_KINDS, stored_name
 from common.protocol import cluster_backup
 
-_MODEL_TYPES = {stored_name(kind): kind for kind in vars(model).values() if isinstance(kind, type)}
-_KIND_LABELS = {  # user-facing objects; registry blobs are stored on the nodes
-    model.Node: "nodes",
-    model.Service: "services",
-    model.Task: "tasks",
-    model.Stack: "stacks",
-    model.Network: "networks",
-    model.Secret: "secrets",
-    model.Config: "configs",
-    model.User: "users",
-    model.Receiver: "notification receivers",
-    model.BackupTarget: "backup targets",
-    model.ClusterCredentials: "registry credentials",
-    model.RegistryTag: "registry images",
-}
+_MODEL_TYPES = {stored_name(kind): kind for kind in STORED_KINDS}
+_KIND_LABELS = {kind: declared.label for kind, declared in STORED_KINDS.items() if declared.label}
 
 
 class BackupObjectKindSummary(NamedTuple):

@@ -9,6 +9,7 @@ from common.errors import Unavailable
 from common.identity.identity import cluster_key_digest
 from common.model import (
     EPOCH,
+    BackupTarget,
     Cluster,
     Node,
     Receiver,
@@ -20,6 +21,7 @@ from common.model import (
     ServiceSpec,
     Stack,
     StackSpec,
+    Target,
     Token,
     User,
     UserSpec,
@@ -34,6 +36,7 @@ from manager.loops.base import Requeue
 from manager.loops.key_rotation import BATCH_SIZE, KeyRotationLoop
 from manager.recovery.backup.restoring import build_restored_state, capture_backup
 from manager.state import pull_credentials, revision_contents
+from manager.state.backup_targets import seal_backup_target, unseal_backup_target
 from manager.state.vault import Vault
 from manager.store.base import PutObject
 from tests.harness.manager import MANAGER_ID, Manager, manager
@@ -66,6 +69,7 @@ async def server() -> AsyncIterator[Manager]:
             Receiver(id="ops", spec=ReceiverSpec(name="ops"), sealed=vault.seal("ops", b"address")),
             User(id="ann", spec=UserSpec(name="ann"), tokens=[session]),
             WebCertificate(id="c1", spec=shop, sealed_key=vault.seal("c1", b"tls"), order=vault.seal("c1", b"order")),
+            seal_backup_target(vault, Target(name="offsite", repository="/backups", key="restic key"), "offsite"),
             rotating,
             replace(
                 bare,
@@ -120,6 +124,7 @@ async def test_all_data_is_reencrypted_once_all_managers_have_the_new_key(server
     service = view.get(Service, "web")
     assert service is not None
     assert new.unseal(pull_credentials.credentials_seal_id("web"), service.credentials) == b"account"
+    assert [unseal_backup_target(view, new.unseal, target).key for target in view.all(BackupTarget)] == ["restic key"]
     receiver = view.get(Receiver, "ops")
     assert receiver is not None
     assert new.unseal("ops", receiver.sealed) == b"address"
