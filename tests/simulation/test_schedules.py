@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.errors import InvalidArgument
-from common.model import ContainerSpec, ServiceMode, ServiceSpec, TaskSpec, TaskState
+from common.model import Cluster, ContainerSpec, ServiceMode, ServiceSpec, TaskSpec, TaskState
 from common.model.service import Dependency, GlobalJob, JobRun, Placement, ReplicatedJob, Schedule, TaskRestartPolicy
 from common.model.shared import HealthConfig
 from common.model.task import UNKNOWN_EXIT_CODE, ContainerStatus
@@ -379,3 +379,10 @@ def test_global_run_without_an_eligible_node_is_reported() -> None:
     cluster = busy_job(task_template=nowhere, mode=ServiceMode(global_job=GlobalJob()))
     health = assess_health(cluster.view, cluster.service("job"))
     assert (health.state, health.reason) == ("troubled", "no available node satisfies its placement constraints")
+
+
+def test_rehearsal_starts_no_scheduled_run() -> None:
+    cluster = JobSimulation(Schedule(cron="0 * * * *"), datetime(2026, 1, 1, 0, 30, tzinfo=UTC))
+    cluster.commit(PutObject(replace(cluster.view.get(Cluster, "cluster"), is_rehearsal=True)))
+    cluster.advance(HOUR)
+    assert (cluster.states(), [*cluster.tasks("job")]) == ([SKIPPED], [])

@@ -20,6 +20,7 @@ from manager.dispatcher.dispatcher import Dispatcher
 from manager.state.web_certificates import get_web_config
 from manager.store.base import PutObject
 from tests.harness.certificates import CertificateAuthority
+from tests.harness.root_certificates import make_root_ca
 from tests.unit.manager.api.api import NODE, Api
 from tests.unit.manager.api.test_services import make_service_spec
 
@@ -382,3 +383,13 @@ async def test_traefik_labels_create_routes_only_while_enabled(manager: Api) -> 
     current_version = str((await manager.get(f"/services/{id}"))["Version"]["Index"])
     await manager.post(f"/services/{id}/update", make_service_spec("web"), version=current_version, rollback="previous")
     assert await manager.get(PATH) == [], "a rollback restores the labels, but not the routes derived from them"
+
+
+async def test_expiring_client_ca_is_reported_unless_it_has_a_successor(manager: Api) -> None:
+    old, _ = make_root_ca(end=timedelta(hours=3))
+    renewed, _ = make_root_ca(end=timedelta(days=365))
+    for name, bundle in (("old", old), ("both", old + renewed)):
+        await manager.post("/secrets/create", {"Name": name, "Data": b64encode(bundle.encode()).decode()})
+        await create(manager, name, Web=[{"Host": f"{name}.example.com", "ClientCA": name}])
+    ((_, finding),) = find_expiring(manager.store.view(), manager.vault.unseal_secret)
+    assert finding.text == "the certificate of client CA old expires in 3 hours"

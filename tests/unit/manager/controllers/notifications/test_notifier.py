@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Coroutine, Sequence
 from dataclasses import replace
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -10,7 +11,18 @@ from msgspec import msgpack
 from msgspec.structs import replace as changed
 
 from common.errors import NoSpace, Unavailable
-from common.model import Node, NodeDescription, Receiver, ReceiverSpec, Service, ServiceSpec, UpdateStatus
+from common.model import (
+    Node,
+    NodeDescription,
+    Receiver,
+    ReceiverSpec,
+    Service,
+    ServiceSpec,
+    Token,
+    UpdateStatus,
+    User,
+    UserSpec,
+)
 from common.model.node import NodeStatus
 from common.protocol import wire
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding
@@ -76,6 +88,26 @@ async def test_alerts_track_service_and_node_changes() -> None:
         assert service is not None
         await server.store.commit([DeleteObject(service)])
         assert "services web" not in tracker.current_alerts()
+
+
+async def test_each_expiring_credential_has_an_alert_until_it_is_replaced() -> None:
+    async with manager() as server:
+        now = server.store.view().now
+
+        def token(digest: bytes, age: float, left: float, kind: str = "token") -> Token:
+            return Token(digest=digest, kind=kind, created_at=now - timedelta(age), expires_at=now + timedelta(left))
+
+        ignored = [token(b"c", 10, 355), token(b"d", 0.9, 0.1), token(b"e", 27, 0.1, "dashboard"), token(b"f", 99, -8)]
+        await server.put(
+            User(id="u", spec=UserSpec(name="ci"), tokens=[token(b"a", 27, 3), token(b"b", 30, -1), *ignored])
+        )
+        tracker = AlertTracker(context(server))
+        texts = sorted(alert.text for alert in tracker.current_alerts().values())
+        assert texts == ["token 61 of user ci expires in 3 days", "token 62 of user ci has expired"]
+
+        await server.put(changed(server.store.view().get(User, "u"), tokens=ignored))
+        await tracker.poll_nodes()
+        assert not tracker.current_alerts()
 
 
 def run_notifier(server: Manager, sender: FakeSender) -> Coroutine[Any, Any, None]:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
+from msgspec import json
 from msgspec.structs import replace
 
 from common.errors import Conflict, Unavailable
@@ -18,6 +19,7 @@ from worker.storage.backups.retention import MAX_LOCK_RETRIES
 from worker.storage.backups.scheduler import BackupScheduler
 from worker.storage.backups.snapshots import BackupSnapshot
 from worker.storage.backups.targets import BackupTargetStore
+from worker.storage.backups.timing import BackupStatus
 
 HOUR = 3600.0
 START = 1_800_000_000.0
@@ -276,5 +278,20 @@ def test_backups_to_one_target_run_one_at_a_time(tmp_path: Path) -> None:
         start().set_desired({name: make_placement(name) for name in repository.faults}, OFFSITE)
         await hours(2.5)
         assert repository.backups == [("data", 1.0), ("other", 2.0)]
+
+    run_scenario(tmp_path, scenario)
+
+
+def test_backup_dated_in_the_future_does_not_postpone_the_next(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
+    ) -> None:
+        future = START + 480 * HOUR
+        status = BackupStatus(target="offsite", since=future, last_success_at=future, last_attempt_at=future)
+        (tmp_path / "plans.json").write_bytes(json.encode({"data": status}))
+        repository.backups.append(("data", 480))
+        start().set_desired({"data": make_placement("data")}, OFFSITE)
+        await hours(1)
+        assert repository.backups[1:] == [("data", 0.0)]
 
     run_scenario(tmp_path, scenario)
