@@ -124,6 +124,8 @@ class HollowNetworks:
 
     async def remove_unused(self, needed: Callable[[], Collection[str]]) -> None: ...
 
+    async def sync_encryption(self, network: Network) -> None: ...
+
     async def set_peers(self, peers: Sequence[Peer]) -> None:
         self._progress.peers += len(peers) - self._peer_count
         self._peer_count = len(peers)

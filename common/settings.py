@@ -80,6 +80,7 @@ class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", fo
     web_addresses: list[str] = []  # IP addresses on which the proxy listens; empty: all
     web_http_port: int = 80
     web_https_port: int = 443
+    data_path_sources: list[str] = []  # further addresses from which other nodes accept its VXLAN packets
     wireguard_port: int = 51820  # UDP, for the cluster's encrypted networks
     labels: list[str] = []  # engine labels, key=value
     node_generic_resources: list[str] = []  # KIND=COUNT or KIND=NAME

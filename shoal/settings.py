@@ -89,6 +89,7 @@ SETTING_HELP = {
     "web_addresses": "IP address on which the web proxy listens (repeatable; default: all)",
     "web_http_port": "Port on which the web proxy serves HTTP",
     "web_https_port": "Port on which the web proxy serves HTTPS",
+    "data_path_sources": "Further IP address from which other nodes accept this node's VXLAN packets (repeatable)",
     "wireguard_port": "UDP port for encrypted networks; must be reachable from other nodes",
     "labels": "Engine label, as KEY=VALUE (repeatable)",
     "node_generic_resources": "Resource that services can reserve, as KIND=COUNT or KIND=NAME (repeatable)",
@@ -292,6 +293,8 @@ def validate_settings(settings: DaemonSettings) -> DaemonSettings:
     for address in settings.host_gateway_ips:
         _check_address(address, "host gateway IP")
     _check_port("wireguard-port", settings.wireguard_port)
+    for source in settings.data_path_sources:
+        _check_address(source, "data path source")
     _check_web_listeners(settings)
     for label in settings.labels:
         _parse_key_value("labels", label)

@@ -161,6 +161,8 @@ GET    /shoal/v1/cluster/accounts                                        manager
 POST   /shoal/v1/cluster/accounts                                        managers
 DELETE /shoal/v1/cluster/accounts/{name}                                 managers
 GET    /shoal/v1/cluster/audit                                           managers
+GET    /shoal/v1/cluster/encryption                                      managers
+POST   /shoal/v1/cluster/encryption                                      managers
 GET    /shoal/v1/cluster/balance                                         managers
 POST   /shoal/v1/cluster/balance                                         managers
 GET    /shoal/v1/cluster/backup                                          managers

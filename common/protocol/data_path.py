@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import msgspec
 
+from common.model import WireGuard
+
 SMALL_PACKET_SIZE = 68  # bytes; the smallest MTU that a network can have
 
 
@@ -15,6 +17,7 @@ class ProbePeer(msgspec.Struct, frozen=True, kw_only=True):
     """Identifies a node to send to. `host` is its data path address, and `peer_address` a host:port to connect to, if any.
 
     `plain_size` and `encrypted_size` are the largest packets to send on each kind of overlay network, or 0 to send none.
+    With `wireguard`, the node opens a tunnel to this peer for the test. `sources` is as in `Peer`.
     """
 
     node_id: str
@@ -22,6 +25,8 @@ class ProbePeer(msgspec.Struct, frozen=True, kw_only=True):
     peer_address: str = ""
     plain_size: int = 0
     encrypted_size: int = 0
+    wireguard: WireGuard | None = None
+    sources: list[str] | None = None
 
 
 class DataPathProbe(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,7 +56,9 @@ class TunnelReport(msgspec.Struct, frozen=True, kw_only=True):
 class DataPathReport(msgspec.Struct, frozen=True, kw_only=True):
     """Responds to a DataPathProbe.
 
-    - `encrypted_peers`: the IDs of the requested peers with which the node shares an encrypted network.
+    - `encrypted_peers`: the IDs of the requested peers to which the node has a WireGuard tunnel.
+    - `wireguard_error`: why it cannot open the requested tunnels. `has_userspace_wireguard`: it uses wireguard-go for them.
+    - `network_encryption`: whether each of its overlay networks is encrypted, by ID; None while it is being switched.
     - `connect_errors`: why a connection to a peer's `peer_address` failed, by node ID.
     - `has_data_path_address`, `has_source_address`: whether these addresses are assigned to the host. NAT translates them if not.
     """
@@ -62,3 +69,6 @@ class DataPathReport(msgspec.Struct, frozen=True, kw_only=True):
     connect_errors: dict[str, str] = {}
     has_data_path_address: bool = True
     has_source_address: bool = True
+    wireguard_error: str = ""
+    has_userspace_wireguard: bool = False
+    network_encryption: dict[str, bool | None] = {}

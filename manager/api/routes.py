@@ -11,6 +11,7 @@ from manager.api.balance import RebalanceApi
 from manager.api.ca import NodeCertificateApi
 from manager.api.canary_approval import CanaryApprovalApi
 from manager.api.cluster_backups import ClusterBackupScheduleApi
+from manager.api.data_path.encryption import EncryptionApi
 from manager.api.doctor import DoctorApi, NetworkDoctorApi
 from manager.api.downgrade import DowngradeApi
 from manager.api.events import EventsApi
@@ -90,6 +91,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         BackupTargetsApi,
         ClusterBackupScheduleApi,
         RebalanceApi,
+        EncryptionApi,
     )
     return [route for api in apis for route in api(context).routes()]
 

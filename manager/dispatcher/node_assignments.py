@@ -29,7 +29,7 @@ from common.model import (
     VolumePlacement,
     WebCertificate,
 )
-from common.model.feature_gates import ROUTE_OPTIONS, ROUTE_PORTS, SUPPORTED_FEATURES
+from common.model.feature_gates import PEER_SOURCES, ROUTE_OPTIONS, ROUTE_PORTS, SUPPORTED_FEATURES
 from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_digest
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
@@ -85,6 +85,7 @@ class NodeAssignments:
         self._on_dirty = on_dirty
         self._supports_route_options = ROUTE_OPTIONS in features
         self._supports_route_ports = ROUTE_PORTS in features
+        self._supports_peer_sources = PEER_SOURCES in features
         self._sent: dict[str, dict[str, Any]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._dirty: dict[str, dict[str, None]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._task_dependencies: dict[str, frozenset[ObjectRef]] = {}  # by task ID
@@ -213,6 +214,8 @@ class NodeAssignments:
         if peers.peer_network_id(id) not in self._sent["networks"]:
             return None
         peer = self._subscriptions.peer(view, id)
+        if peer is not None and not self._supports_peer_sources:
+            peer = replace(peer, sources=None)
         is_own_container = peer is not None and peer.node_id == self.node_id and not id.endswith(f"/{self.node_id}")
         return None if is_own_container else peer
 

@@ -43,12 +43,23 @@ def build_network_peer(view: StoreView, id: str) -> Peer | None:
         names=_container_names(node).get(id, []),
         preserves_client_ip=owner == node_id and node is not None and node.description.preserves_client_ip,
         wireguard=_wireguard_keys(node) if _is_encrypted(view, network_id) else None,
+        sources=data_path_sources(node),
     )
 
 
 def data_path_address(node: Node | None) -> str:
     """Return the node's advertised data path address, or else the source address of its session."""
     return node.description.data_path or node.status.addr if node is not None else ""
+
+
+def data_path_sources(node: Node | None) -> list[str] | None:
+    """Return the other addresses from which the node's VXLAN packets may come, or None if it does not report them.
+
+    Behind a NAT, the source address of its session is one of them.
+    """
+    if node is None or node.description.data_path_sources is None:
+        return None
+    return sorted({*node.description.data_path_sources, node.status.addr} - {"", data_path_address(node)})
 
 
 def peer_ids_on_network(view: StoreView, network_id: str) -> Iterator[str]:
@@ -68,7 +79,9 @@ def peers_affected_by_node(view: StoreView, before: Node | None, after: Node | N
 
     A new data path address affects all peers on the node, and new WireGuard keys affect those on encrypted networks.
     """
-    moved = data_path_address(before) != data_path_address(after)
+    moved = data_path_address(before) != data_path_address(after) or data_path_sources(before) != data_path_sources(
+        after
+    )
     rekeyed = _wireguard_keys(before) != _wireguard_keys(after)
     if moved or rekeyed:
         yield from (

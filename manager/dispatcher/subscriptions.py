@@ -181,6 +181,8 @@ class SubscriptionIndex:
         everywhere = network.spec.ingress
         for subscriber in list(self._nodes.values() if everywhere else self._subscribers_of("networks", id)):
             subscriber.mark_dirty("networks", id)
+        if isinstance(change.before, Network) and change.before.encrypted != network.encrypted:
+            self._mark_peers(peers.peer_ids_on_network(view, id))
         # Tasks embed their networks. Networks change rarely, so scanning their tasks is acceptable.
         for task in view.find(Task, "network", id):
             if task.node_id in self._nodes:

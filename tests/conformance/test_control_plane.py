@@ -72,6 +72,8 @@ class FakeNetworks:
     async def remove_unused(self, needed: Any) -> None:
         self.network_ids &= needed()
 
+    async def sync_encryption(self, network: Any) -> None: ...
+
     async def set_peers(self, peers: list[Any]) -> None: ...
 
     async def set_endpoints(self, endpoints: list[Any]) -> None:

@@ -54,6 +54,8 @@ class FakeNetworks:
     async def remove_unused(self, needed: Callable[[], set[str]]) -> None:
         self.network_ids &= needed()
 
+    async def sync_encryption(self, network: Network) -> None: ...
+
     async def set_peers(self, peers: list[wire.Peer]) -> None: ...
 
     async def set_endpoints(self, endpoints: list[wire.ServiceEndpoint]) -> None:

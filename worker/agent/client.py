@@ -175,6 +175,7 @@ class ManagerSession:
         return replace(
             self._add_urgent_fields(describe_local_node(self.settings)),
             data_path=self._data_path,
+            data_path_sources=[*self._networks.data_path_sources(self._data_path)],
             preserves_client_ip=self._networks.preserves_client_ip,
             free_space=self.volumes.free_space.smoothed_free_bytes(),
         )

@@ -73,7 +73,9 @@ class ServiceNetworkProgrammer:
         """
         steps = [partial(self.networks.remove_unused, lambda: in_use() | self._desired.networks.keys())]
         steps += [partial(self.networks.ensure_network, network) for network in desired.networks.values()]
-        steps += [partial(self._program_peers, desired.peers), partial(self._program_endpoints, desired.endpoints)]
+        steps += [partial(self._program_peers, desired.peers)]
+        steps += [partial(self.networks.sync_encryption, network) for network in desired.networks.values()]
+        steps += [partial(self._program_endpoints, desired.endpoints)]
         return all([await _try_step(step) for step in steps])
 
     async def _program_peers(self, peers: dict[str, Peer]) -> None:

@@ -129,6 +129,9 @@ class ClusterNetworks(Protocol):
     async def remove_unused(self, needed: Callable[[], Collection[str]]) -> None:
         """Remove the cluster networks that have no sandboxes and whose IDs are not in `needed()`."""
 
+    async def sync_encryption(self, network: Network) -> None:
+        """Turn a registered network's encryption on or off to match `network`, without detaching its containers."""
+
     def wireguard_info(self) -> WireGuard | None:
         """Return the WireGuard public keys and port for the node description, or None on a standalone node."""
 

@@ -32,6 +32,7 @@ def diagnose_data_path(results: DataPathResults, port: int) -> Iterator[DoctorFi
         if node_id not in behind_nat:
             yield from _peer_port_findings(results, node_id)
         yield from _ip_version_findings(results, node_id)
+        yield from _wireguard_findings(results, node_id)
 
 
 def _find_nodes_behind_nat(results: DataPathResults, links: Iterable[LinkResult]) -> list[str]:
@@ -56,6 +57,8 @@ def _find_nodes_behind_nat(results: DataPathResults, links: Iterable[LinkResult]
 def _nat_finding(results: DataPathResults, node_id: str, port: int) -> DoctorFinding:
     node = results.nodes[node_id]
     address = data_path_address(node)
+    if results.opens_tunnels and node.description.wireguard:
+        port = node.description.wireguard.port
     ports = f"{port}/UDP and {node.description.peer_address.rpartition(':')[2]}/TCP"
     if results.reports[node_id].has_data_path_address:
         cause = f"it advertises {address}, but connects from {node.status.addr}"
@@ -97,6 +100,9 @@ def _firewall_findings(results: DataPathResults, links: Sequence[LinkResult], po
             text, direction = f"{kind} from {others} does not reach this node at {data_path_address(receiver)}", "from"
         step = f"allow {ports} {direction} the other nodes in this node's firewall and in the provider's"
         step += f". VXLAN is untracked, so a rule for state NEW does not match it; `{SETUP_COMMAND}` adds one that does"
+        is_translated = any(not results.reports[link.sender].has_data_path_address for link in group)
+        if is_translated and not group[0].encrypted:
+            step += "; if a NAT gives the sender an address that it does not advertise, set data-path-sources on it"
         yield _finding(results, node_id, text, step)
 
 
@@ -136,6 +142,17 @@ def peer_port_finding(node: str, address: str, clients: str, error: str) -> Doct
     if error == CONNECTION_REFUSED:
         step = f"nothing is listening on {address}: check `journalctl -u shoald` on that node, then run `systemctl restart shoald`"
     return DoctorFinding(level=WARNING, topic="ports", text=text, next=step, node=node)
+
+
+def _wireguard_findings(results: DataPathResults, node_id: str) -> Iterator[DoctorFinding]:
+    report = results.reports[node_id]
+    if report.wireguard_error:
+        text = f"this node cannot encrypt overlay traffic: {report.wireguard_error}"
+        yield _finding(results, node_id, text, "correct this on the node, and try again")
+    elif report.has_userspace_wireguard and results.opens_tunnels:
+        text = "the kernel lacks WireGuard, so traffic between nodes uses the much slower wireguard-go"
+        step = "install a kernel with WireGuard, or on a trusted network run `shoal swarm update --data-path-encryption=off`"
+        yield _finding(results, node_id, text, step, level=WARNING)
 
 
 def _ip_version_findings(results: DataPathResults, node_id: str) -> Iterator[DoctorFinding]:

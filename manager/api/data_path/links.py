@@ -9,7 +9,7 @@ from typing import NamedTuple
 from common.model import Network, Node
 from common.net.mtu import MAX_MTU, configured_mtu
 from common.protocol.data_path import DataPathReport, ProbePeer
-from manager.dispatcher.peers import data_path_address
+from manager.dispatcher.peers import data_path_address, data_path_sources
 
 RING_NEIGHBORS = 4  # on each side, so that up to nine nodes are tested in all pairs
 
@@ -48,13 +48,15 @@ class DataPathResults:
     """Holds the state of a test. All keys are node IDs.
 
     `plain_limit` and `encrypted_limit` are the results of `largest_network_mtu`. `reports` has the latest report of each node that
-    is still taking part, and `connect_errors` the failed TCP connections by (client, server).
+    is still taking part, and `connect_errors` the failed TCP connections by (client, server). With `opens_tunnels`, WireGuard is
+    also tested between nodes that share no encrypted network.
     """
 
     nodes: Mapping[str, Node]
     peers: Mapping[str, Sequence[str]]
     plain_limit: int
     encrypted_limit: int
+    opens_tunnels: bool = False
     reports: dict[str, DataPathReport] = field(default_factory=dict)
     connect_errors: dict[tuple[str, str], str] = field(default_factory=dict)
 
@@ -84,6 +86,8 @@ class DataPathResults:
                 peer_address=self.nodes[peer].description.peer_address if connect else "",
                 plain_size=self.packet_size(node_id, peer, encrypted=False),
                 encrypted_size=self.packet_size(node_id, peer, encrypted=True),
+                wireguard=self.nodes[peer].description.wireguard if self.opens_tunnels else None,
+                sources=data_path_sources(self.nodes[peer]),
             )
             for peer in self.peers[node_id]
         ]

@@ -7,20 +7,22 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AsyncExitStack, suppress
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from common.errors import ShoalError
-from common.model import Cluster, Network, Node
+from common.model import Network, Node
 from common.model.feature_gates import DATA_PATH_PROBE
 from common.protocol import wire
 from common.protocol.checkup import UNKNOWN, DoctorFinding
-from common.protocol.data_path import DataPathProbe
+from common.protocol.data_path import DataPathProbe, DataPathReport
 from manager.api.data_path.findings import DATA_PATH, diagnose_data_path
 from manager.api.data_path.links import DataPathResults, largest_network_mtu, select_peers
 from manager.state.lookup import node_name
+from manager.state.network_defaults import cluster_settings, switch_networks
 from manager.store.base import StoreView
 
 MAX_PROBED_NODES = 200
@@ -35,16 +37,27 @@ SendRequest = Callable[[str, wire.NetworkRequest], Awaitable[wire.NetworkReport]
 
 
 class DataPathCheckup(NamedTuple):
-    """Holds the IDs of the nodes that were tested, and the findings."""
+    """Holds the last report of each node that was tested, by node ID, and the findings."""
 
-    probed: Collection[str]
+    probed: Mapping[str, DataPathReport]
     findings: list[DoctorFinding]
 
 
-async def check_data_path(view: StoreView, focus: Sequence[Node], send: SendRequest) -> DataPathCheckup:
-    """Test the links between the `focus` nodes and other nodes. `send` queries a node by ID, and raises ShoalError on failure."""
+async def check_data_path(
+    view: StoreView,
+    focus: Sequence[Node],
+    send: SendRequest,
+    *,
+    planned_encryption: bool | None = None,
+    keep_open: AsyncExitStack | None = None,
+) -> DataPathCheckup:
+    """Test the links between the `focus` nodes and other nodes. `send` queries a node by ID, and raises ShoalError on failure.
+
+    With `planned_encryption`, test the links that the networks would use with that cluster setting. With `keep_open`, the
+    test's tunnels remain until that stack is closed.
+    """
     if view.count(Node) < 2:
-        return DataPathCheckup((), [])
+        return DataPathCheckup({}, [])
     findings = [*_skipped_node_findings(focus)]
     focus_ids = {node.id for node in focus}
     candidates = [node for node in view.all(Node) if not _skip_reason(node)]
@@ -54,17 +67,39 @@ async def check_data_path(view: StoreView, focus: Sequence[Node], send: SendRequ
     if omitted := sum(node.id in focus_ids for node in candidates[MAX_PROBED_NODES:]):
         text = f"the data path was probed on a random sample of {MAX_PROBED_NODES} nodes, which leaves out {omitted}"
         findings.append(DoctorFinding(level=UNKNOWN, topic=DATA_PATH, text=text, next="run again for another sample"))
+    cluster = cluster_settings(view)
+    networks = {network.id: network for network in view.all(Network)}
+    if planned_encryption is not None:
+        cluster = replace(cluster, data_path_encryption=planned_encryption)
+        networks |= {network.id: network for network in switch_networks(view, encrypted=planned_encryption)}
     results = DataPathResults(
         nodes,
         select_peers([*nodes], focus_ids),
-        plain_limit=largest_network_mtu(view.all(Network), encrypted=False),
-        encrypted_limit=largest_network_mtu(view.all(Network), encrypted=True),
+        plain_limit=largest_network_mtu(networks.values(), encrypted=False),
+        encrypted_limit=largest_network_mtu(networks.values(), encrypted=True),
+        opens_tunnels=cluster.data_path_encryption,
     )
-    port = next(iter(view.all(Cluster)), Cluster(id="")).data_path_port
-    failures = await _ProbeRounds(results, port, send).run()
+
+    rounds = _ProbeRounds(results, cluster.data_path_port, send)
+    failures = await rounds.run()
     findings += [_not_probed(nodes[id], reason, "run `shoal doctor` again") for id, reason in failures.items()]
-    probed = [node_id for node_id in results.reports if results.responding_peers(node_id)]
-    return DataPathCheckup(probed, [*findings, *diagnose_data_path(results, port)])
+    findings += diagnose_data_path(results, cluster.data_path_port)
+    if keep_open is None:
+        await rounds.close()
+    else:
+        keep_open.push_async_callback(rounds.close)
+    probed = {node_id: report for node_id, report in results.reports.items() if results.responding_peers(node_id)}
+    return DataPathCheckup(probed, findings)
+
+
+async def query_network_encryption(node_id: str, send: SendRequest) -> Mapping[str, bool | None] | None:
+    """Return the node's `DataPathReport.network_encryption`, or None if it does not respond."""
+    no_test = DataPathProbe(vni=0, port=0, close=True)
+    with suppress(ShoalError, TimeoutError):
+        async with asyncio.timeout(REQUEST_TIMEOUT):
+            response = await send(node_id, wire.NetworkRequest(id="", data_path=no_test))
+        return response.data_path.network_encryption if response.data_path else None
+    return None
 
 
 def _skip_reason(node: Node) -> tuple[str, str] | None:
@@ -106,9 +141,11 @@ class _ProbeRounds:
                 break
             await asyncio.sleep(ROUND_INTERVAL if number else 0)
             await asyncio.gather(*(self._run_round(node_id, connect=False) for node_id in pending))
+        return self._failures
+
+    async def close(self) -> None:
         close = replace(self._probe, close=True)
         await asyncio.gather(*(self._request(node_id, close) for node_id in self._results.reports))
-        return self._failures
 
     async def _run_round(self, node_id: str, *, connect: bool) -> None:
         results = self._results

@@ -46,6 +46,7 @@ import common.protocol.users_api
 import common.protocol.wire
 import common.settings
 import manager.api.balance
+import manager.api.data_path.encryption
 import manager.api.job_runs
 import manager.api.summaries
 import manager.api.swarm
@@ -421,6 +422,7 @@ API: dict[str, Any] = {
     "swarm unlock request": worker.api.swarm.SwarmUnlockRequest,
     "join tokens": common.model.node.JoinTokens,
     "store migration request": manager.recovery.migration.endpoints.MigrateStoreRequest,
+    "encryption request": manager.api.data_path.encryption.EncryptionRequest,
     "rebalance request": manager.api.balance.RebalanceRequest,
     "job run request": manager.api.job_runs.RunJobRequest,
     "stack plan": manager.stacks.plan.DeployPlan,

@@ -14,10 +14,12 @@ from msgspec.structs import replace
 
 from common.errors import Conflict
 from common.model import Network
+from common.model.network import ENCRYPTED
 from common.protocol.wire import Peer, ServiceEndpoint
 from worker.network.assembly.lifecycle import NetworkLifecycle
 from worker.network.base import LocalNodeInfo
 from worker.network.firewall.firewall import Firewall
+from worker.network.firewall.vxlan_senders import VxlanSenders
 from worker.network.model.catalog import NetworkCatalog
 from worker.network.model.ipam import find_overlap
 from worker.network.model.live import LiveNetwork
@@ -42,6 +44,7 @@ class ClusterNetworkManager:
     bridges: BridgeManager
     overlays: OverlayTunnels
     firewall: Firewall
+    senders: VxlanSenders
     dns: SandboxDns
     vips: VipBalancer
     ingress: IngressPorts
@@ -77,10 +80,12 @@ class ClusterNetworkManager:
 
     async def _register_network(self, model: Network) -> None:
         existing = self.catalog.get(model.id)
-        if existing and _has_same_settings(existing.model, model):
-            existing.model = model
-            return
         if existing:
+            # A task may carry an outdated copy of the network, so only EncryptionSwitch changes the encryption.
+            updated = replace(model, spec=model.spec.with_encryption(existing.model.spec.options.get(ENCRYPTED)))
+            if _has_same_settings(existing.model, updated):
+                existing.model = updated
+                return
             await self.lifecycle.remove(existing)
         if other := self._find_overlapping(model):
             state = (
@@ -91,6 +96,7 @@ class ClusterNetworkManager:
             message = f"subnet of swarm network {model.spec.name} is in use: network {other.name} is {state}"
             raise Conflict(message, ("network", model.id))
         await self.lifecycle.add(LiveNetwork(model, cluster=True))
+        self.senders.sync()
 
     async def remove_unused(self, needed: Callable[[], Collection[str]]) -> None:
         """Remove the cluster networks that have no endpoints and are not in `needed()`.
@@ -109,6 +115,7 @@ class ClusterNetworkManager:
         """Apply the full set of peers, then republish ports, because the peers may include this node's ingress address."""
         self.overlays.set_peers(peers)
         self.firewall.block_data_path_endpoints(self.overlays.data_path_endpoints())
+        self.senders.set_peers(peers)
         await self.dns.set_remote_containers(peers)
         try:
             await self.bridges.sync_peers(network for network in self.catalog if network.cluster)

@@ -31,6 +31,7 @@ from common.settings import DaemonSettings
 from worker.host.events import EventBus
 from worker.network.assembly.attachments import ClusterNetworkAttachments
 from worker.network.assembly.cluster import ClusterNetworkManager
+from worker.network.assembly.encryption_switch import EncryptionSwitch
 from worker.network.assembly.lifecycle import NetworkLifecycle
 from worker.network.base import (
     ExtraHost,
@@ -54,6 +55,7 @@ from worker.network.firewall.firewall import Firewall
 from worker.network.firewall.port_listeners import ListenerKeeper
 from worker.network.firewall.port_mapping import PortPublisher
 from worker.network.firewall.ports import HostPortReservations
+from worker.network.firewall.vxlan_senders import VxlanSenders, detect_source_addresses
 from worker.network.kernel import namespaces
 from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.netlink import NetlinkSocket
@@ -95,8 +97,9 @@ class LocalNetworkManager:
         self._wireguard = WireGuardTunnel(settings, self._threads, plane.local_node)
         overlays = OverlayTunnels(prefix, self._threads, self._wireguard, plane.local_node)
         self._bridges = BridgeManager(prefix, self._threads, overlays)
-        self._prober = DataPathProber(self._threads, overlays, self._wireguard, plane.local_node)
         self._firewall = Firewall(settings.nft_table)
+        senders = VxlanSenders(self._firewall, self._catalog)
+        self._prober = DataPathProber(self._threads, overlays, self._wireguard, senders, plane.local_node)
         self._anti_spoofing = AntiSpoofing(settings.nft_table)
         keeper = ListenerKeeper(settings.state / "network" / "port-listeners.pid")
         self._ports = HostPortReservations(self._describe_port_owner, self._yield_port, keeper)
@@ -132,6 +135,7 @@ class LocalNetworkManager:
             self._bridges,
             overlays,
             self._firewall,
+            senders,
             self._dns,
             self._vips,
             self._ingress,
@@ -140,6 +144,9 @@ class LocalNetworkManager:
             self._health_ports,
             plane.local_node,
             listen.ports,
+        )
+        self._encryption = EncryptionSwitch(
+            self._catalog, self._records, self._bridges, self._sandboxes, plane.local_node
         )
         self._attachments = ClusterNetworkAttachments(plane, self._catalog, self._cluster)
         self._rule_checks = NftRuleChecks(
@@ -235,10 +242,10 @@ class LocalNetworkManager:
         self._relays.close()
         self.proxy_sockets.close()
         self._health_ports.close()
+        self._prober.close()
         self._firewall.close()
         self._anti_spoofing.close()
         self._threads.close()
-        self._prober.close()
 
     async def create(self, spec: NetworkSpec) -> str:
         """Create a local network and return its ID. Raises Conflict if the name is in use, and Forbidden if a subnet overlaps."""
@@ -363,7 +370,9 @@ class LocalNetworkManager:
             if self._sandboxes.describe(container_id) is None:
                 await self._attachments.detach_all(container_id)
         for network in self._catalog:
-            if network.mode == "bridge" and (network.endpoints or not network.cluster):
+            # An ingress network without local tasks may carry traffic too, and must keep its WireGuard device.
+            is_encrypted_ingress = network.model.spec.ingress and network.encrypted
+            if network.mode == "bridge" and (network.endpoints or not network.cluster or is_encrypted_ingress):
                 await self._bridges.set_up(network, recovering=True)
             elif network.macvlan_mode and network.endpoints:
                 await self._recover_macvlan(network)
@@ -391,11 +400,19 @@ class LocalNetworkManager:
     async def remove_unused(self, needed: Callable[[], Collection[str]]) -> None:
         await self._cluster.remove_unused(lambda: {*needed(), *self._attachments.network_ids()})
 
+    async def sync_encryption(self, network: Network) -> None:
+        await self._encryption.sync(network)
+
+    def data_path_sources(self, advertised: str) -> Sequence[str]:
+        """Return the addresses other than the advertised one from which this node's VXLAN packets may come."""
+        detected = detect_source_addresses(advertised, self._catalog) if advertised else []
+        return [*self._settings.data_path_sources, *detected]
+
     def wireguard_info(self) -> WireGuard | None:
         return self._wireguard.public_info()
 
     def record_keys_sent(self, description: WireGuard | None) -> None:
-        self._wireguard.keychain.record_keys_sent(description)
+        self._wireguard.record_keys_sent(description)
 
     def rotate_keys(self, rotations: int) -> None:
         self._wireguard.keychain.rotate(rotations)
@@ -423,7 +440,8 @@ class LocalNetworkManager:
         return existing, [d for d in differences if d.network in ("", *names.values())]
 
     async def probe_data_path(self, probe: DataPathProbe) -> DataPathReport:
-        return await self._prober.run_round(probe)
+        report = await self._prober.run_round(probe)
+        return msgspec.structs.replace(report, network_encryption=self._encryption.states())
 
     def interface_stats(self, container_id: str) -> dict[str, dict[str, int]]:
         """Return the counters of each interface (rx_bytes, tx_packets and so on), named as in Docker's stats."""

@@ -16,6 +16,7 @@ and external hosts can therefore reach only a container's published ports, even 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
+from typing import NamedTuple
 
 import msgspec
 
@@ -34,6 +35,14 @@ class PortForward(msgspec.Struct, frozen=True):
     version: int
 
 
+class VxlanFilter(NamedTuple):
+    """Admits VXLAN packets with these VNIs on the UDP `port` only from the addresses in `senders`, or through WireGuard."""
+
+    port: int = 0
+    vnis: frozenset[int] = frozenset()
+    senders: frozenset[str] = frozenset()
+
+
 def firewall_table_script(name: str) -> str:
     """Return the script that creates the table with empty sets, replacing any existing table of that name."""
     return f"""table inet {name}
@@ -49,6 +58,8 @@ table inet {name} {{
   set hosts4 {{ type ipv4_addr . inet_service; }}
   set hosts6 {{ type ipv6_addr . inet_service; }}
   set tunnel_ports {{ type inet_service; }}
+  set senders4 {{ type ipv4_addr; }}
+  set senders6 {{ type ipv6_addr; }}
   map any4 {{ type inet_proto . inet_service : ipv4_addr . inet_service; }}
   map any6 {{ type inet_proto . inet_service : ipv6_addr . inet_service; }}
   map at4 {{ type ipv4_addr . inet_proto . inet_service : ipv4_addr . inet_service; }}
@@ -81,8 +92,16 @@ table inet {name} {{
     ip6 daddr . udp dport @hosts6 notrack
     udp dport @tunnel_ports fib daddr type local notrack
   }}
+  chain vxlan_sender {{
+    ip saddr @senders4 return
+    ip6 saddr @senders6 return
+    iifname != "wg-shoal*" drop
+  }}
+  chain vxlan_input {{
+  }}
   chain input {{
     type filter hook input priority filter; policy accept;
+    meta l4proto udp jump vxlan_input
     iifname @internal tcp dport @served drop
     iifname @internal fib daddr type local fib daddr . iif type != local drop
   }}
@@ -146,6 +165,19 @@ def nft_blocked_host_commands(name: str, hosts: Iterable[tuple[str, int]], verb:
     return "".join(_element_command(verb, name, f"hosts{version}", items) for version, items in by_version.items())
 
 
+def _vxlan_filter_commands(name: str, before: VxlanFilter, after: VxlanFilter) -> str:
+    script = ""
+    for verb, addresses in (("delete", before.senders - after.senders), ("add", after.senders - before.senders)):
+        script += _element_command(verb, name, "senders4", sorted(a for a in addresses if ":" not in a))
+        script += _element_command(verb, name, "senders6", sorted(a for a in addresses if ":" in a))
+    if (before.port, before.vnis) != (after.port, after.vnis):
+        script += f"flush chain inet {name} vxlan_input\n"
+        if vnis := ", ".join(map(str, sorted(after.vnis))):
+            match = f"udp dport {after.port} @th,96,24 {{ {vnis} }}"  # the VNI starts 96 bits into the datagram
+            script += f"add rule inet {name} vxlan_input {match} goto vxlan_sender\n"
+    return script
+
+
 def _tunnel_port_elements(name: str, hosts: Iterable[tuple[str, int]]) -> str:
     return _element_command("add", name, "tunnel_ports", _port_strings({port for _, port in hosts}))
 
@@ -164,6 +196,7 @@ class Firewall:
     def __init__(self, name: str) -> None:
         self._name = name
         self._nft = NftContext()
+        self._vxlan_filter = VxlanFilter()
         self._data_paths: frozenset[tuple[str, int]] = frozenset()
         self.listening_ports: frozenset[int] | None = None  # None until the services are known
 
@@ -177,6 +210,7 @@ class Firewall:
             "add", self._name, "served", _port_strings(self.listening_ports or ())
         )
         elements += _tunnel_port_elements(self._name, self._data_paths)
+        elements += _vxlan_filter_commands(self._name, VxlanFilter(), self._vxlan_filter)
         return firewall_table_script(self._name) + elements + nft_port_forward_commands(self._name, ports)
 
     def rebuild(self, networks: Iterable[BridgeFirewallRules], ports: Iterable[PortForward]) -> None:
@@ -199,6 +233,11 @@ class Firewall:
             script += _tunnel_port_elements(self._name, hosts)
             self._nft.apply(script)
             self._data_paths = hosts
+
+    def filter_vxlan(self, desired: VxlanFilter) -> None:
+        if script := _vxlan_filter_commands(self._name, self._vxlan_filter, desired):
+            self._nft.apply(script)
+            self._vxlan_filter = desired
 
     def set_listening_ports(self, ports: Collection[int]) -> None:
         """Set the TCP ports on which this node listens for services. Internal networks are blocked from them."""

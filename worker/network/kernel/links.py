@@ -136,6 +136,13 @@ def remove_interface(name: str) -> None:
                 raise
 
 
+def set_interface_mtu(name: str, mtu: int) -> None:
+    """Set the MTU of the interface if it exists."""
+    with NetlinkSocket() as sock:
+        if link := rtnl.get_link(sock, name):
+            sock.send(rtnl.set_mtu(link.index, mtu))
+
+
 def has_address(address: str) -> bool:
     with NetlinkSocket() as sock:
         return rtnl.is_address_assigned(sock, ip_address(address))

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from functools import partial
 
 from common.errors import InvalidArgument, ShoalError
+from common.model import Network
 from common.net.mtu import MIN_IPV6_MTU, configured_mtu
 from worker.network.kernel import links
 from worker.network.kernel.links import BridgeSpec
@@ -60,6 +61,17 @@ class BridgeManager:
                 self._overlays.invalidate(network)
                 network.index = 0
                 await self._set_up(network, fresh=False)
+
+    async def switch_encryption(self, network: LiveNetwork, model: Network) -> None:
+        """Adopt `model`, which differs only in its encryption, and replace the network's tunnel. Idempotent."""
+        async with network.lock:
+            if network.encrypted != model.encrypted:
+                await self._overlays.remove_tunnel(network)
+                network.model = model
+            if network.index:
+                network.mtu = await self._overlays.compute_mtu(network)
+                await self._threads.run(partial(links.set_interface_mtu, network.options.interface, network.mtu))
+                await self._overlays.sync_tunnel(network)
 
     async def tear_down(self, network: LiveNetwork) -> None:
         """Remove the network's bridge and tunnel. Idempotent."""

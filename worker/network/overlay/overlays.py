@@ -112,13 +112,12 @@ class OverlayTunnels:
 
     async def sync_tunnel(self, network: LiveNetwork) -> None:
         """Sync the network's tunnel to the current peers. The bridge must exist. Idempotent."""
-        if network.encrypted:
-            self._wireguard.register_network(network)
         if self._peers is None:
             return
         applied = self._applied.get(network.id)
-        if network.encrypted and self._local_node().data_path:
-            peers = self._network_peers(network, own=False)
+        peers = self._network_peers(network, own=False)
+        needs_tunnel = bool(peers or (applied and applied.tunnel))
+        if network.encrypted and needs_tunnel and self._local_node().data_path:
             self._wireguard.warn_missing_keys(peers)
             await self._wireguard.prepare_network(network, peers[0].port if peers else 0)
         desired = await self._threads.run(partial(self.desired_state, network))

@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from ipaddress import ip_address
 
 from msgspec.structs import replace
 
-from common.errors import Unavailable
+from common.errors import ShoalError, Unavailable
 from common.net.connect import try_connect
 from common.protocol.data_path import SMALL_PACKET_SIZE, DataPathProbe, DataPathReport, ProbePeer, TunnelReport
+from common.protocol.wire import Peer
 from worker.network.base import LocalNodeInfo
+from worker.network.firewall.vxlan_senders import VxlanSenders
 from worker.network.kernel import links
 from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.overlay import tunnels
 from worker.network.overlay.overlays import OverlayTunnels, overlay_mtu
 from worker.network.probe.device import ProbeDevice
+from worker.network.wireguard.keys import tunnel_address_from_key
 from worker.network.wireguard.tunnel import WireGuardTunnel
 
 IDLE_TIMEOUT = 60.0  # seconds after which a test that its manager abandoned is closed
@@ -29,7 +32,7 @@ _COMMON_LINK_MTUS = (1500, 1492, 1460, 1450, 1420, 1400, 1350, 1280, 1200, 1000,
 
 @dataclass(eq=False)
 class _OpenTest:
-    """Holds a test's devices by VNI. The one for encrypted networks exists only if a peer shares such a network."""
+    """Holds a test's devices by VNI. The one for encrypted networks exists only if there is a WireGuard tunnel to a peer."""
 
     devices: dict[int, ProbeDevice] = field(default_factory=dict)
     expiry: asyncio.TimerHandle | None = None
@@ -41,11 +44,13 @@ class DataPathProber:
         threads: NetnsThreadPool,
         overlays: OverlayTunnels,
         wireguard: WireGuardTunnel,
+        senders: VxlanSenders,
         local_node: Callable[[], LocalNodeInfo],
     ) -> None:
         self._threads = threads
         self._overlays = overlays
         self._wireguard = wireguard
+        self._senders = senders
         self._local_node = local_node
         self._tests: dict[int, _OpenTest] = {}  # by VNI
         self._lock = asyncio.Lock()  # keeps a test open while a thread uses its devices
@@ -61,12 +66,35 @@ class DataPathProber:
         connect_errors = {peer.node_id: error for peer, error in zip(targets, errors, strict=True) if error}
         async with self._lock:
             test = self._open_test(probe.vni)
-            link = self._wireguard.device_index
-            addresses = self._overlays.wireguard_addresses({peer.node_id for peer in probe.peers}) if link else {}
+            peers = [_as_network_peer(peer, probe.port) for peer in probe.peers]
+            self._senders.open_test(probe.vni, peers)
+            wireguard_error = await self._open_tunnels(probe, peers)
+            link = 0 if wireguard_error else self._wireguard.device_index
+            addresses = self._tunnel_addresses(peers) if link else {}
             report = await self._threads.run(
                 partial(_exchange_packets, test, probe, self._local_node(), link, addresses)
             )
-        return replace(report, connect_errors=connect_errors)
+        return replace(
+            report,
+            connect_errors=connect_errors,
+            wireguard_error=wireguard_error,
+            has_userspace_wireguard=self._wireguard.is_userspace,
+        )
+
+    async def _open_tunnels(self, probe: DataPathProbe, peers: Sequence[Peer]) -> str:
+        """Open the WireGuard tunnels that the test requests. Return the reason if that fails, or else ""."""
+        if any(peer.wireguard for peer in peers):
+            try:
+                await self._wireguard.open_test(probe.vni + 1, probe.port, peers)
+            except ShoalError as error:
+                self._wireguard.close_test(probe.vni + 1)
+                return error.message
+        return ""
+
+    def _tunnel_addresses(self, peers: Sequence[Peer]) -> dict[str, str]:
+        """Return the in-tunnel addresses by node ID. Those from shared networks take precedence, because they follow key rotations."""
+        requested = {peer.node_id: str(tunnel_address_from_key(peer.wireguard.key)) for peer in peers if peer.wireguard}
+        return requested | self._overlays.wireguard_addresses({peer.node_id for peer in peers})
 
     def close(self) -> None:
         for vni in [*self._tests]:
@@ -87,6 +115,14 @@ class DataPathProber:
             test.expiry.cancel()
         for device in test.devices.values():
             device.close()
+        self._wireguard.close_test(vni + 1)
+        self._senders.close_test(vni)
+
+
+def _as_network_peer(peer: ProbePeer, port: int) -> Peer:
+    return Peer(
+        network_id="", node_id=peer.node_id, host=peer.host, port=port, wireguard=peer.wireguard, sources=peer.sources
+    )
 
 
 def _exchange_packets(

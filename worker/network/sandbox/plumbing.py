@@ -16,7 +16,7 @@ import msgspec
 
 from common.errors import Conflict
 from worker.network.kernel import namespaces, rtnl
-from worker.network.kernel.links import remove_interface, set_sysctl
+from worker.network.kernel.links import remove_interface, set_interface_mtu, set_sysctl
 from worker.network.kernel.netlink import NetlinkSocket
 from worker.network.kernel.rtnl import Address
 from worker.network.model.records import NetworkEndpoint
@@ -97,6 +97,12 @@ def repair_interfaces(path: Path, specs: Sequence[SandboxInterfaceSpec], routes:
             inside.send(rtnl.set_mac(link.index, endpoint.mac), rtnl.set_mtu(link.index, spec.mtu))
             _configure_interface(path, inside, endpoint)
         _set_default_routes(inside, routes)
+
+
+def set_endpoint_mtu(path: Path, endpoint: NetworkEndpoint, mtu: int) -> None:
+    """Set the MTU of both ends of a veth pair. Open TCP connections adapt their segment size."""
+    namespaces.run_in_netns(path, partial(set_interface_mtu, endpoint.interface, mtu))
+    set_interface_mtu(endpoint.host_interface, mtu)
 
 
 def detach_interface(path: Path, endpoint: NetworkEndpoint, routes: Sequence[DefaultRoute]) -> None:

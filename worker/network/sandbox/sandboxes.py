@@ -220,6 +220,14 @@ class NetworkSandboxes:
                     partial(plumbing.repair_interfaces, path, specs, self.desired_routes(container_id))
                 )
 
+    async def apply_mtu(self, network: LiveNetwork) -> None:
+        """Give the network's current MTU to the sandboxes that are attached to it."""
+        for container_id in [*network.endpoints]:
+            async with self._locks[container_id]:
+                if endpoint := network.endpoints.get(container_id):
+                    path = self.records.namespace_path(container_id)
+                    await self.threads.run(partial(plumbing.set_endpoint_mtu, path, endpoint, network.mtu))
+
     def desired_routes(self, container_id: str) -> list[DefaultRoute]:
         return self._default_routes(self.get_record(container_id))
 

@@ -1,4 +1,4 @@
-"""Manages this node's WireGuard keys, and its WireGuard device while an encrypted network is in use.
+"""Manages this node's WireGuard keys, and its WireGuard device while an encrypted network has remote peers.
 
 Other nodes' public keys arrive with the peers. This node publishes its own keys in its node description. The VXLAN devices of
 encrypted networks are bound to the WireGuard device, so their traffic has no other path. worker/network/wireguard/leak_guard.py
@@ -15,7 +15,7 @@ from ipaddress import ip_address
 import structlog
 
 from common.aio.timeouts import wait_event
-from common.errors import ShoalError
+from common.errors import ShoalError, Unavailable
 from common.model import WireGuard
 from common.protocol.wire import Peer
 from common.settings import DaemonSettings
@@ -51,9 +51,13 @@ class WireGuardTunnel:
         self._threads = threads
         self._local_node = local_node
         self._peers: dict[str, WireGuardPeer] = {}
+        self._test_peers: dict[str, dict[str, WireGuardPeer]] = {}  # by the test's key in `_networks`
+        self._has_closed_tests = False
+        self._is_recovered = False  # until then, networks that are not registered yet may use the device
+        self._distributed_keys: WireGuard | None = None  # this node's keys, if its own peer entry shows them
         self._rank = 0
         self._nodes_without_key: set[str] = set()
-        self._networks: dict[str, tuple[int, int]] = {}  # network ID → (VNI, port or 0 if unknown)
+        self._networks: dict[str, tuple[int, int]] = {}  # network ID or test → (VNI, port or 0 if unknown)
         self._guarded_networks: frozenset[tuple[int, int]] | None = None
         self._applied: AppliedWireGuardDevice | None = None
         self._cache_valid = False  # whether `_applied` still matches the device
@@ -67,14 +71,21 @@ class WireGuardTunnel:
         """Return the public keys and port to report to the managers, or None on a standalone node."""
         return keys.wireguard_public_info(self.keychain.ring, self._port) if self._local_node().data_path else None
 
+    def record_keys_sent(self, description: WireGuard | None) -> None:
+        """Treat the keys as announced, unless `set_peers` can confirm that: managers without a quorum cannot distribute them."""
+        if self._distributed_keys is None:
+            self.keychain.record_keys_sent(description)
+
     # -- peers
 
     def set_peers(self, peers: Sequence[Peer]) -> None:
         local_id = self._local_node().node_id
-        self._peers, self._rank = (
-            config.build_wireguard_peers(peers, local_id),
-            config.key_rotation_rank(peers, local_id),
-        )
+        self._peers = config.build_wireguard_peers(peers, local_id)
+        self._rank = config.key_rotation_rank(peers, local_id)
+        own_keys = next((peer.wireguard for peer in peers if peer.node_id == local_id), None)
+        if own_keys != self._distributed_keys:
+            self._distributed_keys = own_keys
+            self.keychain.record_keys_sent(own_keys)
 
     def warn_missing_keys(self, peers: Iterable[Peer]) -> None:
         """Warn once about each node among these peers that is unreachable because it has no key."""
@@ -88,16 +99,14 @@ class WireGuardTunnel:
     async def prune(self) -> None:
         """Remove peers' old keys, or the whole device if no network needs it. Call this once no forwarding entry uses the old keys."""
         async with self._lock:
+            self._is_recovered = True
             if self._applied is not None and self._networks:
+                await self._sync_guard_table()
                 await self._sync_device(self._peers)
             elif not self._networks:
                 await self._remove_device()
 
     # -- networks
-
-    def register_network(self, network: LiveNetwork) -> None:
-        """Register the network, so that the device is not removed."""
-        self._networks.setdefault(network.id, (network.model.vni, 0))
 
     async def prepare_network(self, network: LiveNetwork, port: int) -> None:
         """Prepare the device for the network, with the current keys. `port` is its VXLAN port, or 0 if unknown.
@@ -106,6 +115,24 @@ class WireGuardTunnel:
         """
         if port or network.id not in self._networks:
             self._networks[network.id] = (network.model.vni, port)
+        await self._prepare_device()
+
+    async def open_test(self, vni: int, port: int, peers: Sequence[Peer]) -> None:
+        """Connect to these nodes until `close_test`, even if they share no network with this one. Raises as `prepare_network`."""
+        if not self._is_recovered:
+            raise Unavailable("the node is still restoring its networks")
+        self._networks[f"test {vni}"] = (vni, port)
+        self._test_peers[f"test {vni}"] = config.build_wireguard_peers(peers, self._local_node().node_id)
+        await self._prepare_device()
+
+    def close_test(self, vni: int) -> None:
+        """Have the background task remove what only this test needed. Idempotent."""
+        if self._networks.pop(f"test {vni}", None):
+            del self._test_peers[f"test {vni}"]
+            self._has_closed_tests = True
+            self._wakeup.set()
+
+    async def _prepare_device(self) -> None:
         async with self._lock:
             await self._update_mtu()
             await self._sync_guard_table()
@@ -115,6 +142,8 @@ class WireGuardTunnel:
     async def unregister_network(self, network: LiveNetwork) -> None:
         """Unregister a network whose devices are removed. Delete the WireGuard device if no network remains. Idempotent."""
         self._networks.pop(network.id, None)
+        if not self._is_recovered:
+            return
         async with self._lock:
             if self._networks:
                 await self._sync_guard_table()
@@ -125,6 +154,10 @@ class WireGuardTunnel:
     def device_index(self) -> int:
         """Return the device's index, or 0 if it is not known to exist."""
         return self._applied.index if self._applied else 0
+
+    @property
+    def is_userspace(self) -> bool:
+        return bool(self._applied and self._applied.pid)
 
     def desired_device(self) -> WireGuardDeviceSpec | None:
         return self._build_device_spec(self._peers) if self._networks and self._local_address else None
@@ -167,6 +200,8 @@ class WireGuardTunnel:
 
     def _build_device_spec(self, remotes: dict[str, WireGuardPeer]) -> WireGuardDeviceSpec:
         ring = self.keychain.ring
+        for peers in self._test_peers.values():
+            remotes = peers | remotes
         return WireGuardDeviceSpec(
             name=self._name,
             mtu=self._mtu,
@@ -194,6 +229,9 @@ class WireGuardTunnel:
             await wait_event(min(POLL_INTERVAL, self.keychain.seconds_until_due(self._rank)), self._wakeup)
             self._wakeup.clear()
             self.keychain.advance_rotation(self._rank)
+            if self._has_closed_tests:
+                self._has_closed_tests = False
+                await self.prune()
             if self._networks and self._local_address:
                 await self._repair_if_needed(repair)
 

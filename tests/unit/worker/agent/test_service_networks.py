@@ -58,6 +58,8 @@ class FakeClusterNetworks:
     async def remove_unused(self, needed: Callable[[], set[str]]) -> None:
         self.existing = [id for id in self.existing if id in needed()]
 
+    async def sync_encryption(self, network: Network) -> None: ...
+
     async def set_peers(self, peers: list[Peer]) -> None: ...
 
     async def set_endpoints(self, endpoints: list[ServiceEndpoint]) -> None:

@@ -1,0 +1,39 @@
+"""Reports overlay networks whose traffic crosses the internet unencrypted. It performs no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from ipaddress import ip_address
+
+from common.model import Node
+from common.protocol.checkup import WARNING, DoctorFinding
+from manager.api.data_path.findings import DATA_PATH
+from manager.dispatcher.peers import data_path_address
+from manager.state.lookup import summarize_names
+from manager.state.network_defaults import cluster_settings, switch_networks
+from manager.store.base import StoreView
+
+
+def find_unencrypted_networks(view: StoreView) -> Iterator[DoctorFinding]:
+    names = sorted(network.spec.name for network in switch_networks(view, encrypted=True))
+    if not names:
+        return
+    if cluster_settings(view).data_path_encryption:
+        reason = "the switch to encryption was interrupted"
+    elif view.count(Node) > 1 and any(map(_has_public_address, view.all(Node))):
+        reason = "nodes communicate over public addresses"
+    else:
+        return
+    yield DoctorFinding(
+        level=WARNING,
+        topic=DATA_PATH,
+        text=f"{reason}, and these networks are not encrypted: {summarize_names(names)}",
+        next="run `shoal swarm update --data-path-encryption=on`",
+    )
+
+
+def _has_public_address(node: Node) -> bool:
+    try:
+        return ip_address(data_path_address(node)).is_global
+    except ValueError:  # not reported yet
+        return False
