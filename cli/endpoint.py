@@ -100,7 +100,10 @@ def _ssh_endpoint(address: str) -> Endpoint:
     login, _, path = address.partition("/")
     destination = parse_ssh_destination(login)
     url, flags = (f"{destination.url}/{path}", ["--host", f"unix:///{path}"]) if path else (destination.url, [])
-    return Endpoint(url, ssh=destination, relay_command=("shoal", *flags, "system", "dial-stdio"))
+    remote_path = f"/{path}" if path else DEFAULT_HOST.removeprefix("unix://")
+    return Endpoint(
+        url, ssh=destination, relay_command=("shoal", *flags, "system", "dial-stdio"), remote_path=remote_path
+    )
 
 
 def _split_host_port(address: str, default: int) -> tuple[str, int]:

@@ -27,7 +27,8 @@ class TlsConfig(_ValueObject):
 class Endpoint(_ValueObject):
     """Holds a daemon's address: the `path` of a UNIX socket, `host` and `port`, or an `ssh` login.
 
-    Over SSH, `relay_command` runs on the server and connects its standard streams to the daemon.
+    Over SSH, `relay_command` runs on the server and connects its standard streams to the daemon. It is skipped if the login can
+    connect to the socket `remote_path`.
     """
 
     def __init__(
@@ -39,9 +40,11 @@ class Endpoint(_ValueObject):
         tls: TlsConfig | None = None,
         ssh: SshDestination | None = None,
         relay_command: tuple[str, ...] = (),
+        remote_path: str = "",
     ) -> None:
         self.url, self.path, self.host, self.port, self.tls = url, path, host, port, tls
         self.ssh, self.relay_command = ssh, relay_command
+        self.remote_path = remote_path
 
     @property
     def auth_headers(self) -> dict[str, str]:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from cli.api.address import Endpoint, TlsConfig
-    from cli.api.ssh_tunnel import SshTunnel
+    from cli.api.ssh_login import RemoteStream
 
 CONNECT_TIMEOUT = 10.0  # seconds
 MAX_LINE_LENGTH = 64 * 1024
@@ -26,13 +26,17 @@ _SYSTEMD_RUN_DIR = "/run/systemd/system"  # exists if systemd is the init system
 class DaemonConnection:
     """Wraps a connected socket with a read buffer. Callers that hijack the connection may use `sock` directly."""
 
-    def __init__(self, sock: plain_socket, endpoint: Endpoint, tunnel: SshTunnel | None = None) -> None:
+    def __init__(self, sock: plain_socket, endpoint: Endpoint, tunnel: RemoteStream | None = None) -> None:
         self.sock = sock
         self._tunnel = tunnel
         self._endpoint = endpoint
         self._buffer = b""
+        self._has_sent = False
 
     def send(self, data: bytes) -> None:
+        if self._tunnel is not None and self._tunnel.is_input_refused and self._has_sent:
+            raise ConnectError(f"lost connection to {self._endpoint.url}: it has stopped reading")
+        self._has_sent = True  # the first request must go on to read the response, which has the cause
         try:
             self.sock.sendall(data)
         except OSError as error:
@@ -57,6 +61,15 @@ class DaemonConnection:
         line, _, self._buffer = self._buffer.partition(b"\n")
         return line.rstrip(b"\r")
 
+    def read_status_line(self) -> bytes:
+        """Return the first line of a response. Over SSH without the relay, output of the login shell can precede it."""
+        line = self.read_line()
+        if self._tunnel is None:
+            return line
+        while b"HTTP/1." not in line:
+            line = self.read_line()
+        return line[line.index(b"HTTP/1.") :]
+
     def _receive(self, limit: int) -> bytes:
         try:
             data = self.sock.recv(limit)
@@ -68,8 +81,13 @@ class DaemonConnection:
 
     def check_end_of_stream(self) -> None:
         """Raise ConnectError if the stream ended because its SSH tunnel failed, and not because the daemon closed it."""
-        if self._tunnel is not None:
-            self._tunnel.raise_if_failed()
+        if self._tunnel is None or self._endpoint.ssh is None:
+            return
+        from cli.api.ssh_login import describe_daemon_failure
+
+        result = self._tunnel.wait()
+        if result.exit_code:
+            raise ConnectError(describe_daemon_failure(self._endpoint.ssh, result))
 
     def take_buffered(self) -> bytes:
         data, self._buffer = self._buffer, b""
@@ -96,9 +114,9 @@ class DaemonConnection:
 def connect_to_daemon(endpoint: Endpoint, timeout: float | None = None) -> DaemonConnection:
     """Connect to the daemon. `timeout` limits each later read and write. Raises ConnectError with a hint about the next step."""
     if endpoint.ssh is not None:
-        from cli.api.ssh_tunnel import SshTunnel
+        from cli.api.ssh_login import open_stream
 
-        tunnel = SshTunnel(endpoint)
+        tunnel = open_stream(endpoint.ssh, endpoint.relay_command, socket_path=endpoint.remote_path, timeout=timeout)
         tunnel.sock.settimeout(timeout)
         return DaemonConnection(tunnel.sock, endpoint, tunnel)
     try:

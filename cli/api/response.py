@@ -21,7 +21,7 @@ class DaemonResponse:
         """Read the status line and headers. Raises ConnectError if they are not HTTP."""
         self.connection = connection
         self._method = method
-        self.status, self.reason = _parse_status_line(connection.read_line())
+        self.status, self.reason = _parse_status_line(connection.read_status_line())
         self.headers = _read_headers(connection)
 
     def chunks(self) -> Iterator[bytes]:

@@ -1,6 +1,6 @@
 """Runs commands on servers through the system's `ssh`, so that keys, agents, jump hosts and host key checks work as usual.
 
-Commands for one destination share a login, which outlives the last of them by a minute. Windows' ssh cannot share logins.
+Except on Windows, ssh processes for one destination share a login, which outlives the last of them by a minute.
 """
 
 from __future__ import annotations
@@ -70,7 +70,9 @@ def parse_ssh_destination(text: str) -> SshDestination:
         raise CliError("an SSH address cannot contain a password: use a key, or let ssh prompt for the password")
     match = _DESTINATION.fullmatch(address)
     if match is None or not 0 < int(match["port"] or 22) < 65536:
-        raise CliError(f"invalid SSH address {text!r}: expected [ssh://][USER@]HOST[:PORT]")
+        raise CliError(
+            f"invalid SSH address {text!r}: expected [USER@]HOST[:PORT], with an IPv6 address in brackets, as in root@[2001:db8::1]"
+        )
     return SshDestination(match["name"] or match["ipv6"], match["user"] or "", int(match["port"] or 0))
 
 
@@ -92,11 +94,18 @@ def close_shared_login(destination: SshDestination) -> None:
 
 
 def resolve_ssh_hostname(destination: SshDestination) -> str:
-    """Return the name or address that ssh connects to. The destination's host may be an alias from the ssh configuration."""
+    return resolve_ssh_destination(destination).host
+
+
+def resolve_ssh_destination(destination: SshDestination) -> SshDestination:
+    """Apply the user's ssh configuration, in which the host may be an alias. The default port is returned as 0."""
     command = [_find_ssh(), "-G", *_login_flags(destination), "--", destination.host]
-    settings = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False).stdout
-    match = re.search(r"^hostname (\S+)", settings.decode(errors="replace"), re.MULTILINE)
-    return match[1] if match else destination.host
+    output = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False).stdout
+    settings = dict(re.findall(r"^(hostname|user|port) (\S+)", output.decode(errors="replace"), re.MULTILINE))
+    port = int(settings.get("port", destination.port))
+    return SshDestination(
+        settings.get("hostname", destination.host), settings.get("user", destination.user), 0 if port == 22 else port
+    )
 
 
 def describe_ssh_failure(destination: SshDestination, error_output: str) -> str:

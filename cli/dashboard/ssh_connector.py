@@ -9,8 +9,8 @@ import aiohttp
 from aiohttp.client_proto import ResponseHandler
 
 from cli.api.address import Endpoint
+from cli.api.connection import DaemonConnection, connect_to_daemon
 from cli.api.errors import CliError
-from cli.api.ssh_tunnel import SshTunnel
 
 
 class SshConnector(aiohttp.BaseConnector):
@@ -23,7 +23,7 @@ class SshConnector(aiohttp.BaseConnector):
     async def _create_connection(self, req: aiohttp.ClientRequest, traces: Any, timeout: Any) -> ResponseHandler:
         loop = asyncio.get_running_loop()
         try:
-            tunnel = SshTunnel(self._endpoint)
+            tunnel = await asyncio.to_thread(connect_to_daemon, self._endpoint)
         except CliError as error:
             raise aiohttp.ClientConnectionError(error.message) from None
         _, handler = await loop.create_connection(lambda: _TunnelResponseHandler(loop, tunnel), sock=tunnel.sock)
@@ -31,9 +31,9 @@ class SshConnector(aiohttp.BaseConnector):
 
 
 class _TunnelResponseHandler(ResponseHandler):
-    """Stops the tunnel's ssh process when its connection closes."""
+    """Closes the tunnel when its connection closes."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, tunnel: SshTunnel) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, tunnel: DaemonConnection) -> None:
         super().__init__(loop)
         self._tunnel = tunnel
 

@@ -5,12 +5,11 @@ from __future__ import annotations
 from contextlib import suppress
 
 from cli.api.errors import CliError
-from cli.api.ssh import close_shared_login
 from cli.provision.bundle import ReleaseBundle
 from cli.provision.checks import python_packages
 from cli.provision.facts import HostFacts
 from cli.provision.progress import Report, wait_until
-from cli.provision.remote import RemoteCommandError, RemoteHost
+from cli.provision.remote import RemoteCommandError, RemoteHost, refresh_login_groups
 
 RELEASES_DIR = "/opt/shoal/releases"
 _PIP_RESOLUTION_ERROR = "No matching distribution"
@@ -48,7 +47,7 @@ def grant_socket_access(host: RemoteHost, facts: HostFacts, report: Report) -> N
     if not facts.can_use_socket:
         host.run_step("grant_access", host.user, report=report)
     if not host.is_root:
-        close_shared_login(host.destination)  # it may predate the group membership, even if an earlier run added that
+        refresh_login_groups(host.destination)  # also if an earlier run granted the access
 
 
 def wait_for_daemon(host: RemoteHost, report: Report) -> None:

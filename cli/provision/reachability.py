@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import json
 import secrets
-import subprocess
-import tempfile
+import socket
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from cli.api.errors import CliError
-from cli.api.ssh import SshDestination, build_ssh_command
+from cli.api.ssh import SshDestination
+from cli.api.ssh_login import open_stream
 from cli.provision import probe
 from cli.provision.addresses import ProbeResult, ProbeTarget
 from cli.provision.facts import Port
@@ -54,29 +54,27 @@ class _ProbeSession:
 
     def __init__(self, prober: Prober) -> None:
         self._destination = prober.destination
-        self._errors = tempfile.TemporaryFile()  # noqa: SIM115 (closed on exit)
-        command = build_ssh_command(prober.destination, [prober.python, "-I", "-c", _LOADER])
-        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._errors)
+        self._stream = open_stream(prober.destination, [prober.python, "-I", "-c", _LOADER])
+        self._output = self._stream.sock.makefile("rb")
 
     def __enter__(self) -> _ProbeSession:
         return self
 
     def __exit__(self, *_: object) -> None:
         """End the probe and wait for it, so that its ports are free for shoald."""
-        self._process.communicate()
-        self._errors.close()
+        with suppress(OSError), self._output:
+            self._stream.sock.shutdown(socket.SHUT_WR)
+            self._output.read()
+        self._stream.close()
 
     def send(self, message: object) -> None:
-        assert self._process.stdin is not None
         with suppress(OSError):  # `receive` reports why the probe exited
-            self._process.stdin.write(json.dumps(message).encode() + b"\n")
-            self._process.stdin.flush()
+            self._stream.sock.sendall(json.dumps(message).encode() + b"\n")
 
     def receive(self) -> Any:
-        for line in self._process.stdout or ():
-            if line.startswith(prefix := probe.RESPONSE_PREFIX.encode()):
-                return json.loads(line.removeprefix(prefix))
-        self._process.wait()
-        self._errors.seek(0)
-        reason = self._errors.read().decode(errors="replace").strip().rpartition("\n")[2] or "the connection was lost"
+        with suppress(OSError):
+            for line in self._output:
+                if line.startswith(prefix := probe.RESPONSE_PREFIX.encode()):
+                    return json.loads(line.removeprefix(prefix))
+        reason = self._stream.wait().errors.rpartition("\n")[2] or "the connection was lost"
         raise CliError(f"cannot test the network from {self._destination}: {reason}")

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 import shlex
 import socket
-import subprocess
-import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
+from cli.api.relay import start_daemon_thread
 from cli.api.ssh import (
     SSH_FAILURE_EXIT_CODE,
     SshDestination,
-    build_ssh_command,
     describe_ssh_failure,
     resolve_ssh_hostname,
 )
+from cli.api.ssh_login import close_login, open_stream, retry_relay
 from cli.endpoint import parse_daemon_address
 from cli.provision.findings import Finding
 from cli.provision.progress import Report, map_concurrently
@@ -70,6 +70,7 @@ class RemoteHost:
         except RemoteCommandError as error:
             output = "".join(f"\n    {line}" for line in error.message.splitlines())
             raise RemoteCommandError(f"the installation failed. {INSTALL_LOG} ends with:{output}") from None
+        retry_relay(self.destination)
 
     def upload(self, data: bytes, path: str) -> None:
         """Write a file that only root can change, creating its directory. Raises CliError."""
@@ -142,20 +143,36 @@ def run_over_ssh(
 ) -> str:
     """Run a command as the login user and return its output. Raises RemoteCommandError, or CliError if ssh fails."""
     lines = []
-    # Files instead of pipes: nothing can deadlock, and a shared login that stays in the background cannot hold them open.
-    with tempfile.TemporaryFile() as input_file, tempfile.TemporaryFile() as error_file:
-        input_file.write(stdin)
-        input_file.seek(0)
-        ssh = build_ssh_command(destination, command)
-        with subprocess.Popen(ssh, stdin=input_file, stdout=subprocess.PIPE, stderr=error_file) as process:
-            for data in process.stdout or ():
-                lines.append(data.decode(errors="replace").rstrip("\r\n"))
-                if on_line:
-                    on_line(lines[-1])
-        error_file.seek(0)
-        errors = error_file.read().decode(errors="replace").strip()
-    if process.returncode == SSH_FAILURE_EXIT_CODE:
+    with closing(open_stream(destination, command)) as stream:
+        start_daemon_thread(_send_input, stream.sock, stdin)
+        for line in _read_lines(stream.sock):
+            lines.append(line)
+            if on_line:
+                on_line(line)
+        exit_code, errors = stream.wait()
+
+    if exit_code == SSH_FAILURE_EXIT_CODE:
         raise CliError(describe_ssh_failure(destination, errors))
-    if process.returncode:
-        raise RemoteCommandError(errors or "\n".join(lines).strip() or f"exit code {process.returncode}")
+    if exit_code:
+        raise RemoteCommandError(errors or "\n".join(lines).strip() or f"exit code {exit_code}")
     return "\n".join(lines)
+
+
+def _send_input(sock: socket.socket, data: bytes) -> None:
+    with suppress(OSError):  # the command's result has the cause
+        sock.sendall(data)
+        sock.shutdown(socket.SHUT_WR)
+
+
+def _read_lines(sock: socket.socket) -> Iterator[str]:
+    with suppress(OSError), sock.makefile("rb") as output:
+        for line in output:
+            yield line.decode(errors="replace").rstrip("\r\n")
+
+
+def refresh_login_groups(destination: SshDestination) -> None:
+    """Log in again if the user has joined a group since the login. Raises CliError."""
+    output = run_over_ssh(destination, ["sh", "-c", 'echo; id -G; id -G "$(id -un)"'])
+    *_, active, configured = output.splitlines()
+    if not set(configured.split()) <= set(active.split()):
+        close_login(destination)

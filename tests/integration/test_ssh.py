@@ -67,7 +67,7 @@ def test_input_and_its_end_reach_the_container(servers: Servers, platform: str) 
     data, logins = os.urandom(1 << 20), count_logins(servers)
     command = client_command(servers, platform, "run", "--rm", "-i", "busybox", "sh", "-c", "cat; echo end")
     assert run_command(command, data) == data + b"end\n"
-    assert (count_logins(servers) - logins <= 1) == (platform != "win32")
+    assert count_logins(servers) - logins <= 1
 
 
 @pytest.mark.parametrize("platform", PLATFORMS[1:])
@@ -145,3 +145,16 @@ def test_user_without_access_to_the_socket_gets_the_servers_error(servers: Serve
     result = servers.laptop.try_shoal("-H", server_url(servers, "guest"), "ps")
     assert result.returncode == 1
     assert "permission denied while connecting to unix://" in result.stdout
+
+
+@pytest.mark.parametrize("forced_command", ["eval $SSH_ORIGINAL_COMMAND", "shoal system dial-stdio"])
+def test_login_may_print_text_and_force_a_command(servers: Servers, forced_command: str) -> None:
+    keys = servers.hosts[0].root / "etc/lab-ssh/authorized_keys"
+    original = keys.read_text()
+    keys.write_text(f'command="echo Welcome; printf unfinished; {forced_command}" {original}')
+    try:
+        assert (
+            run_command(client_command(servers, "win32", "run", "--rm", "-i", "busybox", "cat"), b"hello") == b"hello"
+        )
+    finally:
+        keys.write_text(original)

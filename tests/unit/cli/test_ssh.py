@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.api import ssh
+from cli.api import ssh, ssh_login
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError, ConnectError
 from cli.api.ssh import SshDestination, build_ssh_command, parse_ssh_destination
@@ -18,6 +18,7 @@ SERVER = SshDestination("node1", "root", 2222)
 
 @pytest.fixture(autouse=True)
 def fake_ssh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setattr(ssh_login, "_logins", {})
     script = tmp_path / "ssh"
     script.touch(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
@@ -70,6 +71,7 @@ def test_logins_are_shared_only_through_a_private_directory(tmp_path: Path, monk
         (255, "Bad configuration option: x", "Bad configuration option: x. Check that"),
         (127, "sh: 1: shoal: not found", "`shoal` is not installed on root@node1:2222"),
         (1, "unknown command: shoal system dial-stdio", "run `shoal cluster upgrade root@node1:2222`"),
+        (1, "Traceback (most recent call last):\nImportError: x", "(ImportError: x): repair it"),
         (1, "Is shoald running?", "on root@node1:2222: Is shoald running?"),
     ],
 )
@@ -80,9 +82,11 @@ def test_failures_are_reported_with_the_next_step(fake_ssh: Path, code: int, out
     assert expected in error.value.message
 
 
-def test_path_selects_the_socket_on_the_server(fake_ssh: Path) -> None:
-    respond = r"""printf 'HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n"%s"' $((${#last} + 2)) "$last" """
-    fake_ssh.write_text(f"#!/bin/sh\nfor last; do :; done\n{respond}\nexec cat >/dev/null\n")
+def test_server_without_the_relay_runs_dial_stdio_for_the_selected_socket(fake_ssh: Path) -> None:
+    respond = (
+        r"""printf 'Welcome\nno newlineHTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n"%s"' $((${#last} + 2)) "$last" """
+    )
+    fake_ssh.write_text(f"#!/bin/sh\nfor last; do :; done\n{respond}\nread request\n")
     client = DaemonClient(parse_daemon_address("ssh://node1/run/other.sock"))
     assert client.get("/_ping") == "shoal --host unix:///run/other.sock system dial-stdio"
 
@@ -94,3 +98,9 @@ def test_host_alias_is_resolved_for_display(fake_ssh: Path) -> None:
 
 def test_login_name_is_not_masked_in_messages() -> None:
     assert mask_credentials("use ssh://root@a or ssh://u:hush@b") == "use ssh://root@a or ssh://***@b"
+
+
+def test_usage_text_mentions_brackets_and_survives_masking() -> None:
+    with pytest.raises(CliError, match="in brackets") as error:
+        parse_ssh_destination("root@fd77::102")
+    assert mask_credentials(error.value.message) == error.value.message

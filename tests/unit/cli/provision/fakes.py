@@ -74,7 +74,7 @@ class FakeWorld:
         monkeypatch.setattr(survey, "gather_facts", lambda host: host.facts)
         monkeypatch.setattr(network_survey, "probe_reachability", self._probe)
         monkeypatch.setattr(network_survey, "run_over_ssh", lambda *_: "")
-        monkeypatch.setattr(install, "close_shared_login", lambda _: None)
+        monkeypatch.setattr(install, "refresh_login_groups", lambda _: None)
         monkeypatch.setattr(hosts_commands, "build_bundle", lambda _: BUNDLE)
         monkeypatch.setattr(remove_command, "DaemonClient", connect)
         monkeypatch.setattr("cli.manager_selection.select_manager", lambda endpoints: endpoints[0])
