@@ -1,12 +1,11 @@
-"""Chooses the address at which the other nodes reach each host. All functions are pure.
+"""Lists the addresses at which the other nodes could reach a host. All functions are pure.
 
-A host's candidates are the addresses of its interfaces and, for hosts behind 1:1 NAT, the address that ssh dialed. The first candidate
-that every other host reaches wins. Private addresses come first, because overlay traffic is not encrypted by default.
+A host's candidates are the addresses of its interfaces and, for hosts behind 1:1 NAT, the address that ssh dialed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from ipaddress import ip_address, ip_network
 from typing import NamedTuple
 
@@ -31,6 +30,8 @@ class ProbeResult(NamedTuple):
     source: str
     target: ProbeTarget
     failure: str = ""
+    source_address: str = ""  # empty if the source host chose it
+    is_detour: bool = False  # the source host's routes prefer another source address
 
 
 def parse_address_selectors(options: Sequence[str], destinations: Sequence[SshDestination]) -> dict[str, str]:
@@ -54,10 +55,8 @@ def list_candidates(facts: HostFacts, selector: str = "") -> list[str]:
 
     `selector` restricts them to an interface or a subnet, or is itself the address.
     """
-    if facts.daemon and facts.daemon.address:
-        return [facts.daemon.address]
     if _is_usable(selector):
-        return [selector]
+        return [str(ip_address(selector))]
     if named := [address for interface, address in facts.interface_addresses if interface == selector]:
         return named
     own = [address for name, address in facts.interface_addresses if not name.startswith(_CONTAINER_INTERFACES)]
@@ -65,11 +64,16 @@ def list_candidates(facts: HostFacts, selector: str = "") -> list[str]:
     return [address for address in candidates if not selector or _is_in_subnet(address, selector)]
 
 
-def keep_common_family(candidates: Mapping[str, Sequence[str]], node_addresses: Sequence[str]) -> dict[str, list[str]]:
-    """Keep only IPv4 addresses if all hosts and nodes have one, and otherwise only IPv6: a tunnel cannot connect the two."""
-    groups = [*filter(None, candidates.values()), *([address] for address in node_addresses)]
-    use_ipv6 = not all(any(":" not in address for address in group) for group in groups)
-    return {name: [a for a in addresses if (":" in a) == use_ipv6] for name, addresses in candidates.items()}
+def choose_first_address(facts: HostFacts, candidates: Sequence[str]) -> str:
+    """Return the address of a cluster's only node, which has no peer to test with."""
+    use_ipv6 = depends_on_ipv6(facts)
+    return min(candidates, key=lambda address: is_ipv6(address) != use_ipv6, default="")
+
+
+def depends_on_ipv6(facts: HostFacts) -> bool:
+    """Return whether clients reach the host only over IPv6. It may still have a private IPv4 address."""
+    has_public_ipv4 = any(is_public(address) and not is_ipv6(address) for address in list_candidates(facts))
+    return is_ipv6(facts.server_address) and not has_public_ipv4
 
 
 def list_node_targets(node: ClusterNode, name: str) -> Iterator[ProbeTarget]:
@@ -79,25 +83,8 @@ def list_node_targets(node: ClusterNode, name: str) -> Iterator[ProbeTarget]:
         yield ProbeTarget(name, address.strip("[]"), Port(int(port), "tcp"), is_served=True)
 
 
-def choose_address(name: str, candidates: Sequence[str], results: Sequence[ProbeResult]) -> tuple[str, list[Finding]]:
-    """Return the host's best address, and an error if not all other hosts reach it there."""
-    tested = [result for result in results if result.target.host == name]
-    if not tested:
-        return candidates[0], []
-
-    def results_at(address: str) -> list[ProbeResult]:
-        return [result for result in tested if result.target.address == address]
-
-    def rank(address: str) -> tuple[int, bool]:
-        failures = sum(bool(result.failure) for result in results_at(address))
-        return failures, not failures and is_public(address)
-
-    best = min(candidates, key=rank)
-    return best, describe_failures(name, results_at(best))
-
-
-def describe_failures(name: str, results: Sequence[ProbeResult]) -> list[Finding]:
-    """Return one error for the failed attempts to reach a host, or none if there were no failures."""
+def describe_failures(name: str, results: Sequence[ProbeResult], alternative: str) -> list[Finding]:
+    """Return one error for the failed attempts to reach a host, or none if there were no failures. `alternative` is a second remedy."""
     failed = [result for result in results if result.target.host == name and result.failure]
     if not failed:
         return []
@@ -107,7 +94,15 @@ def describe_failures(name: str, results: Sequence[ProbeResult]) -> list[Finding
         f"{sources} cannot reach {ports} at {failed[0].target.address} ({failed[0].failure}): allow this traffic in the "
         "firewalls of the hosts and of the provider"
     )
-    return [Finding(name, text if failed[0].target.is_served else f"{text}, or select a network with --advertise-addr")]
+    return [Finding(name, f"{text}, or {alternative}" if alternative else text)]
+
+
+def bracket_ipv6(address: str) -> str:
+    return f"[{address}]" if is_ipv6(address) else address
+
+
+def is_ipv6(address: str) -> bool:
+    return ":" in address
 
 
 def is_public(address: str) -> bool:

@@ -13,6 +13,8 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.provision import install
+from cli.provision.address_change import change_address
+from cli.provision.addresses import bracket_ipv6, depends_on_ipv6, is_ipv6
 from cli.provision.bundle import ReleaseBundle
 from cli.provision.facts import parse_daemon_info
 from cli.provision.findings import ERROR, WARNING, Finding
@@ -32,6 +34,7 @@ class ClusterFormation:
         self._hosts = survey.hosts
         self._plans = {plan.facts.name: plan for plan in survey.plans}
         self._is_encrypted = survey.cluster.is_encrypted
+        self._address_change = survey.address_change
         self._bundle = bundle
         self._manager = manager
         self._progress = progress
@@ -42,6 +45,9 @@ class ClusterFormation:
         run = self._progress.run_on_each
         run(self._plans, self._install)
         run(self._plans_with(Step.INIT), partial(self._init, cluster_name))
+        if self._address_change:
+            first_host = next(iter(self._plans))  # the node itself may have no line in the progress display
+            run({first_host: self._address_change}, partial(change_address, self._manager))
         self._node_ids = dict(zip(self._plans, run(self._plans, self._join), strict=True))
         for name, plan in self._plans.items():
             if plan.is_manager:
@@ -97,9 +103,9 @@ class ClusterFormation:
         wait_until(lambda: list_nodes(self._manager), "the manager to start", report)
         report("creating the cluster")
         request = {
-            "AdvertiseAddr": _bracketed(plan.address),
+            "AdvertiseAddr": bracket_ipv6(plan.address),
             "DataPathEncryption": self._is_encrypted,
-            "DefaultIPv6": ":" in plan.address,
+            "DefaultIPv6": is_ipv6(plan.address) or any(depends_on_ipv6(p.facts) for p in self._plans.values()),
             "Spec": {"Labels": {CLUSTER_NAME_LABEL: cluster_name}},
         }
         _enter_cluster(self._manager, "/swarm/init", request)
@@ -115,7 +121,7 @@ class ClusterFormation:
                     node.manager_address for node in list_nodes(self._manager) if node.is_reachable_manager
                 ],
                 "JoinToken": self._manager.get("/swarm")["JoinTokens"]["Worker"],
-                "AdvertiseAddr": _bracketed(plan.address),
+                "AdvertiseAddr": bracket_ipv6(plan.address),
             }
             _enter_cluster(daemon, "/swarm/join", request)
         node_id = parse_daemon_info(daemon.get("/info")).node_id
@@ -152,7 +158,3 @@ def _enter_cluster(daemon: DaemonClient, path: str, request: dict[str, Any]) -> 
     except ApiError as error:
         if not parse_daemon_info(daemon.get("/info")).address:
             raise CliError(error.reason) from None
-
-
-def _bracketed(address: str) -> str:
-    return f"[{address}]" if ":" in address else address

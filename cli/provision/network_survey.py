@@ -1,14 +1,17 @@
-"""Tests the network between the hosts and the existing nodes, and picks the address of each new node."""
+"""Tests the network between the hosts and the existing nodes, and picks the addresses."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from cli.api.errors import CliError
 from cli.api.ssh import SshDestination, parse_ssh_destination
-from cli.provision import addresses
+from cli.provision import address_choice, addresses
+from cli.provision.address_change import AddressChange
+from cli.provision.address_choice import Candidates
 from cli.provision.addresses import ProbeResult, ProbeTarget
 from cli.provision.facts import HostFacts, Port
 from cli.provision.findings import WARNING, Finding
@@ -16,7 +19,11 @@ from cli.provision.nodes import ClusterFacts
 from cli.provision.reachability import Prober, probe_reachability
 from cli.provision.remote import run_over_ssh
 
-Candidates = Mapping[str, Sequence[str]]  # addresses by host name
+
+class AddressPlan(NamedTuple):
+    addresses: dict[str, str]  # by host name
+    findings: list[Finding]
+    change: AddressChange | None = None
 
 
 @dataclass(frozen=True)
@@ -26,53 +33,98 @@ class NetworkSurvey:
     new_ports: Mapping[str, Sequence[Port]]  # for each host that is not a node yet, the ports that it will serve
     manager_login: SshDestination | None
 
-    def choose_addresses(self, selectors: Mapping[str, str]) -> tuple[dict[str, str], list[Finding]]:
+    def choose_addresses(self, selectors: Mapping[str, str]) -> AddressPlan:
         """Return the address of each host, and the problems of the network. Raises CliError if a probe cannot run."""
-        node_targets = self._list_node_targets()
-        candidates = addresses.keep_common_family(
-            {facts.name: addresses.list_candidates(facts, selectors.get(facts.name, "")) for facts in self.hosts},
-            [target.address for target in node_targets],
-        )
-        if errors := [_no_address_error(name, selectors.get(name)) for name in candidates if not candidates[name]]:
-            return {}, errors
-        chosen = {name: options[0] for name, options in candidates.items()}
-        if not self.new_ports or len(self.hosts) + len(self.cluster.nodes) == 1:
-            return chosen, []
+        current = {target.host: target.address for target in self._list_node_targets()}
+        current |= {facts.name: facts.daemon.address for facts in self.hosts if facts.daemon and facts.daemon.address}
+        candidates = {name: [address] for name, address in current.items()}
+        errors = []
+        for facts in self.hosts:
+            selector = selectors.get(facts.name, "")
+            candidates[facts.name] = self._list_candidates(facts, selector, current.get(facts.name, ""))
+            if not candidates[facts.name]:
+                errors.append(_no_address_error(facts, selector))
+        if errors:
+            return AddressPlan({}, errors)
 
-        results, findings = self._probe(candidates, node_targets), []
-        for name in self.new_ports:
-            chosen[name], errors = addresses.choose_address(name, candidates[name], results)
-            findings += errors
-        to_nodes = [result for result in results if result.target.is_served and result.source in self.new_ports]
-        for name in dict.fromkeys(target.host for target in node_targets):
-            findings += addresses.describe_failures(name, to_nodes)
-        return chosen, [*findings, *self._list_warnings(chosen)]
+        if len(candidates) == 1:
+            [facts] = self.hosts
+            chosen = {facts.name: addresses.choose_first_address(facts, candidates[facts.name])}
+            return AddressPlan(chosen, [], _find_change(current, chosen))
+
+        compatible = address_choice.keep_common_families(candidates)
+        if not all(compatible.values()):
+            return AddressPlan({}, [_no_common_family_error(candidates)])
+
+        results = self._probe(compatible) if self.new_ports else []
+        chosen = address_choice.choose_addresses(compatible, current, results)
+        findings = [*self._list_errors(chosen, results), *self._list_warnings(chosen)]
+        return AddressPlan(chosen, findings, _find_change(current, chosen))
+
+    def _list_candidates(self, facts: HostFacts, selector: str, current: str) -> list[str]:
+        """Return the addresses to choose from. A node keeps its `current` one, unless it is the only node."""
+        matching = addresses.list_candidates(facts, selector)
+        if not current:
+            return matching
+
+        is_only_node = len(self.cluster.nodes) == 1
+        if selector and current not in matching:
+            return matching if is_only_node else []
+
+        is_default = not selector and current == addresses.choose_first_address(facts, matching)
+        if is_only_node and is_default and self.new_ports:
+            return matching
+        return [current]
 
     def _list_node_targets(self) -> list[ProbeTarget]:
         names = {facts.node_id: facts.name for facts in self.hosts}
         return [
             target
             for node in self.cluster.nodes
-            for target in addresses.list_node_targets(node, names.get(node.id, node.hostname))
+            for target in addresses.list_node_targets(node, names.get(node.id, f"{node.hostname} ({node.id[:12]})"))
         ]
 
-    def _probe(self, candidates: Candidates, node_targets: Sequence[ProbeTarget]) -> list[ProbeResult]:
+    def _list_targets(self, candidates: Candidates) -> Iterator[ProbeTarget]:
+        manager_ports = {node.manager_address.rpartition(":")[2] for node in self.cluster.nodes}
+        for target in self._list_node_targets():
+            for address in candidates[target.host]:
+                # A manager listens on IPv6 only after it has started to advertise such an address.
+                is_other_family = addresses.is_ipv6(address) != addresses.is_ipv6(target.address)
+                if not (is_other_family and str(target.port.number) in manager_ports):
+                    yield target._replace(address=address)
+
+        for name, ports in self.new_ports.items():
+            yield from (ProbeTarget(name, address, port) for address in candidates[name] for port in ports)
+
+    def _probe(self, candidates: Candidates) -> list[ProbeResult]:
+        """Return the results of the attempts to and from the new hosts."""
         probers = {
             facts.name: Prober(
-                parse_ssh_destination(facts.name), facts.probe_python, self.new_ports.get(facts.name, ())
+                parse_ssh_destination(facts.name),
+                facts.probe_python,
+                self.new_ports.get(facts.name, ()),
+                candidates[facts.name],
             )
             for facts in self.hosts
             if facts.probe_python
         }
         if self.cluster.nodes and len(self.new_ports) == len(self.hosts):
             probers |= self._find_manager_prober()
-        new_targets = [
-            ProbeTarget(name, address, port)
-            for name, ports in self.new_ports.items()
-            for address in candidates[name]
-            for port in ports
-        ]
-        return probe_reachability(probers, [*node_targets, *new_targets])
+        results = probe_reachability(probers, list(self._list_targets(candidates)))
+        return [result for result in results if result.source in self.new_ports or result.target.host in self.new_ports]
+
+    def _list_errors(self, chosen: Mapping[str, str], results: Sequence[ProbeResult]) -> Iterator[Finding]:
+        selected = list(address_choice.select_results(chosen, results))
+        for name, address in chosen.items():
+            if name in self.new_ports:
+                alternative = "select a network with --advertise-addr"
+            elif len(self.cluster.nodes) == 1:
+                alternative = "change its address: list it among the hosts, and pass --advertise-addr HOST=ADDRESS"
+            elif not addresses.is_public(address):
+                alternative = "connect the new hosts to the cluster's private network"
+            else:
+                alternative = ""
+            yield from addresses.describe_failures(name, selected, alternative)
 
     def _find_manager_prober(self) -> dict[str, Prober]:
         """Return a manager from which to probe the new hosts. Without SSH access to one, only the overlay test covers this direction."""
@@ -97,8 +149,29 @@ class NetworkSurvey:
             yield Finding("", text, WARNING)
 
 
-def _no_address_error(name: str, selector: str | None) -> Finding:
-    condition = f"matches --advertise-addr {selector} and " if selector else ""
-    return Finding(
-        name, f"has no address that {condition}has the IP version of the other nodes: check `ip address` on it"
+def _find_change(current: Mapping[str, str], chosen: Mapping[str, str]) -> AddressChange | None:
+    changes = (AddressChange(name, old, chosen[name]) for name, old in current.items() if chosen[name] != old)
+    return next(changes, None)
+
+
+def _no_address_error(facts: HostFacts, selector: str) -> Finding:
+    if facts.daemon and addresses.list_candidates(facts, selector):
+        text = (
+            f"advertises {facts.daemon.address}, which does not match --advertise-addr {selector}, and only a cluster's sole "
+            "node can change its address: omit the option, or remove the node and add it again"
+        )
+    elif selector:
+        text = f"has no address that matches --advertise-addr {selector}: check `ip address` on it"
+    else:
+        text = "has no address that other nodes could use: check `ip address` on it"
+    return Finding(facts.name, text)
+
+
+def _no_common_family_error(candidates: Candidates) -> Finding:
+    only_ipv4 = [name for name, options in candidates.items() if not any(map(addresses.is_ipv6, options))]
+    only_ipv6 = [name for name, options in candidates.items() if all(map(addresses.is_ipv6, options))]
+    text = (
+        f"all nodes need the same IP version, but {', '.join(only_ipv4)} can use only IPv4 and {', '.join(only_ipv6)} only "
+        "IPv6: give the new hosts an address of the other version, for example in a private network or a VPN"
     )
+    return Finding("", text)

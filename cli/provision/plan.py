@@ -7,12 +7,12 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from cli.api.errors import CliError
+from cli.provision.bundle import release_version
 from cli.provision.checks import python_packages
 from cli.provision.encryption import WIREGUARD_PORT
 from cli.provision.facts import HostFacts, Port
 from cli.provision.findings import WARNING, Finding
 from cli.provision.nodes import ClusterFacts
-from common.version import VERSION
 
 CLUSTER_NAME_LABEL = "shoal.cluster-name"  # on the cluster: marks it as the result of `cluster create`
 _DEFAULT_MANAGERS = 3
@@ -96,10 +96,11 @@ def is_resumable(hosts: Sequence[HostFacts], cluster: ClusterFacts) -> bool:
     return not has_other_nodes or all(cluster.find_node(facts.node_id) for facts in hosts)
 
 
-def check_cluster(hosts: Sequence[HostPlan], cluster: ClusterFacts) -> Iterator[Finding]:
+def check_cluster(hosts: Sequence[HostPlan], cluster: ClusterFacts, release: str) -> Iterator[Finding]:
     """Warn about the cluster that results from the plan."""
-    if versions := sorted({node.version for node in cluster.nodes} - {"", VERSION}):
-        text = f"the cluster runs Shoal {', '.join(versions)}, but new nodes get {VERSION}: only adjacent releases interoperate"
+    version = release_version(release)
+    if versions := sorted({node.version for node in cluster.nodes} - {"", version}):
+        text = f"the cluster runs Shoal {', '.join(versions)}, but new nodes get {version}: only adjacent releases interoperate"
         yield Finding("", text, WARNING)
     nodes = sum(bool(node.version) for node in cluster.nodes) + _count(hosts, Step.INIT, Step.JOIN)
     managers = sum(node.role == "manager" for node in cluster.nodes) + _count(hosts, Step.INIT, Step.PROMOTE)

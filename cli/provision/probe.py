@@ -3,8 +3,8 @@
 The client sends two JSON lines, and receives one for each:
 
 1. {"token": ..., "ports": [[number, protocol], ...]}. The host listens on the ports, and responds to every peer with its token.
-2. [[address, number, protocol, token], ...]. The host returns the outcome of each attempt. The token shows that an address led to
-   the intended host, which matters for private addresses. If it is empty, an accepted TCP connection is enough.
+2. [[source, address, number, protocol, token], ...]. The host returns [outcome, is_detour] for each attempt. The token shows that an
+   address led to the intended host, which matters for private addresses. If it is empty, an accepted TCP connection is enough.
 
 The host stops listening when its input ends, or after a time limit if the connection is lost.
 """
@@ -49,15 +49,35 @@ def _respond(server: socket.socket, protocol: str, token: bytes) -> None:
                     server.sendto(token, peer)
 
 
-def attempt(address: str, number: int, protocol: str, token: str) -> str:
-    """Return REACHED, or the reason why the target was not reached."""
+def attempt(source: str, address: str, number: int, protocol: str, token: str) -> "tuple[str, bool]":
+    """Return REACHED or the reason why the target was not reached, and whether the host's routes prefer another source address."""
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
     try:
-        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, _socket_kind(protocol)) as client:
+        with socket.socket(family, _socket_kind(protocol)) as client:
+            is_detour = _bind(client, source) and not _is_preferred_source(family, source, (address, number))
             exchange = _exchange_tcp if protocol == "tcp" else _exchange_udp
             response = exchange(client, (address, number), token.encode())
     except OSError as error:
-        return (error.strerror or "timed out").lower()
-    return REACHED if response == token.encode() else "another host responded"
+        return (error.strerror or "timed out").lower(), False
+    outcome = REACHED if response == token.encode() else "another host responded"
+    return outcome, is_detour
+
+
+def _bind(client: socket.socket, source: str) -> bool:
+    """Send from `source`, as the overlay will. Return False if it is not a local address, as behind 1:1 NAT."""
+    try:
+        client.bind((source, 0))
+    except OSError:
+        return False
+    return bool(source)
+
+
+def _is_preferred_source(family: int, source: str, target: "tuple[str, int]") -> bool:
+    with socket.socket(family, socket.SOCK_DGRAM) as unbound:
+        unbound.connect(target)
+        preferred = unbound.getsockname()[0]
+    # For IPv6 only the /64 counts, because the kernel may prefer a temporary address.
+    return socket.inet_pton(family, preferred)[:8] == socket.inet_pton(family, source)[:8]
 
 
 def _exchange_tcp(client: socket.socket, target: "tuple[str, int]", token: bytes) -> bytes:

@@ -14,7 +14,7 @@ from cli.api.errors import CliError
 from cli.api.ssh import SshDestination
 from cli.api.ssh_login import open_stream
 from cli.provision import probe
-from cli.provision.addresses import ProbeResult, ProbeTarget
+from cli.provision.addresses import ProbeResult, ProbeTarget, is_ipv6
 from cli.provision.facts import Port
 
 _LOADER = "import json, sys; exec(json.loads(sys.stdin.readline()))"
@@ -26,10 +26,11 @@ class Prober(NamedTuple):
     destination: SshDestination
     python: str
     ports: Sequence[Port] = ()
+    addresses: Sequence[str] = ()  # to send from; by default the host chooses
 
 
 def probe_reachability(probers: Mapping[str, Prober], targets: Sequence[ProbeTarget]) -> list[ProbeResult]:
-    """Try each target from every other host. Targets at which neither shoald nor a probe listens are skipped. Raises CliError."""
+    """Try each target from every address of the other hosts. Targets without a listener are skipped. Raises CliError."""
     source = Path(probe.__file__).read_text(encoding="utf-8")
     tokens = {name: secrets.token_hex(8) for name in probers}
     with ExitStack() as stack:
@@ -39,14 +40,24 @@ def probe_reachability(probers: Mapping[str, Prober], targets: Sequence[ProbeTar
             session.send({"token": tokens[name], "ports": probers[name].ports})
         listening = {(name, Port(*port)) for name, session in sessions.items() for port in session.receive()}
         testable = [target for target in targets if target.is_served or (target.host, target.port) in listening]
-        attempts = {name: [target for target in testable if target.host != name] for name in sessions}
+        attempts = {name: _list_attempts(name, probers[name], testable) for name in sessions}
         for name, session in sessions.items():
-            session.send([(t.address, *t.port, "" if t.is_served else tokens[t.host]) for t in attempts[name]])
+            session.send([(a, t.address, *t.port, "" if t.is_served else tokens[t.host]) for a, t in attempts[name]])
         return [
-            ProbeResult(name, target, "" if outcome == probe.REACHED else outcome)
+            ProbeResult(name, target, "" if outcome == probe.REACHED else outcome, address, is_detour)
             for name, session in sessions.items()
-            for target, outcome in zip(attempts[name], session.receive(), strict=True)
+            for (address, target), (outcome, is_detour) in zip(attempts[name], session.receive(), strict=True)
         ]
+
+
+def _list_attempts(name: str, prober: Prober, targets: Sequence[ProbeTarget]) -> list[tuple[str, ProbeTarget]]:
+    """Pair the targets on other hosts with each source address of the same IP version."""
+    return [
+        (address, target)
+        for target in targets
+        for address in prober.addresses or [""]
+        if target.host != name and (not address or is_ipv6(address) == is_ipv6(target.address))
+    ]
 
 
 class _ProbeSession:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.ssh import SshDestination
 from cli.provision import checks, plan
+from cli.provision.address_change import AddressChange
 from cli.provision.encryption import check_encryption
 from cli.provision.facts import HostFacts, gather_facts
 from cli.provision.findings import NOTHING_CHANGED, Finding, raise_errors
@@ -17,6 +18,7 @@ from cli.provision.nodes import ClusterFacts, gather_cluster_facts
 from cli.provision.plan import HostPlan
 from cli.provision.progress import map_concurrently
 from cli.provision.remote import RemoteHost, log_in
+from cli.provision.versions import check_downgrade
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -25,6 +27,7 @@ class JoinRequest:
 
     destinations: Sequence[SshDestination]
     release: str
+    allow_downgrade: bool = False
     cluster_name: str = ""
     manager: DaemonClient | None = None
     manager_login: SshDestination | None = None  # if `manager` is reached over SSH
@@ -39,6 +42,7 @@ class Survey:
     plans: Sequence[HostPlan]
     warnings: Sequence[Finding]
     cluster: ClusterFacts
+    address_change: AddressChange | None = None
 
 
 def inspect_hosts(
@@ -77,15 +81,35 @@ def survey_hosts(request: JoinRequest, outcome: str = NOTHING_CHANGED) -> Survey
     findings += checks.check_clocks(all_facts, cluster.clock_offset)
     raise_errors(findings, outcome)
 
-    network = NetworkSurvey(all_facts, cluster, ports, request.manager_login)
-    chosen, network_findings = network.choose_addresses(request.address_selectors)
+    network = NetworkSurvey(
+        [*_inspect_only_node(request, cluster, all_facts), *all_facts], cluster, ports, request.manager_login
+    )
+    chosen, network_findings, address_change = network.choose_addresses(request.address_selectors)
     raise_errors(network_findings, outcome)
     plans = []
     for facts in all_facts:
         is_manager, is_first_node = facts.name in managers, facts.name == first_node
         steps = plan.plan_steps(facts, cluster, request.release, is_manager=is_manager, is_first_node=is_first_node)
         plans.append(HostPlan(facts, is_manager, chosen[facts.name], tuple(steps)))
-    return Survey(hosts, plans, [*findings, *network_findings, *plan.check_cluster(plans, cluster)], cluster)
+    findings += _check_downgrades(request, plans)
+    raise_errors(findings, outcome)
+    warnings = [*findings, *network_findings, *plan.check_cluster(plans, cluster, request.release)]
+    return Survey(hosts, plans, warnings, cluster, address_change=address_change)
+
+
+def _check_downgrades(request: JoinRequest, plans: Sequence[HostPlan]) -> Iterator[Finding]:
+    for host in plans:
+        if plan.Step.ACTIVATE in host.steps:
+            installed = host.facts.current_release
+            yield from check_downgrade(host.facts.name, installed, request.release, is_allowed=request.allow_downgrade)
+
+
+def _inspect_only_node(request: JoinRequest, cluster: ClusterFacts, listed: Sequence[HostFacts]) -> list[HostFacts]:
+    """Return the facts of a cluster's only node, so that its address can be chosen again. Without a root login, it keeps it."""
+    if len(cluster.nodes) != 1 or request.manager_login is None or any(facts.is_in_cluster for facts in listed):
+        return []
+    _, found, _ = inspect_hosts([request.manager_login])
+    return found
 
 
 def _find_own_cluster(

@@ -26,7 +26,6 @@ from cli.provision.progress import RESUME_HINT, HostProgress
 from cli.provision.prompt import confirm_plan, print_warnings, show_plan
 from cli.provision.survey import JoinRequest, Survey, survey_hosts
 from cli.session import CliSession
-from common.version import VERSION
 
 HOSTS_USAGE = "[USER@]HOST[:PORT]..."
 hosts_argument = grammar.argument("hosts", nargs=-1, required=True, metavar=HOSTS_USAGE)
@@ -40,6 +39,9 @@ wheels_option = grammar.option(
     metavar="DIRECTORY",
     help="Upload Shoal's Python dependencies from this directory, instead of using each host's package index",
 )
+downgrade_option = grammar.option(
+    "--allow-downgrade", is_flag=True, help="Replace a newer Shoal on the hosts with this client's version"
+)
 _join_options = option_group(
     grammar.option(
         "--advertise-addr",
@@ -52,6 +54,7 @@ _join_options = option_group(
         "--managers", type=UINT, help="Total number of managers in the cluster (default: 3 if there are enough hosts)"
     ),
     wheels_option,
+    downgrade_option,
     plan_options,
     hosts_argument,
 )
@@ -73,6 +76,7 @@ def create(
     selectors: Sequence[str],
     managers: int | None,
     wheels: str,
+    allow_downgrade: bool,
     dry_run: bool,
     yes: bool,
     hosts: Sequence[str],
@@ -82,7 +86,7 @@ def create(
     The hosts get this client's version of Shoal. The new context becomes the current one. If the command is interrupted, run it again.
     """
     bundle = build_bundle(wheels)
-    request = replace(_build_request(hosts, selectors, managers, bundle), cluster_name=name)
+    request = replace(_build_request(hosts, selectors, managers, bundle, allow_downgrade), cluster_name=name)
     if encryption:
         request = replace(request, encryption=encryption == "on")
     saved_context.check_context_is_free(name, [destination.url for destination in request.destinations])
@@ -110,13 +114,14 @@ def add(
     selectors: Sequence[str],
     managers: int | None,
     wheels: str,
+    allow_downgrade: bool,
     dry_run: bool,
     yes: bool,
     hosts: Sequence[str],
 ) -> None:
     """Works like `shoal cluster create`, for the cluster of the current context. New managers are added to the context."""
     bundle = build_bundle(wheels)
-    request = _build_request(hosts, selectors, managers, bundle)
+    request = _build_request(hosts, selectors, managers, bundle, allow_downgrade)
     manager = require_cluster_manager(session)
     survey = _prepare(replace(request, manager=manager, manager_login=session.endpoint.ssh), dry_run=dry_run, yes=yes)
     with HostProgress(survey.hosts) as progress:
@@ -146,24 +151,28 @@ def parse_hosts(hosts: Sequence[str]) -> list[SshDestination]:
 
 
 def _build_request(
-    hosts: Sequence[str], selectors: Sequence[str], managers: int | None, bundle: ReleaseBundle
+    hosts: Sequence[str], selectors: Sequence[str], managers: int | None, bundle: ReleaseBundle, allow_downgrade: bool
 ) -> JoinRequest:
     destinations = parse_hosts(hosts)
     with grammar.as_usage_error():
         by_host = parse_address_selectors(selectors, destinations)
     return JoinRequest(
-        destinations=destinations, release=bundle.name, manager_count=managers, address_selectors=by_host
+        destinations=destinations,
+        release=bundle.name,
+        allow_downgrade=allow_downgrade,
+        manager_count=managers,
+        address_selectors=by_host,
     )
 
 
 def _prepare(request: JoinRequest, *, dry_run: bool, yes: bool) -> Survey:
     """Check the hosts and have the plan approved. Hosts without any Python get one, so that their network can be checked too."""
-    grammar.echo(f"Checking {', '.join(map(str, request.destinations))} for Shoal {VERSION}\n", err=True)
+    grammar.echo(f"Checking {', '.join(map(str, request.destinations))} for Shoal {request.release}\n", err=True)
     survey = survey_hosts(request)
     _show_plan(survey)
     if dry_run:
         raise SilentExit(0)
-    if any(plan.steps for plan in survey.plans):
+    if survey.address_change or any(plan.steps for plan in survey.plans):
         confirm_plan(yes=yes)
     if without_python := {plan.facts.name: plan.facts for plan in survey.plans if not plan.facts.probe_python}:
         with HostProgress(without_python) as progress:
@@ -180,3 +189,5 @@ def _show_plan(survey: Survey) -> None:
         system = f"{facts.os_id} {facts.os_version} {facts.architecture}"
         rows.append((facts.name, facts.hostname, system, plan.address, role, describe_steps(plan)))
     show_plan(rows, survey.warnings)
+    if survey.address_change:
+        print(f"{survey.address_change}\n", flush=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from cli.commands.cluster.hosts import HOSTS_USAGE, parse_hosts, plan_options, wheels_option
+from cli.commands.cluster.hosts import HOSTS_USAGE, downgrade_option, parse_hosts, plan_options, wheels_option
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.types import DURATION
@@ -28,11 +28,18 @@ _DEFAULT_TIMEOUT, _MAX_TIMEOUT = 120.0, 3600.0  # seconds
     help="Time for a restarted node to become healthy before it is reverted (default 2m)",
 )
 @wheels_option
+@downgrade_option
 @plan_options
 @grammar.argument("hosts", nargs=-1, metavar=HOSTS_USAGE)
 @grammar.pass_session
 def upgrade(
-    session: CliSession, timeout: int | None, wheels: str, dry_run: bool, yes: bool, hosts: Sequence[str]
+    session: CliSession,
+    timeout: int | None,
+    wheels: str,
+    allow_downgrade: bool,
+    dry_run: bool,
+    yes: bool,
+    hosts: Sequence[str],
 ) -> None:
     """Takes a backup, then restarts one node at a time with this client's version. Tasks keep running.
 
@@ -48,7 +55,7 @@ def upgrade(
     destinations = parse_hosts(hosts) or list_recorded_hosts(session.client)
     grammar.echo(f"Checking {', '.join(map(str, destinations))} for Shoal {bundle.name}\n", err=True)
     try:
-        survey = survey_upgrade(destinations, bundle.name, lambda: session.client)
+        survey = survey_upgrade(destinations, bundle.name, lambda: session.client, allow_downgrade=allow_downgrade)
     except NoManagerError as error:
         if error.stranded_hosts and not dry_run:
             revert_stranded_hosts(error.stranded_hosts)

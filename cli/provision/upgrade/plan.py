@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
@@ -10,6 +9,7 @@ from cli.provision.checks import check_system
 from cli.provision.facts import HostFacts
 from cli.provision.findings import WARNING, Finding
 from cli.provision.nodes import ClusterNode
+from cli.provision.versions import check_adjacent, check_downgrade
 
 _MIN_REDUNDANT_MANAGERS = 3  # fewer cannot keep a quorum while one restarts
 
@@ -35,7 +35,7 @@ class NodeUpgrade:
 
 
 def plan_upgrades(
-    all_facts: Sequence[HostFacts], nodes: Sequence[ClusterNode], release: str
+    all_facts: Sequence[HostFacts], nodes: Sequence[ClusterNode], release: str, *, allow_downgrade: bool = False
 ) -> tuple[list[NodeUpgrade], list[Finding]]:
     """Return the upgrades in order, and the problems.
 
@@ -56,7 +56,7 @@ def plan_upgrades(
     for upgrade in pending:
         findings += _check_host(upgrade)
     if pending:
-        findings += _check_versions(nodes, release)
+        findings += _check_versions(pending, nodes, release, allow_downgrade)
         findings += _check_managers(pending, nodes)
     return sorted(upgrades.values(), key=_upgrade_order), findings
 
@@ -97,20 +97,14 @@ def _check_host(upgrade: NodeUpgrade) -> Iterator[Finding]:
         yield Finding(facts.name, "is down: repair or remove it, or list only the other hosts")
 
 
-def _check_versions(nodes: Sequence[ClusterNode], release: str) -> Iterator[Finding]:
-    target = _parse_version(release)
+def _check_versions(
+    pending: Sequence[NodeUpgrade], nodes: Sequence[ClusterNode], release: str, allow_downgrade: bool
+) -> Iterator[Finding]:
+    installed = {upgrade.node.id: upgrade.installed_release for upgrade in pending}
     for node in nodes:
-        version = _parse_version(node.version)
-        if version > target:
-            yield Finding(
-                node.hostname, f"runs Shoal {node.version}, which is newer than this client: upgrade the client"
-            )
-        elif version and version[0] == target[0] and target[1] - version[1] > 1:
-            yield Finding(
-                node.hostname,
-                f"runs Shoal {node.version}, and only adjacent releases interoperate: upgrade with the client of version "
-                f"{version[0]}.{version[1] + 1} first",
-            )
+        yield from check_adjacent(node.hostname, node.version, release)
+        if node.id in installed:
+            yield from check_downgrade(node.hostname, installed[node.id], release, is_allowed=allow_downgrade)
 
 
 def _check_managers(pending: Sequence[NodeUpgrade], nodes: Sequence[ClusterNode]) -> Iterator[Finding]:
@@ -123,9 +117,3 @@ def _check_managers(pending: Sequence[NodeUpgrade], nodes: Sequence[ClusterNode]
     if managers and sum(node.role == "manager" for node in nodes) < _MIN_REDUNDANT_MANAGERS:
         text = "with fewer than three managers, the cluster accepts no changes while one restarts; tasks keep running"
         yield Finding("", text, WARNING)
-
-
-def _parse_version(text: str) -> tuple[int, ...]:
-    """Return major, minor and patch, followed by 0 for a development build and 1 for the release. Return () if it is unknown."""
-    match = re.match(r"(\d+)\.(\d+)\.(\d+)(\.dev)?", text)
-    return (int(match[1]), int(match[2]), int(match[3]), int(not match[4])) if match else ()

@@ -46,7 +46,11 @@ def list_recorded_hosts(manager: DaemonClient) -> list[SshDestination]:
 
 
 def survey_upgrade(
-    destinations: Sequence[SshDestination], release: str, context_manager: Callable[[], DaemonClient]
+    destinations: Sequence[SshDestination],
+    release: str,
+    context_manager: Callable[[], DaemonClient],
+    *,
+    allow_downgrade: bool = False,
 ) -> UpgradeSurvey:
     """Return the plan, or raise one CliError that lists the problems. `context_manager` is used if no host is a manager."""
     remote_hosts, all_facts, findings = inspect_hosts(destinations)
@@ -61,7 +65,7 @@ def survey_upgrade(
             hosts[f.name] for f in all_facts if f.has_unfinished_upgrade and not (f.daemon and f.daemon.is_locked)
         ]
         raise NoManagerError(error.message, stranded) from None
-    upgrades, findings = plan_upgrades(all_facts, nodes, release)
+    upgrades, findings = plan_upgrades(all_facts, nodes, release, allow_downgrade=allow_downgrade)
     raise_errors(findings)
     return UpgradeSurvey(cluster, hosts, upgrades, [*findings, *_describe_omitted_nodes(nodes, upgrades)])
 

@@ -3,7 +3,6 @@
 import pytest
 
 from cli.provision import addresses, checks
-from cli.provision.addresses import ProbeResult, ProbeTarget
 from cli.provision.facts import Port
 from cli.provision.findings import WARNING
 from tests.unit.cli.provision.fakes import debian_host
@@ -87,20 +86,3 @@ def test_candidates_include_the_nat_address_but_no_container_bridge(selector: st
     interfaces = (("docker0", "172.17.0.1"), ("eth1", "192.168.0.1"), ("eth0", PRIVATE))
     facts = debian_host(interface_addresses=interfaces, server_address=PRIVATE, dialed_addresses=("127.0.0.1", PUBLIC))
     assert addresses.list_candidates(facts, selector) == expected
-
-
-def probe_results(failures: dict[str, str]) -> list[ProbeResult]:
-    return [ProbeResult("b", ProbeTarget("a", address, Port(4789, "udp")), text) for address, text in failures.items()]
-
-
-@pytest.mark.parametrize(("failure", "expected"), [("", PRIVATE), ("another host responded", PUBLIC)])
-def test_private_address_is_preferred_if_all_hosts_reach_it(failure: str, expected: str) -> None:
-    results = probe_results({PUBLIC: "", PRIVATE: failure})
-    assert addresses.choose_address("a", [PUBLIC, PRIVATE], results) == (expected, [])
-
-
-def test_unreachable_host_names_the_source_and_the_port() -> None:
-    _, [error] = addresses.choose_address(
-        "a", [PUBLIC, PRIVATE], probe_results(dict.fromkeys([PUBLIC, PRIVATE], "timed out"))
-    )
-    assert str(error).startswith(f"a: b cannot reach 4789/udp at {PUBLIC} (timed out)")

@@ -113,7 +113,7 @@ def test_one_unsuitable_host_stops_all_changes(
     set_facts(world, name, **changes)
     code, output = cluster(*CREATE)
     assert (code, world.changes) == (1, [])
-    assert (f"ERROR: {name}: {message}" if message else "the IP version of the other nodes") in output
+    assert (f"ERROR: {name}: {message}" if message else "admin@node3 only IPv6") in output
 
 
 def test_first_host_keeps_its_services(world: FakeWorld, cluster: Cluster) -> None:
