@@ -43,7 +43,7 @@ from manager.auth.ca.tokens import JOIN_ROLES, build_join_tokens, rotate_join_se
 from manager.scheduling.allocator.services import find_ingress_network
 from manager.state.bootstrap import bootstrap_changes, describe_local_node, is_predefined_network, new_manager_node
 from manager.state.lookup import node_name
-from manager.state.network_defaults import switch_networks, with_network_defaults
+from manager.state.network_defaults import switch_networks, with_ipv6_relay, with_network_defaults
 from manager.state.slots import remove_task
 from manager.state.specs import task_spec
 from manager.state.vault import Vault
@@ -317,6 +317,9 @@ def _prepare_networks(view: StoreView, cluster: Cluster) -> list[Change]:
     if ingress and not view.find(Service, "network", ingress.id) and not view.find(Node, "network", ingress.id):
         spec = with_network_defaults(cluster, ingress.spec)
         networks[ingress.id] = replace(ingress, spec=spec, ipam=IPAM(), vni=0)
+    elif ingress and cluster.default_ipv6:
+        ingress = networks.get(ingress.id, ingress)
+        networks[ingress.id] = replace(ingress, spec=with_ipv6_relay(cluster, ingress.spec))
     return [PutObject(network) for network in networks.values()]
 
 

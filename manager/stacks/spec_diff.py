@@ -135,11 +135,21 @@ def _with_network_names(view: StoreView, spec: ServiceSpec) -> dict[str, Any]:
 
 def _diff_values(old: Any, new: Any) -> list[FieldChange]:
     before, after = dict(_flatten(old, "")), dict(_flatten(new, ""))
-    pairs = {
-        path: [side.get(path, _IMPLICIT_DEFAULTS.get(path, "")) for side in (before, after)]
-        for path in {**before, **after}
-    }
-    return [_field_change(path, old, new) for path, (old, new) in pairs.items() if old != new]
+    changes = []
+    for path in before | after:
+        default = _IMPLICIT_DEFAULTS.get(path)
+        old_text = _display_value(before.get(path, default))
+        new_text = _display_value(after.get(path, default))
+        if before.get(path, default) != after.get(path, default):
+            changes.append(_field_change(path, old_text, new_text))
+    return changes
+
+
+def _display_value(text: str | None) -> str:
+    """Distinguish an empty value from an absent one: the presence of an option, label or variable can matter."""
+    if text is None:
+        return ""
+    return text or '""'
 
 
 def _field_change(path: str, old: str, new: str) -> FieldChange:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from common.model import Cluster, Network, NetworkSpec
-from common.model.network import ENCRYPTED
+from common.model.network import ENCRYPTED, IPV6_RELAY_LABEL
 from common.net.mtu import MAX_MTU, MIN_IPV6_MTU, configured_mtu
 from manager.store.base import StoreView
 
@@ -24,11 +24,19 @@ def cluster_settings(view: StoreView) -> Cluster:
 
 def with_network_defaults(cluster: Cluster, spec: NetworkSpec) -> NetworkSpec:
     """Return the spec with which a new network is stored. Raises InvalidArgument if its MTU is invalid."""
+    spec = with_ipv6_relay(cluster, spec)
     fits_ipv6 = (configured_mtu(spec.options) or MAX_MTU) >= MIN_IPV6_MTU
     if cluster.default_ipv6 and spec.enable_ipv6 is None and fits_ipv6 and not spec.internal:
         spec = replace(spec, enable_ipv6=True)
     if cluster.data_path_encryption and ENCRYPTED not in spec.options:
         spec = spec.with_encryption(INHERITED)
+    return spec
+
+
+def with_ipv6_relay(cluster: Cluster, spec: NetworkSpec) -> NetworkSpec:
+    """Enable the relay on the ingress network of an IPv6 cluster, unless the user has chosen that network's IP versions."""
+    if cluster.default_ipv6 and spec.ingress and spec.enable_ipv6 is None:
+        return replace(spec, labels=spec.labels | {IPV6_RELAY_LABEL: "true"})
     return spec
 
 

@@ -151,6 +151,17 @@ def test_restarted_daemon_keeps_the_tunnel_of_a_node_without_tasks(cluster: Clus
     assert fetch_published(cluster, entry, 8080) == PLAINTEXT
 
 
+def test_flushed_firewall_is_restored(cluster: ClusterLab) -> None:
+    entry = cluster.workers[1]
+    cluster.cluster.until(lambda: fetch_published(cluster, entry, 8080), "the port responds")
+    tables = set(entry.run("nft", "list tables").splitlines())
+
+    entry.run("nft", "flush ruleset")
+
+    cluster.cluster.until(lambda: set(entry.run("nft", "list tables").splitlines()) == tables, "all tables exist")
+    assert fetch_published(cluster, entry, 8080) == PLAINTEXT
+
+
 def test_switching_keeps_tasks_and_connections(cluster: ClusterLab, compose_file: Path) -> None:
     manager, server, _ = cluster.hosts
     tasks = [tasks_on(host) for host in cluster.hosts]

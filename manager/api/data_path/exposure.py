@@ -1,4 +1,4 @@
-"""Reports overlay networks whose traffic crosses the internet unencrypted. It performs no I/O."""
+"""Reports overlay networks that do not suit the nodes' addresses: unencrypted on the internet, or without IPv6. It performs no I/O."""
 
 from __future__ import annotations
 
@@ -6,9 +6,11 @@ from collections.abc import Iterator
 from ipaddress import ip_address
 
 from common.model import Node
+from common.model.network import IPV6_RELAY_LABEL
 from common.protocol.checkup import WARNING, DoctorFinding
 from manager.api.data_path.findings import DATA_PATH
 from manager.dispatcher.peers import data_path_address
+from manager.scheduling.allocator.services import find_ingress_network
 from manager.state.lookup import summarize_names
 from manager.state.network_defaults import cluster_settings, switch_networks
 from manager.store.base import StoreView
@@ -30,6 +32,19 @@ def find_unencrypted_networks(view: StoreView) -> Iterator[DoctorFinding]:
         text=f"{reason}, and these networks are not encrypted: {summarize_names(names)}",
         next="run `shoal swarm update --data-path-encryption=on`",
     )
+
+
+def find_missing_ipv6(view: StoreView) -> Iterator[DoctorFinding]:
+    ingress = find_ingress_network(view)
+    if ingress is None or any(":" in pool.subnet for pool in ingress.ipam.config):
+        return
+    if IPV6_RELAY_LABEL not in ingress.spec.labels and all(":" in data_path_address(node) for node in view.all(Node)):
+        yield DoctorFinding(
+            level=WARNING,
+            topic=DATA_PATH,
+            text="the nodes use IPv6, but published ports accept only IPv4 clients",
+            next="recreate the ingress network with IPv6: see docs/reference/networks.md",
+        )
 
 
 def _has_public_address(node: Node) -> bool:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from common.errors import Conflict
 from common.model import Network
-from common.model.network import ENCRYPTED
+from common.model.network import ENCRYPTED, IPV6_RELAY_LABEL
 from common.protocol.wire import Peer, ServiceEndpoint
 from worker.network.assembly.lifecycle import NetworkLifecycle
 from worker.network.base import LocalNodeInfo
@@ -138,12 +138,14 @@ class ClusterNetworkManager:
         mesh = self._build_mesh(network, endpoints)
         plan = plan_published_ports(endpoints, mesh)
         await self.ingress.set_ports(plan.frontends, mesh)
+        taken = set(self.ingress.conflicting_ports)
+        relays = {number: port for number, port in plan.relays.items() if f"{number}/tcp" not in taken}
         web = set(self.proxy_ports) if any(endpoint.web for endpoint in endpoints) else set()
-        self.firewall.set_listening_ports(plan.relays.keys() | plan.health.keys() | web)
+        self.firewall.set_listening_ports(relays.keys() | plan.health.keys() | web)
         if mesh != self.mesh:
             self.mesh = mesh
             self.on_mesh_changed()
-        await self.relays.set_ports(plan.relays, mesh.host_addresses)
+        await self.relays.set_ports(relays, mesh.host_addresses)
         await self.health_ports.set_ports(plan.health)
         await self._tear_down_idle_ingress()
 
@@ -172,6 +174,7 @@ class ClusterNetworkManager:
         return IngressMesh(
             interface=network.options.interface if network is not None and local else "",
             host_addresses=tuple(str(address.ip) for address in local),
+            relays_ipv6=network is not None and IPV6_RELAY_LABEL in network.model.spec.labels,
             local_tasks=frozenset(a for b in backends if b.node_id == node_id for a in backend_addresses(b)),
             no_snat_tasks=frozenset(
                 a for b in backends if b.node_id in {node_id, *preserving} for a in backend_addresses(b)

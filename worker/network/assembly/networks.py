@@ -214,6 +214,7 @@ class LocalNetworkManager:
             (partial(self._wireguard.run, self._sync_encrypted_networks), "encryption"),
             (self._dns.resolver.run, "resolver"),
             (self.doctor.run, "network doctor"),
+            (partial(self.doctor.watch_for_flush, self._settings.nft_table), "firewall watch"),
             (self._relays.run, "published port relay"),
             (self._attachments.retry_failed_detaches, "network detach retries"),
         )

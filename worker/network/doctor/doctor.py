@@ -30,6 +30,7 @@ from worker.network.kernel import namespaces
 from worker.network.kernel.namespaces import NetnsThreadPool
 
 SCAN_PERIOD = 300.0  # seconds for one pass over all checks
+FLUSH_POLL_INTERVAL = 1.0  # seconds
 STARTUP_DELAY = 5.0  # seconds to let the network converge after startup
 MIN_CHECK_INTERVAL = 0.25  # seconds
 RECHECK_DELAY = 0.3  # seconds before a difference is checked again
@@ -95,6 +96,15 @@ class NetworkDoctor:
             for check in checks:
                 fast = bool(await self._run_check(check, repair=True)) or fast
                 await asyncio.sleep(MIN_CHECK_INTERVAL if fast else interval)
+
+    async def watch_for_flush(self, table: str) -> None:
+        """Restore all of the host's tables when `table` disappears. Reloading a firewall often runs `nft flush ruleset`."""
+        while True:
+            await asyncio.sleep(FLUSH_POLL_INTERVAL)
+            if not await self._threads.run(partial(tables.has_inet_table, table)):
+                on_host = (check for check in self._current_checks() if check.namespace is None)
+                checks = [check for check in on_host if isinstance(check.desired(), NftTable)]
+                await asyncio.gather(*(self._run_check(check, repair=True) for check in checks))
 
     async def _run_check_limited(self, check: NetworkDriftCheck, slots: asyncio.Semaphore) -> list[NetworkDifference]:
         async with slots:

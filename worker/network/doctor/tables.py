@@ -12,10 +12,19 @@ from collections.abc import Iterator
 
 from worker.network.checks import PRESENT, CheckedNetworkResource, Facts, NftTable
 from worker.network.kernel import namespaces, nft
-from worker.network.kernel.netlink import NETLINK_NETFILTER, NetlinkMessage, NetlinkSocket, parse_netlink_attributes
+from worker.network.kernel.netlink import (
+    NETLINK_NETFILTER,
+    NetlinkMessage,
+    NetlinkSocket,
+    parse_netlink_attributes,
+    string_attribute,
+)
 from worker.network.kernel.nft import NftError
 
 _GET_GENERATION = 10 << 8 | 16  # NFT_MSG_GETGEN in the nftables subsystem
+_GET_TABLE = 10 << 8 | 1  # NFT_MSG_GETTABLE
+_INET_FAMILY = 1
+_TABLE_NAME_ATTRIBUTE = 1
 _BLOCK = re.compile(r"(table|chain|set|map) (.+) {")
 _ELEMENTS = "elements = {"
 
@@ -49,6 +58,17 @@ def nft_ruleset_generation() -> int:
     with NetlinkSocket(NETLINK_NETFILTER) as sock:
         payload = sock.get(NetlinkMessage(_GET_GENERATION, struct.pack(">BBH", 0, 0, 0)))
     return int.from_bytes(parse_netlink_attributes(payload[4:])[1], "big")
+
+
+def has_inet_table(name: str) -> bool:
+    """Return whether the table exists. Unlike listing it, this takes only microseconds."""
+    request = struct.pack(">BBH", _INET_FAMILY, 0, 0) + string_attribute(_TABLE_NAME_ATTRIBUTE, name)
+    with NetlinkSocket(NETLINK_NETFILTER) as sock:
+        try:
+            sock.get(NetlinkMessage(_GET_TABLE, request))
+        except FileNotFoundError:
+            return False
+    return True
 
 
 def parse_nft_listing(listing: str, table: NftTable) -> dict[CheckedNetworkResource, str]:

@@ -9,7 +9,7 @@ import struct
 from collections.abc import Iterator
 from contextlib import suppress
 
-from worker.network.relay.wire import RelayPortConfig
+from worker.network.relay.wire import IPV6_TO_IPV4, RelayPortConfig
 
 BACKLOG = 1024
 CONNECT_TIMEOUT = 5.0  # seconds per backend
@@ -33,11 +33,16 @@ class PortRelayListener:
         self._sockets: list[socket.socket] = []
         try:
             for family, address in WILDCARD_ADDRESSES.items():
-                self._sockets.append(_open_listener(family, address, number))
+                if family == socket.AF_INET6 or port.version != IPV6_TO_IPV4:
+                    self._sockets.append(_open_listener(family, address, number))
         except OSError:
             self._close_sockets()
             raise
         self._tasks = [group.create_task(self._accept(sock)) for sock in self._sockets]
+
+    def can_serve(self, port: RelayPortConfig) -> bool:
+        """Return whether this listener has the sockets that a new configuration needs."""
+        return (port.version == IPV6_TO_IPV4) == (self.port.version == IPV6_TO_IPV4)
 
     def close(self) -> None:
         """Stop accepting connections. Established connections continue."""
@@ -145,6 +150,8 @@ def build_proxy_protocol_header(version: str, client: tuple[str, int], server: t
 
     `client` and `server` are the source and destination (address, port), and must have the same IP version.
     """
+    if version == IPV6_TO_IPV4:
+        return b""
     family = socket.AF_INET6 if ":" in client[0] else socket.AF_INET
     if version == "v1":
         protocol = "TCP6" if family == socket.AF_INET6 else "TCP4"

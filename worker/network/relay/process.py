@@ -41,8 +41,9 @@ class ProxyProtocolRelay:
             writer.close()
 
     def _apply_config(self, config: PortRelayConfig) -> RelayBindErrors:
-        for number in [number for number in self._listeners if number not in config.ports]:
-            self._listeners.pop(number).close()
+        for number, listener in [*self._listeners.items()]:
+            if number not in config.ports or not listener.can_serve(config.ports[number]):
+                self._listeners.pop(number).close()
         failed = {}
         for number, port in config.ports.items():
             if number in self._listeners:

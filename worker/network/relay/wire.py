@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
+IPV6_TO_IPV4 = "none"  # as a `version`: send no header, and listen only on IPv6, because the kernel forwards IPv4
+
 
 class RelayPortConfig(msgspec.Struct, frozen=True):
     """Configures one port: the PROXY protocol `version`, the `backends` as (address, port), and the local `sources` to connect from."""

@@ -64,13 +64,15 @@ class IngressMesh(msgspec.Struct, frozen=True, kw_only=True):
     """Describes this host's side of the ingress network.
 
     `interface` is the bridge, and `host_addresses` are the host's addresses on that bridge. `local_tasks` holds the addresses of this
-    node's tasks. `no_snat_tasks` holds the addresses of the tasks that receive the real client IP.
+    node's tasks. `no_snat_tasks` holds the addresses of the tasks that receive the real client IP. With `relays_ipv6`, the
+    relay process accepts the TCP connections of IPv6 clients.
     """
 
     interface: str = ""
     host_addresses: tuple[str, ...] = ()
     local_tasks: frozenset[str] = frozenset()
     no_snat_tasks: frozenset[str] = frozenset()
+    relays_ipv6: bool = False
 
     def can_reach(self, address: str) -> bool:
         """Return whether the task is reachable. A remote task requires this host to have an ingress address of the same IP version."""

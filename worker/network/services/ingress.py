@@ -40,7 +40,7 @@ class IngressPorts:
 
         A port without backends rejects connections, unless a local container also publishes it.
         """
-        self._reserve_ports(desired)
+        self._reserve_ports(desired, mesh)
         available = {front: backends for front, backends in desired.items() if front not in self._conflicting}
         desired = {front: backends for front, backends in available.items() if backends or front in self._reserved}
         before = self._applied or {}
@@ -84,12 +84,13 @@ class IngressPorts:
             self._nft.apply(balance.nft_recreate_table_script(self._table, table.script))
             await self._flush_flows((), self._applied or {})
 
-    def _reserve_ports(self, desired: Iterable[LoadBalancerFrontend]) -> None:
-        for front in self._reserved.difference(desired):
-            self._ports.release(front.protocol, WILDCARD_ADDRESSES.values(), front.port)
-        self._reserved.intersection_update(desired)
+    def _reserve_ports(self, desired: Iterable[LoadBalancerFrontend], mesh: IngressMesh) -> None:
+        kept = set(desired) if mesh.relays_ipv6 == self._mesh.relays_ipv6 else set()
+        for front in self._reserved - kept:
+            self._ports.release(front.protocol, _reserved_addresses(front, self._mesh), front.port)
+        self._reserved &= kept
         for front in set(desired) - self._reserved:
-            if self._ports.try_reserve(front.protocol, WILDCARD_ADDRESSES.values(), front.port):
+            if self._ports.try_reserve(front.protocol, _reserved_addresses(front, mesh), front.port):
                 self._reserved.add(front)
         self._ports.close_unclaimed_listeners()  # containers reserved theirs at startup
         unreserved = set(desired) - self._reserved
@@ -108,3 +109,9 @@ class IngressPorts:
 
     def close(self) -> None:
         self._nft.close()
+
+
+def _reserved_addresses(front: LoadBalancerFrontend, mesh: IngressMesh) -> list[str]:
+    if mesh.relays_ipv6 and front.protocol == "tcp":
+        return [WILDCARD_ADDRESSES[4]]  # the relay binds the other one
+    return [*WILDCARD_ADDRESSES.values()]

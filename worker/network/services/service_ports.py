@@ -8,12 +8,13 @@ import msgspec
 
 from common.model import PortConfig
 from common.protocol.wire import Backend, ServiceEndpoint
+from worker.network.relay.wire import IPV6_TO_IPV4
 from worker.network.services import balance
 from worker.network.services.balance import Backends, IngressMesh, LoadBalancerFrontend
 
 
 class ProxyProtocolPort(msgspec.Struct, frozen=True):
-    """Describes a port whose connections get a PROXY protocol header (`version` is v1 or v2), and its backends."""
+    """Describes a relayed port and its backends. `version` is that of the PROXY protocol (v1 or v2), or IPV6_TO_IPV4."""
 
     version: str
     backends: list[tuple[str, int]]
@@ -28,7 +29,7 @@ class HealthPortStatus(msgspec.Struct, frozen=True):
 
 
 class PublishedPorts(msgspec.Struct, frozen=True):
-    """Groups ports by mechanism: `frontends` use nftables, `relays` the PROXY protocol relay, and `health` are health ports."""
+    """Groups ports by mechanism: `frontends` use nftables, `relays` the relay process, and `health` are health ports."""
 
     frontends: dict[LoadBalancerFrontend, Backends] = {}
     relays: dict[int, ProxyProtocolPort] = {}
@@ -60,9 +61,13 @@ def _add_port(plan: PublishedPorts, endpoint: ServiceEndpoint, port: PortConfig,
             plan.health[port.health_port] = HealthPortStatus(endpoint.service_id, endpoint.service_name, local)
     if port.proxy_protocol:
         plan.relays[port.published_port] = ProxyProtocolPort(port.proxy_protocol, targets)
-    else:
-        frontend = balance.nft_port_frontend(port.protocol, port.published_port)
-        plan.frontends[frontend] = tuple(f"{address} . {number}" for address, number in targets)
+        return
+
+    if mesh.relays_ipv6 and port.protocol == "tcp":
+        targets = [(address, number) for address, number in targets if ":" not in address]
+        plan.relays[port.published_port] = ProxyProtocolPort(IPV6_TO_IPV4, targets)
+    frontend = balance.nft_port_frontend(port.protocol, port.published_port)
+    plan.frontends[frontend] = tuple(f"{address} . {number}" for address, number in targets)
 
 
 def _target_port(backend: Backend, port: PortConfig) -> int:
