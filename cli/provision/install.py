@@ -32,7 +32,8 @@ def stage_release(host: RemoteHost, bundle: ReleaseBundle, report: Report) -> No
         remedy = (
             "Add the missing wheel for this host's Python version and architecture to the --wheels directory."
             if bundle.has_dependencies
-            else "If the host cannot reach a Python package index, configure one in /etc/pip.conf, or pass --wheels."
+            else "The host needs a Python package index with a wheel of exactly this version for its Python: configure one in "
+            "/etc/pip.conf, or pass --wheels."
         )
         raise CliError(f"{error.message}\n  {remedy}") from None
 

@@ -5,16 +5,19 @@ tests therefore run again here, against a node and a command line from the wheel
 """
 
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
 import urllib.request
 from collections.abc import Iterator
+from importlib import metadata
 from pathlib import Path
 
 import pytest
+from packaging.utils import canonicalize_name
 
-from common.version import VERSION
+from cli.provision.build_metadata import find_build_version, read_pinned_requirements
 from examples.lab.host import REPO, Host
 from examples.lab.hosts import Lab
 from examples.lab.layout import Blueprint, Folder
@@ -28,12 +31,15 @@ INSTALL_TIMEOUT = 900  # seconds
 
 @pytest.fixture(scope="module")
 def venv() -> Iterator[Path]:
-    """Install the wheel below /var/tmp, which the lab's hosts share with the machine."""
+    """Install the wheel below /var/tmp, which the lab's hosts share with the machine. The build finds no Node.js and no shell."""
     with tempfile.TemporaryDirectory(prefix="shoal-wheel-", dir="/var/tmp") as directory:
         path = Path(directory)
         path.chmod(0o755)
-        pip = ["env", f"--chdir={REPO}", "PIP_CONSTRAINT=packaging/constraints.txt", sys.executable, "-m", "pip"]
-        run(*pip, "wheel", "--quiet", "--no-deps", "--wheel-dir", directory, ".", timeout=INSTALL_TIMEOUT)
+        (path / "tools").mkdir()
+        (path / "tools/git").symlink_to(shutil.which("git"))
+        pip = [sys.executable, "-m", "pip"]
+        build = ["env", f"--chdir={REPO}", f"PATH={path}/tools", "PIP_CONSTRAINT=packaging/constraints.txt", *pip]
+        run(*build, "wheel", "--quiet", "--no-deps", "--wheel-dir", directory, ".", timeout=INSTALL_TIMEOUT)
         [wheel] = path.glob("shoal-*.whl")
         run(sys.executable, "-m", "venv", "--without-pip", directory)
         run(*pip, "--python", f"{path}/bin/python", "install", "--quiet", str(wheel), timeout=INSTALL_TIMEOUT)
@@ -63,7 +69,13 @@ def node(venv: Path) -> Iterator[Host]:
 
 
 def test_shoald_reports_its_version(venv: Path) -> None:
-    assert run(*OUTSIDE_CHECKOUT, f"{venv}/bin/shoald", "--version").split()[-1] == VERSION
+    assert run(*OUTSIDE_CHECKOUT, f"{venv}/bin/shoald", "--version").split()[-1] == find_build_version(REPO)
+
+
+def test_dependencies_have_the_tested_versions(venv: Path) -> None:
+    distributions = metadata.distributions(path=[str(path) for path in venv.glob("lib/python*/site-packages")])
+    installed = {f"{canonicalize_name(d.name)}=={d.version}" for d in distributions if d.name != "shoal"}
+    assert installed == set(read_pinned_requirements(REPO / "shoal"))
 
 
 def test_modules_are_imported_from_the_wheel(venv: Path) -> None:
@@ -77,6 +89,6 @@ def test_dashboard_serves_the_packaged_page(venv: Path, node: Host) -> None:
         try:
             url = next(line.strip() for line in dashboard.stdout if "http://" in line)
             with urllib.request.urlopen(url, timeout=60) as response:
-                assert response.read() == (REPO / "dashboard/dist/index.html").read_bytes()
+                assert b'src="./assets/index-' in response.read()
         finally:
             dashboard.terminate()
