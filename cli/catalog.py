@@ -208,6 +208,9 @@ CLUSTER = {
     "add": CommandEntry(
         "cli.commands.cluster.hosts:add", "Install Shoal on servers over SSH and add them to the cluster"
     ),
+    "connect": CommandEntry(
+        "cli.commands.cluster.connect:connect", "Create a context for an existing cluster over SSH"
+    ),
     "remove": CommandEntry("cli.commands.cluster.remove:remove", "Drain servers and remove them from the cluster"),
     "backup": CommandEntry("cli.commands.cluster.backup:backup", "Back up the cluster's state and keys to a file"),
     "backup-schedule": CommandEntry(CLUSTER_BACKUP_SCHEDULE, "Manage scheduled backups of the cluster"),

@@ -5,7 +5,7 @@
     <dir>/contexts/lab.json  {"Name": …, "Metadata": {"Description": …}, "Endpoints": {"docker": {"Host": …, "TLS": {…}}}}
 
 The directory is --config, SHOAL_CONFIG or ~/.shoal. The context "default" has no file: it uses the environment or the local
-socket. A context with several managers lists them all in "Hosts", next to "Host".
+socket. A context with several managers lists them all in "Hosts", next to "Host"; cli/context_pin.py adds "Cluster".
 
 The Docker CLI's contexts can be used too, but not changed. One of Shoal's own with the same name takes precedence.
 """
@@ -124,6 +124,14 @@ def context_addresses(context: dict[str, Any]) -> list[str]:
     """Return the addresses of a context's daemons, starting with the one that responded last."""
     docker = context["Endpoints"]["docker"]
     return list(dict.fromkeys([docker["Host"], *docker.get("Hosts", ())]))
+
+
+def is_pinnable(context: dict[str, Any]) -> bool:
+    """Return whether the context stands for a cluster, unlike a local socket or an address with `pin=false`."""
+    first, *others = context_addresses(context)
+    if others:
+        return True
+    return context["Endpoints"]["docker"].get("Pin", True) and not first.startswith(("unix://", "/"))
 
 
 def with_addresses(context: dict[str, Any], addresses: list[str]) -> dict[str, Any]:

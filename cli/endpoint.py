@@ -14,8 +14,7 @@ from cli.api.errors import CliError
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from typing import Any
+    from collections.abc import Callable, Mapping
 
 DEFAULT_HOST = "unix:///run/shoal/shoal.sock"
 TLS_PORT, PLAIN_PORT = 2376, 2375
@@ -46,7 +45,11 @@ def resolve_daemon_endpoint(options: ConnectionOptions, env: Mapping[str, str] =
     if name == contexts.DEFAULT_CONTEXT:
         endpoint = parse_daemon_address(_selected_host(options, env) or DEFAULT_HOST, _tls_config(options, env, token))
     else:
-        endpoint = _context_endpoint(contexts.load_context(name), token)
+        endpoint = _context_endpoint(name, env)
+    return _check_token_is_used(endpoint, token)
+
+
+def _check_token_is_used(endpoint: Endpoint, token: str) -> Endpoint:
     if token and not endpoint.auth_headers:
         reason = "the context has a client certificate" if endpoint.tls else f"{endpoint.url} is not a TLS address"
         raise CliError(f"cannot use SHOAL_TOKEN because {reason}: unset it, or set SHOAL_HOST=tcp://MANAGER:{TLS_PORT}")
@@ -131,23 +134,22 @@ def _path_if_exists(path: str) -> str:
     return path if os.path.exists(path) else ""
 
 
-def _context_endpoint(context: dict[str, Any], token: str) -> Endpoint:
-    """Return the context's endpoint. Of several managers, select one that works, and try that one first from now on."""
-    docker = context["Endpoints"]["docker"]
+def context_address_parser(name: str, env: Mapping[str, str] = os.environ) -> Callable[[str], Endpoint]:
+    """Return a function that makes an endpoint of an address and the context's credentials. Both raise CliError."""
+    token = _read_token(env)
+    docker = contexts.load_context(name)["Endpoints"]["docker"]
     files = docker.get("TLS") or {}
     tls = TlsConfig(files.get("ca", ""), files.get("cert", ""), files.get("key", ""), not docker.get("SkipTLSVerify"))
     tls.token = "" if tls.cert else token
     uses_tls = files or docker.get("SkipTLSVerify")
-    addresses = contexts.context_addresses(context)
-    endpoints = [parse_daemon_address(address, tls if uses_tls else None) for address in addresses]
-    if len(endpoints) == 1:
-        return endpoints[0]
-    from contextlib import suppress
+    return lambda address: _check_token_is_used(parse_daemon_address(address, tls if uses_tls else None), token)
 
+
+def _context_endpoint(name: str, env: Mapping[str, str]) -> Endpoint:
+    from cli.context_pin import load_pinned_context
     from cli.manager_selection import select_manager
 
-    selected = select_manager(endpoints)
-    if index := endpoints.index(selected):
-        with suppress(CliError):  # the configuration directory may be read-only
-            contexts.save_context(contexts.with_addresses(context, addresses[index:] + addresses[:index]))
-    return selected
+    parse = context_address_parser(name, env)
+    if context := load_pinned_context(name):
+        return select_manager(context, parse)
+    return parse(contexts.context_addresses(contexts.load_context(name))[0])

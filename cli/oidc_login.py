@@ -58,8 +58,9 @@ def _existing_ca_file(name: str, server: str) -> str:
     contexts.check_context_name(name)
     if name not in contexts.list_contexts():
         return ""
-    docker = contexts.load_context(name)["Endpoints"]["docker"]
-    if docker["Host"] != parse_daemon_address(server).url:
+    context = contexts.load_context(name)
+    docker = context["Endpoints"]["docker"]
+    if parse_daemon_address(server).url not in contexts.context_addresses(context):
         raise CliError(
             f'context "{name}" already points to {docker["Host"]}: choose another name with `shoal --context NAME login {server}`'
         )

@@ -28,6 +28,10 @@ class CliSession:
         self._endpoint = self._endpoint or resolve_daemon_endpoint(self.connection_options)
         return self._endpoint
 
+    def use_endpoint(self, endpoint: Endpoint) -> None:
+        self._endpoint = endpoint
+        self._client = None
+
     @property
     def context_name(self) -> str:
         return selected_context_name(self.connection_options)

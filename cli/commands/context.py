@@ -20,7 +20,7 @@ from cli.show.objects import print_objects
 from common.notation.fields import parse_bool_field, parse_csv_options
 
 _MAX_IMPORT_SIZE = 4 << 20  # bytes
-_ENDPOINT_FIELDS = ("from", "host", "ca", "cert", "key", "skip-tls-verify")
+_ENDPOINT_FIELDS = ("from", "host", "ca", "cert", "key", "skip-tls-verify", "pin")
 
 
 EndpointFields = list[tuple[str, str]]
@@ -35,7 +35,7 @@ _ENDPOINT_OPTION = grammar.option(
     "--docker",
     "endpoint",
     type=OptionValueType("host=…", parse_context_endpoint),
-    help="host=ADDRESS[,host=ADDRESS...,ca=FILE,cert=FILE,key=FILE,skip-tls-verify=true]",
+    help="host=ADDRESS[,host=ADDRESS...,ca=FILE,cert=FILE,key=FILE,skip-tls-verify=true,pin=false]",
 )
 _DESCRIPTION_OPTION = grammar.option("--description", help="Description")
 
@@ -115,8 +115,14 @@ def _updated_context(
         context = contexts.with_addresses(context, addresses)
     docker = dict(context["Endpoints"]["docker"])
     fields = dict(endpoint or ())
-    if "skip-tls-verify" in fields:
-        docker["SkipTLSVerify"] = parse_bool_field("skip-tls-verify", fields["skip-tls-verify"] or None)
+    if addresses or "pin" in fields:
+        docker.pop("Cluster", None)  # the next command pins the context again
+    with grammar.as_usage_error():
+        for field, key in (("skip-tls-verify", "SkipTLSVerify"), ("pin", "Pin")):
+            if field in fields:
+                docker[key] = parse_bool_field(field, fields[field] or None)
+    if not docker.get("Pin", True) and "Hosts" in docker:
+        raise CliError("pin=false requires a single address: pass one with host=ADDRESS")
     files = {key: _resolve_existing_file(fields[key]) for key in ("ca", "cert", "key") if fields.get(key)}
     if files:
         docker["TLS"] = {**docker.get("TLS", {}), **files}

@@ -12,13 +12,14 @@ from typing import Any
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
+from cli.node_addresses import login_labels
 from cli.provision import install
 from cli.provision.address_change import change_address
 from cli.provision.addresses import bracket_ipv6, depends_on_ipv6, is_ipv6
 from cli.provision.bundle import ReleaseBundle
 from cli.provision.facts import parse_daemon_info
 from cli.provision.findings import ERROR, WARNING, Finding
-from cli.provision.nodes import SSH_ADDRESS_LABEL, fetch_node, list_nodes, update_node
+from cli.provision.nodes import fetch_node, list_nodes, update_node
 from cli.provision.plan import CLUSTER_NAME_LABEL, HostPlan, Step
 from cli.provision.progress import HostProgress, Report, wait_until
 from cli.provision.survey import Survey
@@ -126,7 +127,7 @@ class ClusterFormation:
             _enter_cluster(daemon, "/swarm/join", request)
         node_id = parse_daemon_info(daemon.get("/info")).node_id
         wait_until(lambda: fetch_node(self._manager, node_id).is_ready, "the node to become ready", report)
-        update_node(self._manager, node_id, labels={SSH_ADDRESS_LABEL: plan.facts.name})
+        update_node(self._manager, node_id, labels=login_labels(self._hosts[plan.facts.name].destination))
         self._remove_abandoned_nodes(plan.facts.hostname, node_id)
         report("joined")
         return node_id

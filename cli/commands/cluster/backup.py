@@ -10,6 +10,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.flags import grammar
 from cli.flags.grammar import command
+from cli.membership_target import select_own_node
 from cli.session import CliSession
 from cli.show.files import open_input, read_input_bytes
 from common.errors import ShoalError
@@ -96,6 +97,7 @@ def restore(
     Stop all former managers first. A former manager that reconnects later becomes a worker.
     """
     header, data = read_backup(file, passphrase_file)
+    select_own_node(session, allow_standalone=True)
     query = {"listen": listen_addr, "advertise": advertise_addr, "dataPath": data_path_addr}
     with session.client.stream(
         "POST", RESTORE_PATH, query=query, body=data, content_type="application/octet-stream"

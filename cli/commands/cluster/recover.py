@@ -16,6 +16,7 @@ from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import force_option
+from cli.membership_target import select_own_node
 from cli.session import CliSession
 from cli.show.progress import print_progress_messages
 from cli.show.prompt import confirm, is_interactive
@@ -95,6 +96,7 @@ def recover(
         exclude_volumes=[*exclude_volume],
         **fields,
     )
+    select_own_node(session, allow_standalone=not request.rehearse)
     should_prompt = is_interactive() and not (force or request.dry_run)
     # An older daemon ignores these flags, which must be detected before it changes anything.
     needs_preview = should_prompt or (_uses_backup_ids(request) and not request.dry_run)

@@ -13,6 +13,7 @@ from cli.flags import grammar
 from cli.flags.grammar import command
 from cli.flags.shared import name_argument, names_argument
 from cli.flags.types import LABEL
+from cli.provision.saved_context import refresh_context
 from cli.session import CliSession
 from cli.show.objects import for_each_name
 
@@ -67,6 +68,7 @@ def _update_node_spec(client: DaemonClient, name: str, change: Callable[[Spec], 
 @grammar.pass_session
 def promote(session: CliSession, names: tuple[str, ...]) -> None:
     for_each_name(names, lambda n: _set_role(session.client, n, "manager"), None)
+    refresh_context(session.context_name)
 
 
 @command(usage="NODE [NODE...]")

@@ -10,6 +10,7 @@ from cli.api.errors import CliError
 from cli.commands.swarm.current import manager_address, print_unlock_key, update_swarm
 from cli.flags import grammar
 from cli.flags.grammar import command
+from cli.membership_target import select_own_node
 from cli.session import CliSession
 from cli.show.files import read_stdin_text
 
@@ -63,6 +64,7 @@ def unlock_key(session: CliSession, quiet: bool, rotate: bool) -> None:
 @command()
 @grammar.pass_session
 def unlock(session: CliSession) -> None:
+    select_own_node(session)
     _check_locked(session.client.get("/info")["Swarm"]["LocalNodeState"])
     key = getpass.getpass("Please enter unlock key: ") if sys.stdin.isatty() else read_stdin_text().partition("\n")[0]
     session.client.post("/swarm/unlock", {"UnlockKey": key.strip()})

@@ -22,6 +22,7 @@ from cli.flags.field import (
 )
 from cli.flags.grammar import command
 from cli.flags.types import DURATION, UINT, OptionValueType
+from cli.membership_target import changing_cluster
 from cli.session import CliSession
 from common.fs.textfiles import read_text
 from common.notation.fields import parse_csv_options
@@ -168,7 +169,8 @@ def init(session: CliSession, /, encryption: str | None, **_: object) -> None:
         )
     if encryption:
         request["DataPathEncryption"] = encryption == "on"
-    node_id = session.client.post("/swarm/init", request)
+    with changing_cluster(session):
+        node_id = session.client.post("/swarm/init", request)
     print(f"Swarm initialized: current node ({node_id}) is now a manager.\n")
     swarm = session.client.get("/swarm")
     if encryption == "on" and not swarm.get("DataPathEncryption"):
@@ -189,7 +191,10 @@ def init(session: CliSession, /, encryption: str | None, **_: object) -> None:
 @grammar.argument("remote", metavar="HOST:PORT")
 @grammar.pass_session
 def join(session: CliSession, /, remote: str, **_: object) -> None:
-    session.client.post("/swarm/join", {"RemoteAddrs": [remote], **build_request_body(grammar.current_invocation())})
+    with changing_cluster(session):
+        session.client.post(
+            "/swarm/join", {"RemoteAddrs": [remote], **build_request_body(grammar.current_invocation())}
+        )
     info = session.client.get("/info")["Swarm"]
     print(f"This node joined a swarm as a {'manager' if info.get('ControlAvailable') else 'worker'}.")
 
@@ -202,8 +207,11 @@ def join(session: CliSession, /, remote: str, **_: object) -> None:
 @grammar.pass_session
 def leave(session: CliSession, force: bool, yes: bool) -> None:
     """Names the volumes whose data only this node has. On a terminal, asks for confirmation if there are any."""
-    client = session.client
-    run_with_data_loss_check(client, "/shoal/v1/node-data", lambda: client.post("/swarm/leave", force=force), yes=yes)
+    with changing_cluster(session):
+        client = session.client
+        run_with_data_loss_check(
+            client, "/shoal/v1/node-data", lambda: client.post("/swarm/leave", force=force), yes=yes
+        )
     print("Node left the swarm.")
 
 
