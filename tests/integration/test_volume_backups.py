@@ -3,12 +3,10 @@
 import asyncio
 import json
 import math
-import mmap
 import os
 import signal
 import sqlite3
 import subprocess
-import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import closing
 from pathlib import Path
@@ -27,7 +25,6 @@ from worker.engine.container.container import Container
 from worker.engine.lifecycle import freezer
 from worker.runtime.cgroups import Cgroup
 from worker.runtime.layout import OciBundleLayout
-from worker.storage.backups import staging, subprocesses
 
 _HOST_LIBRARY_BINDS = [f"{folder}:{folder}:ro" for folder in ("/usr", "/lib", "/lib64") if os.path.exists(folder)]
 _BANK_TRANSFER_SCRIPT = """
@@ -107,21 +104,6 @@ def test_backup_of_live_database_restores_consistently(shoald: Daemon, bank: str
     }
 
 
-async def test_mmap_write_without_timestamp_change_is_copied(tmp_path: Path) -> None:
-    source, copy = tmp_path / "source", tmp_path / "copy"
-    source.mkdir()
-    copy.mkdir()
-    (source / "file").write_bytes(b"0" * 4096)
-    with (source / "file").open("r+b") as file, mmap.mmap(file.fileno(), 4096) as memory:
-        before = time.time() - staging._TIMESTAMP_SLACK
-        memory[0] = 1  # the page is now dirty
-        await subprocesses.run_command(*staging._RSYNC_COMMAND, f"{source}/", f"{copy}/")
-        memory[0] = 2
-        staging._sync_filesystem(source)
-        await staging._copy_changes(source, copy, before)
-        assert (copy / "file").read_bytes()[0] == 2
-
-
 async def test_container_is_thawed_when_freeze_times_out(
     shoald: Daemon, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
@@ -148,9 +130,10 @@ async def test_container_is_thawed_when_freeze_times_out(
         await run_while_frozen(block_event_loop)
 
 
-_HANGING_RSYNC_SCRIPT = """#!/bin/sh
-case "$*" in *--checksum*) exec sleep 1000 ;; esac
-exec /usr/bin/rsync "$@"
+# Withholds the request for the frozen pass from the process that copies the volume.
+_HANGING_COPY_SCRIPT = """#!/bin/sh
+case "$*" in *backups.mirror*) grep --line-buffered live | /usr/bin/setpriv "$@"; exit ;; esac
+exec /usr/bin/setpriv "$@"
 """
 
 
@@ -159,8 +142,8 @@ def container_cgroup(shoald: Daemon, id: str) -> Cgroup:
 
 
 def test_frozen_containers_resume_after_daemon_or_watchdog_is_killed(tmp_path: Path) -> None:
-    (tmp_path / "rsync").write_text(_HANGING_RSYNC_SCRIPT)
-    (tmp_path / "rsync").chmod(0o755)
+    (tmp_path / "setpriv").write_text(_HANGING_COPY_SCRIPT)
+    (tmp_path / "setpriv").chmod(0o755)
     with daemon(start=False) as node:
         env = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
         node.start(env=env)

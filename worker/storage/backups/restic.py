@@ -26,6 +26,7 @@ from worker.images.jobs import child_process_environment
 from worker.peers.client import PeerClient
 from worker.storage.backups.repo_client import BackupRepoClient
 from worker.storage.backups.restic_proxy import ResticProxy
+from worker.storage.backups.space_guard import BackupSpaceGuard, watch_free_space
 from worker.storage.backups.subprocesses import (
     create_stderr_file,
     interrupt_process,
@@ -82,6 +83,7 @@ class ResticRunner:
         self._is_rehearsal = is_rehearsal
         self.failed_nodes: Mapping[BackupRepoClient, Exception] = {}
         self._peers = peers
+        self._root = settings.root
         self._cache_dir = settings.root / "backups" / "cache"
         self._chroot_dir = settings.state / "backups"
         self._hostname = hostname
@@ -149,6 +151,7 @@ class ResticRunner:
             str(self._chroot_dir),
         ]
         command = [*wrapper, name, str(directory or ""), "restic", *arguments]
+        guards = await asyncio.to_thread(self._create_space_guards) if "backup" in arguments else []
         proxy = (
             ResticProxy(self._peers, self.target, lambda: interrupt_process(process))
             if self._peers and self.target.repository.startswith(NODES_PREFIX)
@@ -157,13 +160,24 @@ class ResticRunner:
         async with proxy.serve() if proxy else nullcontext(self.target.repository) as address:
             with create_stderr_file() as file:
                 async with spawn_process(*command, env=self._environment(address), stderr_fd=file.fileno()) as process:
-                    yield process, file
-                    code = await process.wait()
+                    with watch_free_space(guards, lambda: interrupt_process(process)):
+                        yield process, file
+                        code = await process.wait()
                 self.failed_nodes = proxy.failed_nodes if proxy else {}
                 if code:
                     raise (proxy and proxy.failure) or translate_restic_error(
                         code, read_stderr_tail(file), self.location
                     )
+
+    def _create_space_guards(self) -> list[BackupSpaceGuard]:
+        """Guard the disks of the root directory and the volumes, which hold the cache, the staging copy and perhaps the repository."""
+        repository = Path(self.target.repository.removeprefix("local:"))
+        repository_device = repository.stat().st_dev if repository.is_absolute() and repository.exists() else None
+        return [
+            BackupSpaceGuard(directory, holds_data=directory.stat().st_dev == repository_device)
+            for directory in (self._root, self._root / "volumes")
+            if directory.exists()
+        ]
 
     async def run(self, *arguments: str) -> bytes:
         return b"\n".join([line async for line in self.stream_lines(*arguments)])

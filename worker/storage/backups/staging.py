@@ -1,36 +1,31 @@
 """Makes a point-in-time staging copy of a volume that containers are writing to.
 
-The volume is first copied live. Its writers are then frozen, and the changes are copied again. With reflinks, one frozen pass
-suffices.
-
-Timestamps do not reveal every change: an mmap write to a page that is already dirty leaves them untouched. The file system is
-therefore synced before each pass, and every file with a later timestamp is copied again. On file systems without writeback, such
-as tmpfs, all files are compared by checksum.
+A child process (mirror.py) copies the volume live, with reflinks if possible. Its writers are then frozen while it updates the copy.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
+import sys
 import time
+from asyncio.subprocess import PIPE, Process
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
+from common.errors import NoSpace, ShoalError
 from common.ids import random_hex_id
+from common.text.sizes import format_size
 from worker.host.host import filesystem_type
-from worker.images.layout import remove_tree
-from worker.runtime.syscalls import open_beneath, open_directory, syncfs
-from worker.storage.backups.subprocesses import run_command
+from worker.images.jobs import child_process_environment, parse_job_result
+from worker.images.layout import remove_tree, translate_disk_full
+from worker.storage.backups.subprocesses import run_command, spawn_process
+from worker.storage.replication.free_space import available_replica_space
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.reflink import supports_reflink
 from worker.volumes.local import LocalVolumeStore
-
-_TIMESTAMP_SLACK = 1.0  # seconds by which file timestamps may lag the clock
-_RSYNC_COMMAND = ("rsync", "-aHAXS", "--numeric-ids", "--delete", "--modify-window=-1")
-_LIVE_COPY_EXIT_CODES = (0, 23, 24)  # rsync: success, or files changed or vanished
 
 BackupHooks = Callable[[str], AbstractAsyncContextManager[bool]]  # see VolumeReplicator.with_backup_hooks
 
@@ -53,8 +48,10 @@ async def stage_volume_for_backup(
     source = await volumes.acquire(name, user)
     directory = source.parents[1] / f".{user}"  # leftovers are removed at daemon startup
     try:
-        directory.mkdir(mode=0o700)
-        yield await _make_staging_copy(quiescer, name, source, directory / "data", hooks)
+        with translate_disk_full("the backup"):
+            directory.mkdir(mode=0o700)
+            staged = await _make_staging_copy(quiescer, name, source, directory / "data", hooks)
+        yield staged
     finally:
         await volumes.release(name, user)
         await remove_tree(directory)
@@ -64,47 +61,53 @@ async def _make_staging_copy(
     quiescer: VolumeQuiescer, name: str, source: Path, dest: Path, hooks: BackupHooks
 ) -> VolumeStagingCopy:
     dest.mkdir()
-    cloned = await asyncio.to_thread(_can_reflink, source, dest)
-    since = time.time() - _TIMESTAMP_SLACK
-    if not cloned:
-        await asyncio.to_thread(_sync_filesystem, source)
-        await run_command(*_RSYNC_COMMAND, f"{source}/", f"{dest}/", ok_codes=_LIVE_COPY_EXIT_CODES)
-    async with hooks(name) as pause, quiescer.quiesced(name) if pause else nullcontext(()) as writers:
-        started, taken_at = time.monotonic(), datetime.now(UTC)
-        await asyncio.to_thread(_sync_filesystem, source)
-        if cloned:
-            await run_command("cp", "-a", "--reflink=auto", f"{source}/.", f"{dest}/")
-        else:
-            await _copy_changes(source, dest, since, ok_codes=(0,) if pause else _LIVE_COPY_EXIT_CODES)
-        return VolumeStagingCopy(dest, len(writers), time.monotonic() - started, taken_at)
+    options = []
+    if await asyncio.to_thread(_can_reflink, source, dest):
+        options.append("--reflink")
+    else:
+        await _require_space_for_copy(name, source, dest)
+    if await asyncio.to_thread(filesystem_type, source) in ("tmpfs", "ramfs"):  # mmap writes set no timestamps there
+        options.append("--ignore-timestamps")
+
+    command = (sys.executable, "-P", "-m", "worker.storage.backups.mirror", str(source), str(dest), *options)
+    async with spawn_process(
+        "setpriv", "--pdeathsig", "KILL", *command, env=child_process_environment(), stderr_fd=None, stdin=PIPE
+    ) as mirror:
+        await _run_pass(mirror, "live")
+        async with hooks(name) as pause:
+            taken_at = datetime.now(UTC)
+            await _run_pass(mirror, "live")  # catches up with the long first pass, and with what the hook wrote
+            if not pause:
+                return VolumeStagingCopy(dest, 0, 0.0, taken_at)
+
+            async with quiescer.quiesced(name) as writers:
+                started = time.monotonic()
+                taken_at = datetime.now(UTC)
+                await _run_pass(mirror, "frozen")
+                return VolumeStagingCopy(dest, len(writers), time.monotonic() - started, taken_at)
 
 
-async def _copy_changes(source: Path, dest: Path, since: float, ok_codes: tuple[int, ...] = (0,)) -> None:
-    if await asyncio.to_thread(filesystem_type, source) in ("tmpfs", "ramfs"):
-        await run_command(*_RSYNC_COMMAND, "--checksum", f"{source}/", f"{dest}/", ok_codes=ok_codes)
-        return
-    changed = await run_command(
-        "find", str(source), "-ignore_readdir_race", "-type", "f", "-newerct", f"@{since:.3f}", "-printf", r"%P\0"
-    )
-    await asyncio.to_thread(_reset_mtimes, dest, changed.split(b"\0")[:-1])
-    await run_command(*_RSYNC_COMMAND, f"{source}/", f"{dest}/", ok_codes=ok_codes)
+async def _run_pass(mirror: Process, kind: str) -> None:
+    assert mirror.stdin is not None
+    assert mirror.stdout is not None
+    mirror.stdin.write(f"{kind}\n".encode())
+    response = await mirror.stdout.readline()
+    if not response.endswith(b"\n"):
+        raise ShoalError(f"the process that copies the volume exited with status {await mirror.wait()}")
+    parse_job_result(response)
 
 
-def _reset_mtimes(directory: Path, names: list[bytes]) -> None:
-    """Reset the files' mtimes so that rsync copies them again. Symlinks created by containers cannot escape `directory`."""
-    with open_directory(directory) as root_fd:
-        for name in names:
-            with suppress(OSError):  # the file is new, or was not a regular file before
-                fd = open_beneath(root_fd, os.fsdecode(name), os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
-                try:
-                    os.utime(fd, (0, 0))
-                finally:
-                    os.close(fd)
-
-
-def _sync_filesystem(directory: Path) -> None:
-    with open_directory(directory) as descriptor:
-        syncfs(descriptor)
+async def _require_space_for_copy(name: str, source: Path, dest: Path) -> None:
+    # The exit code is 1 if a file is deleted during the scan.
+    usage = await run_command("du", "--summarize", "--one-file-system", "--block-size=1", str(source), ok_codes=(0, 1))
+    needed = int(usage.partition(b"\t")[0] or 0)
+    available = available_replica_space(dest)
+    if needed > available:
+        raise NoSpace(
+            f"not enough disk space to back up volume {name}: its staging copy needs {format_size(needed, 3)}, but the node can "
+            f"spare only {format_size(available, 3)}. Free some space, schedule the backup and set `copies` so that it reads a "
+            "replica, or use a volume pool (`shoald setup --volume-pool`), which needs no copy"
+        )
 
 
 def _can_reflink(source: Path, dest: Path) -> bool:

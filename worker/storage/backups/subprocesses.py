@@ -11,13 +11,12 @@ from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import BinaryIO
 
-from common.errors import NoSpace, ShoalError, Unavailable
+from common.errors import ShoalError, Unavailable
 from common.host import requirements
 
 _STDERR_TAIL_SIZE = 2000  # bytes
 _MAX_LINE_SIZE = 1 << 24  # bytes
 _INTERRUPT_TIMEOUT = 2.0  # seconds between SIGINT and SIGKILL
-_NO_SPACE_MESSAGE = "no space left on device"
 
 
 def require_backup_tools(*names: str) -> None:
@@ -43,10 +42,12 @@ def read_stderr_tail(file: BinaryIO) -> str:
 
 
 @asynccontextmanager
-async def spawn_process(*command: str, env: Mapping[str, str], stderr_fd: int) -> AsyncIterator[Process]:
+async def spawn_process(
+    *command: str, env: Mapping[str, str], stderr_fd: int | None, stdin: int = DEVNULL
+) -> AsyncIterator[Process]:
     """Run a command with stdout piped, and terminate it when the block exits."""
     process = await asyncio.create_subprocess_exec(
-        *command, stdin=DEVNULL, stdout=PIPE, stderr=stderr_fd, env={**os.environ, **env}, limit=_MAX_LINE_SIZE
+        *command, stdin=stdin, stdout=PIPE, stderr=stderr_fd, env={**os.environ, **env}, limit=_MAX_LINE_SIZE
     )
     try:
         yield process
@@ -88,7 +89,5 @@ async def run_command(*command: str, ok_codes: Collection[int] = (0,)) -> bytes:
             output, _ = await process.communicate()
         stderr = read_stderr_tail(file)
     if process.returncode not in ok_codes:
-        if _NO_SPACE_MESSAGE in stderr.lower():
-            raise NoSpace("not enough disk space to stage the backup: it needs as much free space as the volume uses")
         raise ShoalError(f"{command[0]} failed with exit code {process.returncode}: {stderr}")
     return output

@@ -28,7 +28,7 @@ from worker.storage.replication.steps import (
 from worker.storage.replication.walk import SELINUX_XATTR
 
 _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
-_WRITE_FLAGS = os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+_WRITE_FLAGS = os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 _CHUNK_SIZE = 1 << 20
 _MISSING_PATH_ERRNOS = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
@@ -53,15 +53,15 @@ class ReplicationStepApplier:
             for step, data in steps.read_replication_steps(segment):
                 match step:
                     case RemovePathStep(path=path):
-                        self._remove(path)
+                        self.remove(path)
                     case CreatePathStep(entry=entry, recreate=recreate):
-                        self._create(entry, recreate=recreate)
+                        self.create(entry, recreate=recreate)
                     case WriteFileDataStep(path=path, offset=offset, length=length):
                         self._write(path, offset, length, data)
                     case PunchHoleStep(path=path, offset=offset, length=length):
                         self._zero_range(path, offset, length)
                     case SetMetadataStep(entry=entry):
-                        self._set_metadata(entry)
+                        self.set_metadata(entry)
 
     # -- path resolution
 
@@ -76,7 +76,7 @@ class ReplicationStepApplier:
             )
         return self._cached_directory[1], name or b"."
 
-    def _open_file(self, path: bytes) -> int:
+    def open_file(self, path: bytes) -> int:
         if self._cached_file is None or self._cached_file[0] != path:
             self._close_file()
             dir_fd, name = self._resolve_parent(path)
@@ -95,7 +95,7 @@ class ReplicationStepApplier:
 
     # -- steps
 
-    def _remove(self, path: bytes) -> None:
+    def remove(self, path: bytes) -> None:
         self._close_file()
         try:
             dir_fd, name = self._resolve_parent(path)
@@ -107,7 +107,7 @@ class ReplicationStepApplier:
             if error.errno not in _MISSING_PATH_ERRNOS:
                 raise
 
-    def _create(self, entry: FileManifestEntry, *, recreate: bool) -> None:
+    def create(self, entry: FileManifestEntry, *, recreate: bool) -> None:
         if not entry.path:
             return
         dir_fd, name = self._resolve_parent(entry.path)
@@ -115,7 +115,7 @@ class ReplicationStepApplier:
             existing = os.stat(name, dir_fd=dir_fd, follow_symlinks=False)
             if not recreate and self._matches_entry(entry, existing, dir_fd, name):
                 return
-            self._remove(entry.path)
+            self.remove(entry.path)
         dir_fd, name = self._resolve_parent(entry.path)
         if entry.hardlink_source:
             source_fd, source = self._resolve_hardlink_source(entry)
@@ -150,7 +150,7 @@ class ReplicationStepApplier:
         return open_without_symlinks(self._root_fd, os.fsdecode(parent) or ".", _DIRECTORY_FLAGS), name
 
     def _write(self, path: bytes, offset: int, length: int, data: BinaryIO) -> None:
-        fd = self._open_file(path)
+        fd = self.open_file(path)
         while length:
             chunk = data.read(min(length, _CHUNK_SIZE))
             if not chunk:
@@ -162,7 +162,7 @@ class ReplicationStepApplier:
 
     def _zero_range(self, path: bytes, offset: int, length: int) -> None:
         """Zero a byte range. Anything past the end of the file is skipped, because a later step sets the size."""
-        fd = self._open_file(path)
+        fd = self.open_file(path)
         length = min(length, os.fstat(fd).st_size - offset)
         if length <= 0:
             return
@@ -174,9 +174,9 @@ class ReplicationStepApplier:
             for start in range(offset, offset + length, _CHUNK_SIZE):
                 os.pwrite(fd, bytes(min(_CHUNK_SIZE, offset + length - start)), start)
 
-    def _set_metadata(self, entry: FileManifestEntry) -> None:
+    def set_metadata(self, entry: FileManifestEntry) -> None:
         if entry.is_file:
-            os.ftruncate(self._open_file(entry.path), entry.size)
+            os.ftruncate(self.open_file(entry.path), entry.size)
         dir_fd, name = self._resolve_parent(entry.path)
         os.chown(name, entry.uid, entry.gid, dir_fd=dir_fd, follow_symlinks=False)
         if not stat.S_ISLNK(entry.mode):

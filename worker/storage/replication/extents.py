@@ -14,26 +14,23 @@ import struct
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
+from worker.runtime.fiemap import EXTENT_UNWRITTEN, FIEMAP_EXTENT, read_extent_map
+
 ByteRange = tuple[int, int]  # start and end
 
 # from linux/fs.h and linux/fiemap.h
-_FS_IOC_FIEMAP = 0xC020660B
 _FICLONERANGE = 0x4020940D
 _FS_IOC_FSGETXATTR = 0x801C581F
 _FS_IOC_FSSETXATTR = 0x401C5820
 _FS_XFLAG_COWEXTSIZE = 0x10000
 _FIEMAP_FLAG_SYNC = 0x1
-_EXTENT_UNWRITTEN = 0x800
 _PLAIN_EXTENT_FLAGS = 0x1 | 0x1000 | 0x2000  # last, merged, shared; with any other flag, the address proves nothing
-_FIEMAP = struct.Struct("=QQIII4x")  # start, length, flags, extents returned, capacity
-_EXTENT = struct.Struct("=QQQ16xI12x")  # offset, disk address, length, flags
 _FLAGS_OFFSET = 40
 _CLONE_RANGE = struct.Struct("=qQQQ")
 _FSXATTR = struct.Struct("=I12sI8x")  # flags, other fields, COW extent size
 
 _WINDOW_SIZE = 256 << 20  # bytes of a file whose extents are in memory together
-_EXTENTS_PER_CALL = 1024
-_RUN_SIZES = (256 * _EXTENT.size, 16 * _EXTENT.size, _EXTENT.size)
+_RUN_SIZES = (256 * FIEMAP_EXTENT.size, 16 * FIEMAP_EXTENT.size, FIEMAP_EXTENT.size)
 _MAX_CLONE_SIZE = 16 << 20  # bytes per call, because the source's writers wait for each
 
 
@@ -50,8 +47,8 @@ def find_changed_ranges(source_fd: int, clone_fd: int, size: int) -> list[ByteRa
     flags = _FIEMAP_FLAG_SYNC  # a dirty page gets its new address only when it is written back
     for start in range(0, aligned_size, _WINDOW_SIZE):
         end = min(start + _WINDOW_SIZE, aligned_size)
-        source = _read_extent_map(source_fd, start, end, flags)
-        clone = _read_extent_map(clone_fd, start, end, flags)
+        source = read_extent_map(source_fd, start, end, flags)
+        clone = read_extent_map(clone_fd, start, end, flags)
         changed += merge_ranges((max(low, start), min(high, end)) for low, high in compare_extent_maps(source, clone))
         flags = 0
     return merge_ranges(changed)
@@ -100,10 +97,10 @@ def compare_extent_maps(first: bytes, second: bytes) -> Iterator[ByteRange]:
     # Each extent toggles its displacement at both ends. Equal displacements in the two files cancel out.
     edges = []
     for side, extents in ((1, first), (-1, second)):
-        for offset, address, length, flags in _EXTENT.iter_unpack(extents):
-            if flags & ~(_PLAIN_EXTENT_FLAGS | _EXTENT_UNWRITTEN):
+        for offset, address, length, flags in FIEMAP_EXTENT.iter_unpack(extents):
+            if flags & ~(_PLAIN_EXTENT_FLAGS | EXTENT_UNWRITTEN):
                 yield offset, offset + length
-            elif not flags & _EXTENT_UNWRITTEN:  # an unwritten extent reads as zeros, like a hole
+            elif not flags & EXTENT_UNWRITTEN:  # an unwritten extent reads as zeros, like a hole
                 edges.append((offset, address - offset, side))
                 edges.append((offset + length, address - offset, -side))
 
@@ -118,8 +115,8 @@ def compare_extent_maps(first: bytes, second: bytes) -> Iterator[ByteRange]:
 
 
 def _has_only_plain_extents(extents: bytes) -> bool:
-    all_flags = memoryview(extents).cast("I")[_FLAGS_OFFSET // 4 :: _EXTENT.size // 4]
-    return not any(flags & ~(_PLAIN_EXTENT_FLAGS | _EXTENT_UNWRITTEN) for flags in set(all_flags))
+    all_flags = memoryview(extents).cast("I")[_FLAGS_OFFSET // 4 :: FIEMAP_EXTENT.size // 4]
+    return not any(flags & ~(_PLAIN_EXTENT_FLAGS | EXTENT_UNWRITTEN) for flags in set(all_flags))
 
 
 def _drop_common_extents(first: bytes, second: bytes) -> tuple[bytes, bytes]:
@@ -134,28 +131,12 @@ def _drop_common_extents(first: bytes, second: bytes) -> tuple[bytes, bytes]:
                 right += size
         if left == len(first) or right == len(second):
             return bytes(only_first) + first[left:], bytes(only_second) + second[right:]
-        if _EXTENT.unpack_from(first, left) < _EXTENT.unpack_from(second, right):
-            only_first += first[left : left + _EXTENT.size]
-            left += _EXTENT.size
+        if FIEMAP_EXTENT.unpack_from(first, left) < FIEMAP_EXTENT.unpack_from(second, right):
+            only_first += first[left : left + FIEMAP_EXTENT.size]
+            left += FIEMAP_EXTENT.size
         else:
-            only_second += second[right : right + _EXTENT.size]
-            right += _EXTENT.size
-
-
-def _read_extent_map(fd: int, start: int, end: int, flags: int) -> bytes:
-    buffer = bytearray(_FIEMAP.size + _EXTENTS_PER_CALL * _EXTENT.size)
-    batches = []
-    while start < end:
-        _FIEMAP.pack_into(buffer, 0, start, end - start, flags, 0, _EXTENTS_PER_CALL)
-        fcntl.ioctl(fd, _FS_IOC_FIEMAP, buffer)
-        count = _FIEMAP.unpack_from(buffer)[3]
-        batches.append(buffer[_FIEMAP.size : _FIEMAP.size + count * _EXTENT.size])
-        if count < _EXTENTS_PER_CALL:
-            break
-        offset, _, length, _ = _EXTENT.unpack_from(buffer, len(buffer) - _EXTENT.size)
-        start = offset + length
-        flags = 0
-    return b"".join(batches)
+            only_second += second[right : right + FIEMAP_EXTENT.size]
+            right += FIEMAP_EXTENT.size
 
 
 def _clone_range(source_fd: int, clone_fd: int, offset: int, length: int) -> None:

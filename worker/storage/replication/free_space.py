@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Callable
 from pathlib import Path
 
 from worker.storage.replication.steps import reserved_disk_bytes
+from worker.volumes.pool.space import measure_filesystem
 
 MIN_REPORT_INTERVAL = 300.0  # minimum seconds between updates, unless the disk fills up
 DISK_FULL_HOLD_TIME = 30.0  # seconds before a full disk may be reported as having space
@@ -15,7 +15,7 @@ DISK_FULL_HOLD_TIME = 30.0  # seconds before a full disk may be reported as havi
 
 def available_replica_space(directory: Path) -> int:
     """Return the bytes that replicas may use: the free space minus the reserve."""
-    disk = os.statvfs(directory)
+    disk = measure_filesystem(directory)
     return max(disk.f_bavail * disk.f_frsize - reserved_disk_bytes(disk), 0)
 
 

@@ -16,6 +16,7 @@ import msgspec
 
 from common.errors import NoSpace
 from worker.storage.replication.manifest import FileManifestEntry
+from worker.volumes.pool.space import measure_filesystem
 
 SEGMENT_SIZE = 64 << 20  # bytes
 MAX_PENDING_SEGMENTS = 4  # backpressure limit for the writer
@@ -111,7 +112,7 @@ class ReplicationSegmentWriter:
 
 def require_free_space(directory: Path, size: int = 0, purpose: str = "volume replication") -> None:
     """Raise NoSpace if writing `size` more bytes would use the disk space reserved for services."""
-    disk = os.statvfs(directory)
+    disk = measure_filesystem(directory)
     free = disk.f_bavail * disk.f_frsize
     if free - size < reserved_disk_bytes(disk):
         raise NoSpace(f"not enough disk space for {purpose} ({free >> 20} MiB available): free some space")
