@@ -34,6 +34,7 @@ HOST_IP, IMAGE_MOUNT, MAC_ADDRESS = "port.host_ip", "mount.image", "network.mac_
 ON_CHANGE = "on_change"
 ROUTE_PORTS = "route ports"  # an older node would drop `Task.route_ports`, and its assignment digest would differ
 DATA_PATH_PROBE = "data path probe"  # an older node would not send or report test packets
+MOVE_REPORTS = "volume move reports"  # an older primary would never report that a final sync can start
 OPTIONAL_FEATURES = (ON_CHANGE, "on_unhealthy")  # nodes without these replace the task instead
 USERS = "users"  # gates from here on apply to managers; an older manager cannot read users in the log
 RECEIVERS = "receivers"  # an older manager cannot read receivers in the log
@@ -102,6 +103,7 @@ SUPPORTED_FEATURES = [
     PREPARED_UPDATES,
     LITERAL_BRACES,
     DOCKER_SOCKET,
+    MOVE_REPORTS,
     DATA_PATH_ENCRYPTION,
     PEER_SOURCES,
     MANUAL_FAILOVER,

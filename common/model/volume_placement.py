@@ -55,6 +55,27 @@ class VolumePlacementSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
         return self.failover_after >= FAILOVER_NEVER
 
 
+MOVE_READY = "ready"  # the target accepts syncs
+MOVE_NEEDS_STOP = "needs stop"  # the target accepts data, but a sync can complete only after the tasks have stopped
+MOVE_BLOCKED = "blocked"  # the final sync would fail, or has failed
+MOVE_SENDING = "sending"  # the first attempt at the final sync is running
+
+
+class VolumeMoveReport(Spec, frozen=True, kw_only=True):
+    """Holds the primary's `phase` of a move. It applies while `target` and `since` equal those of the placement."""
+
+    target: str = ""
+    since: datetime = EPOCH
+    phase: str = ""
+
+    @classmethod
+    def for_placement(cls, placement: VolumePlacement, phase: str) -> VolumeMoveReport:
+        return cls(target=placement.move_target, since=placement.since, phase=phase)
+
+    def applies_to(self, placement: VolumePlacement) -> bool:
+        return self.target == placement.move_target and self.since == placement.since
+
+
 class VolumeState(Spec, frozen=True, kw_only=True):
     """Holds a node's report about a volume. If all fields are defaults, the node has no data for it.
 
@@ -67,6 +88,7 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     - `error`: from the last replication or backup.
     - `handoff_count`: set to the placement's `close_count` once the next primary has received all data of the closed volume.
     - `restarted`: the node has a replica, and has restarted since the primary last contacted it.
+    - `move`: set by the primary during a move.
     """
 
     epoch: int = msgspec.field(name="Number", default=0)
@@ -79,6 +101,7 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     error: str = msgspec.field(name="Trouble", default="")
     handoff_count: int = msgspec.field(name="Handed", default=0)
     restarted: bool = False
+    move: VolumeMoveReport | None = None
 
 
 class VolumeLoss(Spec, frozen=True, kw_only=True):

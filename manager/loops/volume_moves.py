@@ -2,7 +2,8 @@
 
 1. The volume is replicated to the target node (`move_target`).
 
-2. Cutover: once that replica is recent, all tasks that use the volume stop (`closed`).
+2. Cutover: all tasks that use the volume stop (`closed`). The primary must have reported that the final sync can start, and the
+   replica must be recent, unless no sync completes while the tasks run.
 
 3. The primary sends the remaining data, and the target is promoted.
 
@@ -24,7 +25,8 @@ from itertools import islice
 from msgspec.structs import replace
 
 from common.model import Node, Service, Task, VolumePlacement, VolumeState
-from common.model.feature_gates import VOLUME_PLACEMENTS
+from common.model.feature_gates import MOVE_REPORTS, VOLUME_PLACEMENTS
+from common.model.volume_placement import MOVE_BLOCKED, MOVE_NEEDS_STOP, MOVE_READY, MOVE_SENDING
 from manager.scheduling.scheduler.replicas import (
     can_be_primary,
     can_host_volumes,
@@ -40,7 +42,8 @@ from manager.store.base import StoreView
 
 MAX_REPLICA_AGE = timedelta(minutes=3)  # a replica this recent catches up quickly
 CATCH_UP_TIMEOUT = timedelta(minutes=10)  # then cut over even if the replica is or appears stale
-CUTOVER_TIMEOUT = timedelta(minutes=5)  # for the remaining data to arrive
+CUTOVER_TIMEOUT = timedelta(minutes=5)  # for a final sync that keeps failing, or cannot start
+FINAL_SYNC_TIMEOUT = timedelta(hours=6)  # for one that is running; the primary detects a stalled transfer itself
 DISRUPTION_POLL_INTERVAL = timedelta(seconds=5)  # while waiting for the service's other tasks to be up
 MOVE_RETRY_DELAY = timedelta(minutes=30)  # before an automatic move tries a failed target again
 TARGET_POLL_INTERVAL = timedelta(seconds=10)  # while a volume must move but no node can take it
@@ -76,7 +79,7 @@ def find_volume_move_blockers(
     ]
     reasons = (
         (p for p in movers if p.closed and not _is_handed_over(p)),
-        (p for p in movers if target_id in _recently_failed_targets(view, p)),
+        (p for p in movers if _has_timed_out(view, p) or target_id in _recently_failed_targets(view, p)),
         (p for p in movers if not _can_cut_over(view, p)),
     )
     return [p for blocked in reasons for p in islice(blocked, 1)]
@@ -87,35 +90,86 @@ def advance_volume_move(
 ) -> VolumePlacement:
     """Return the placement after the next step of its move, if one is due. `target_id` is the result of `choose_volume_move_target`."""
     if is_reinstating(placement):
-        is_done = placement.states.get(placement.primary, VolumeState()).epoch == placement.epoch
-        return replace(placement, revert_to="") if is_done else placement
-    if not placement.move_target:
-        starts = (
-            target_id not in ("", placement.primary)
-            and can_host_volumes(view.get(Node, target_id))
-            and _primary_supports_moves(view, placement)
-            and (is_primary_available(view, placement) or must_evacuate_volume(view, placement))
-        )
-        return _start_move(view, placement, target_id) if starts else placement
-    group = [placement, *blockers]
-    target = view.get(Node, placement.move_target)
-    if not can_host_volumes(target) and target_id not in ("", placement.move_target):
+        return _finish_revert(placement)
+    if _should_start_move(view, placement, target_id):
         return _start_move(view, placement, target_id)
+    if not placement.move_target:
+        return placement
+
+    target = view.get(Node, placement.move_target)
     if target is None or target.spec.availability != "active":
         return abort_volume_move(view, placement, "the node no longer accepts tasks")
     if placement.revert_to and placement.revert_to not in _set_aside_on_target(placement):
         return _fail_move(view, placement, f"volume {placement.revert_to} no longer exists")
-    if placement.closed and all(_is_handed_over(p) for p in group if p.closed):
+
+    group = [placement, *blockers]
+    if placement.closed and _is_group_handed_over(group):
         return _complete_move(view, placement)
-    if not can_host_volumes(target):  # it may come back
-        return replace(placement, closed=False, since=view.now) if placement.closed else placement
-    if placement.closed and view.now >= placement.since + CUTOVER_TIMEOUT:
-        return _fail_move(view, placement, _replication_error(placement) or "the final sync timed out")
-    if held_back := next((p for p in blockers if target.id in _recently_failed_targets(view, p)), None):
-        return _fail_move(view, placement, f"colocated volume {held_back.spec.name} could not be moved")
-    if not placement.closed and all(_can_cut_over(view, p) for p in group):
-        return replace(placement, closed=True, close_count=placement.close_count + 1, since=view.now)
-    return placement
+    if not can_host_volumes(target):
+        return _reopen_until_target_returns(view, placement)
+    if reason := _find_move_failure(view, placement, blockers):
+        return _fail_move(view, placement, reason)
+    return _close_if_ready(view, placement, group)
+
+
+def _finish_revert(placement: VolumePlacement) -> VolumePlacement:
+    is_done = _primary_state(placement).epoch == placement.epoch
+    return replace(placement, revert_to="") if is_done else placement
+
+
+def _should_start_move(view: StoreView, placement: VolumePlacement, target_id: str) -> bool:
+    """Return whether to start a move to `target_id`, or to redirect one whose target is unavailable."""
+    if target_id in ("", placement.move_target):
+        return False
+    if placement.move_target:
+        return not can_host_volumes(view.get(Node, placement.move_target))
+    return (
+        target_id != placement.primary
+        and can_host_volumes(view.get(Node, target_id))
+        and _primary_supports_moves(view, placement)
+        and (is_primary_available(view, placement) or must_evacuate_volume(view, placement))
+    )
+
+
+def _is_group_handed_over(group: Sequence[VolumePlacement]) -> bool:
+    return all(_is_handed_over(member) for member in group if member.closed)
+
+
+def _reopen_until_target_returns(view: StoreView, placement: VolumePlacement) -> VolumePlacement:
+    return replace(placement, closed=False, since=view.now) if placement.closed else placement
+
+
+def _find_move_failure(view: StoreView, placement: VolumePlacement, blockers: Sequence[VolumePlacement]) -> str:
+    """Return why the move must be aborted, or "" if it continues."""
+    if _has_timed_out(view, placement):
+        return _replication_error(placement) or "the final sync timed out"
+    for blocker in blockers:
+        if _has_timed_out(view, blocker) or placement.move_target in _recently_failed_targets(view, blocker):
+            return f"colocated volume {blocker.spec.name} could not be moved"
+    return ""
+
+
+def _has_timed_out(view: StoreView, placement: VolumePlacement) -> bool:
+    deadline = _move_deadline(view, placement)
+    return deadline is not None and view.now >= deadline
+
+
+def _move_deadline(view: StoreView, placement: VolumePlacement) -> datetime | None:
+    """Return when the current step times out. The first copy has no limit, because an abort would discard it."""
+    phase = _reported_phase(placement)
+    if placement.closed:
+        is_sending = phase == MOVE_SENDING and is_primary_available(view, placement)
+        awaits_colocated = _is_handed_over(placement)  # those time out themselves
+        return placement.since + (FINAL_SYNC_TIMEOUT if is_sending or awaits_colocated else CUTOVER_TIMEOUT)
+    if phase == MOVE_BLOCKED and _target_has_data(placement):
+        return placement.since + CUTOVER_TIMEOUT
+    return None
+
+
+def _close_if_ready(view: StoreView, placement: VolumePlacement, group: Sequence[VolumePlacement]) -> VolumePlacement:
+    if placement.closed or not all(_can_cut_over(view, member) for member in group):
+        return placement
+    return replace(placement, closed=True, close_count=placement.close_count + 1, since=view.now)
 
 
 def request_volume_move(
@@ -188,14 +242,14 @@ def next_volume_move_check(view: StoreView, placement: VolumePlacement) -> datet
     if (
         placement.move_target
         and not placement.closed
-        and _target_has_data(placement)
+        and (_target_has_data(placement) or _reported_phase(placement) == MOVE_NEEDS_STOP)
         and is_disruption_blocked(view, placement)
     ):
         return view.now + DISRUPTION_POLL_INTERVAL
     if not can_host_volumes(view.get(Node, placement.move_target)) and must_evacuate_volume(view, placement):
         return view.now + TARGET_POLL_INTERVAL
     if placement.move_target:
-        return placement.since + (CUTOVER_TIMEOUT if placement.closed else CATCH_UP_TIMEOUT)
+        return _move_deadline(view, placement) or placement.since + CATCH_UP_TIMEOUT
     return placement.since + MOVE_RETRY_DELAY if placement.failed_targets else None
 
 
@@ -230,11 +284,30 @@ def _target_has_data(placement: VolumePlacement) -> bool:
 
 
 def _can_cut_over(view: StoreView, placement: VolumePlacement) -> bool:
-    return placement.closed or (
-        _target_has_data(placement)
-        and (bool(placement.revert_to) or _is_cutover_due(view, placement))
-        and not is_disruption_blocked(view, placement)
-    )
+    return placement.closed or (_can_start_final_sync(view, placement) and not is_disruption_blocked(view, placement))
+
+
+def _can_start_final_sync(view: StoreView, placement: VolumePlacement) -> bool:
+    phase = _reported_phase(placement)
+    if placement.revert_to or phase == MOVE_NEEDS_STOP:
+        return True
+    if phase != MOVE_READY and _expects_move_report(view, placement):
+        return False
+    return _target_has_data(placement) and _is_cutover_due(view, placement)
+
+
+def _expects_move_report(view: StoreView, placement: VolumePlacement) -> bool:
+    node = view.get(Node, placement.primary)
+    return node is not None and MOVE_REPORTS in node.description.features and _primary_state(placement).epoch > 0
+
+
+def _reported_phase(placement: VolumePlacement) -> str:
+    report = _primary_state(placement).move
+    return report.phase if report and report.applies_to(placement) else ""
+
+
+def _primary_state(placement: VolumePlacement) -> VolumeState:
+    return placement.states.get(placement.primary, VolumeState())
 
 
 def _is_handed_over(placement: VolumePlacement) -> bool:

@@ -17,6 +17,7 @@ from common.model import (
 )
 from common.model.service import Replicated
 from common.model.shared import Mount, VolumeOptions
+from common.model.volume_placement import MOVE_READY, VolumeMoveReport
 from manager.state.volumes import task_mounts_volume
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
@@ -51,6 +52,7 @@ class SimulatedVolume:
         self.name = name
         self.data: dict[str, NodeData] = {}
         self.size = 0
+        self.move_phase = MOVE_READY  # what the primary reports during a move
         self._version = 0
         self._handoff_count = 0
 
@@ -104,6 +106,8 @@ class SimulatedVolume:
             states[id] = VolumeState(
                 epoch=data.epoch, taken_at=data.taken_at or EPOCH, size=self.size, handoff_count=self._handoff_count
             )
+            if id == placement.primary and placement.move_target:
+                states[id] = replace(states[id], move=VolumeMoveReport.for_placement(placement, self.move_phase))
         if states != placement.states:
             self.cluster.commit(PutObject(replace(placement, states=states)))
         for node in [*self.cluster.view.all(Node)]:

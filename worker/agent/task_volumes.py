@@ -20,6 +20,7 @@ from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import Unavailable
 from common.model import EPOCH, NodeDescription, Task, TaskState, VolumePlacement, VolumeState
 from common.model.shared import Mount
+from common.model.volume_placement import MOVE_BLOCKED
 from common.protocol import wire
 from common.specs.bind_mounts import can_hold_data
 from common.specs.volume_labels import SLOT_TEMPLATE, volume_placement_labels
@@ -186,6 +187,7 @@ class TaskVolumes:
         }
 
     def _merge_state(self, name: str, state: VolumeState, backup: VolumeState) -> VolumeState:
+        state = self._block_move_if_in_use(name, state)
         error = self._handover_errors.get(name) or state.error or backup.error
         handover, backed_up = self._completed_handovers.get(name, 0), backup.backed_up_at
         return replace(
@@ -198,6 +200,17 @@ class TaskVolumes:
         )
 
     # -- planned moves
+
+    def _block_move_if_in_use(self, name: str, state: VolumeState) -> VolumeState:
+        if state.move is not None and (error := self._describe_standalone_writers(name)):
+            return replace(state, move=replace(state.move, phase=MOVE_BLOCKED), error=error)
+        return state
+
+    def _describe_standalone_writers(self, name: str) -> str:
+        """Return an error if containers that the managers cannot stop write to the volume, or else ""."""
+        writers = self._quiescer.find_writers(name)
+        names = sorted(writer.name for writer in writers if writer.is_alive and TASK_LABEL not in writer.labels)
+        return f"the volume is in use by container {', '.join(names)}: stop it first" if names else ""
 
     async def hand_over_moving_volumes(self) -> None:
         """Hand over each volume that the managers have closed for a move."""
@@ -231,11 +244,8 @@ class TaskVolumes:
         if name not in {info.name for info in self._volumes.list()}:
             self._completed_handovers[name] = placement.close_count
             return True
-        if writers := [container for container in self._quiescer.find_writers(name) if container.is_alive]:
-            others = sorted(container.name for container in writers if TASK_LABEL not in container.labels)
-            self._record_handover_error(
-                name, f"the volume is in use by container {', '.join(others)}: stop it first" if others else ""
-            )
+        if any(container.is_alive for container in self._quiescer.find_writers(name)):
+            self._record_handover_error(name, self._describe_standalone_writers(name))
             return False
         try:
             await self._replicator.run_final_sync(name, placement.move_target)

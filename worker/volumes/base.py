@@ -12,6 +12,8 @@ from common.errors import NotFound
 
 ANONYMOUS_LABEL = "com.docker.volume.anonymous"  # label by which Docker clients recognize anonymous volumes
 FIRST_CREATED = "shoal.first-created"  # label of a moved, promoted or restored volume: when its original was created
+# next to each volume's data, and valid only for its present inodes
+REPLICATION_CACHE_DIRS = ("lists", "shadows", "spool")
 
 
 class VolumeInfo(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):

@@ -23,7 +23,7 @@ from typing import Any
 import msgspec
 import structlog
 
-from common.errors import Conflict, InvalidArgument, NotFound
+from common.errors import Conflict, InvalidArgument, NoSpace, NotFound
 from common.fs.durable import fsync_directory, write_file_atomically
 from common.ids import check_name, random_hex_id
 from common.project_paths import CONFIG_FILE, CONTENT_NAME, PATH_KIND_LABEL
@@ -56,6 +56,7 @@ class LocalVolumeStore:
     def __init__(self, settings: DaemonSettings, events: EventBus) -> None:
         self.changed = asyncio.Event()  # set when a volume is created, renamed or removed
         self._directory = settings.root / "volumes"
+        self.memory_dir = settings.state / "volume-syncs"  # for replication while the disk is full
         self._events = events
         self._volumes: dict[str, VolumeInfo] = {}
         self._list_cache: Sequence[VolumeInfo] | None = None  # reset when a volume is added or removed
@@ -240,8 +241,24 @@ class LocalVolumeStore:
         previous = self._epoch_records.get(name)
         lineage = (previous.lineage if previous else "") or lineage or new_lineage_id()
         record = VolumeEpochRecord(epoch=epoch, handover=handover, lineage=lineage)
-        if self._epoch_records.get(name) != record:
+        if previous == record:
+            return
+        if previous and previous.handover and read_epoch_record(self._directory / name) == record:
+            self._epoch_records[name] = record  # the handover was never written, and the disk may still be full
+        else:
             self._write_epoch_record(name, record)
+
+    def record_handover(self, name: str, epoch: int, handover: VolumeHandover) -> None:
+        """Record that the next primary has all data, in memory only if the disk is full.
+
+        If a restart loses the record, the final sync is repeated, or the volume is set aside.
+        """
+        try:
+            self.record_epoch(name, epoch, handover)
+        except NoSpace:
+            if self.epochs().get(name) != epoch:
+                raise
+            self._epoch_records[name] = msgspec.structs.replace(self._epoch_records[name], handover=handover)
 
     def expire_restore(self, name: str) -> None:
         """End a restored volume's precedence over the replica, because the volume has continued on another node."""
@@ -323,11 +340,15 @@ class LocalVolumeStore:
         """
         is_placeholder = name not in self.epochs() and not self.get(name).options
         if is_placeholder and not await self._has_data(name):
-            trash = self._directory / f".old-{random_hex_id()[:16]}"
-            await self.move_out(name, trash)
-            await remove_tree(trash)
+            await self.discard(name)
         else:
             await self.rename_stale_volume(name, epoch)
+
+    async def discard(self, name: str) -> None:
+        """Delete this node's data of a volume that continues elsewhere. Raises Conflict if it is in use."""
+        trash = self._directory / f".old-{random_hex_id()[:16]}"
+        await self.move_out(name, trash)
+        await remove_tree(trash)
 
     async def _has_data(self, name: str) -> bool:
         check = has_application_data if self._is_config_file(name) else os.listdir

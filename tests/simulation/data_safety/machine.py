@@ -49,8 +49,8 @@ class DirectReplicator(VolumeReplicator):
                 or (self.clock() - last).total_seconds() >= SLOW_SYNC_INTERVAL
             )
             if is_due and await self.roles.prepare_for_sync(placement):
-                result = await self._sync_replicas(placement, [id])
-                if not result.failed:
+                error = await self._try_sync(placement, [id])
+                if not error:
                     last_syncs[id, placement.epoch] = self.clock()
 
     async def _sync_replicas(

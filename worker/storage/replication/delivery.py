@@ -23,6 +23,10 @@ _FULL_VOLUME_TIMEOUT = 3600.0  # seconds for a node to scan its replica or apply
 _READ_SIZE = 1 << 20
 
 
+class ReplicasUnavailable(Unavailable):
+    """Reports that a sync failed because of its replica nodes, not because of the primary."""
+
+
 class VolumeReplicaClient:
     """Talks to a replica node's peer port. Use it inside `peers.keep_open()`. All methods may raise TRANSFER_ERRORS."""
 
@@ -131,4 +135,4 @@ def describe_errors(error: BaseException) -> str:
 
 
 def all_replicas_failed_error(failed: Mapping[str, Exception]) -> ShoalError:
-    return Unavailable("; ".join(f"node {id}: {describe_errors(error)}" for id, error in failed.items()))
+    return ReplicasUnavailable("; ".join(f"node {id}: {describe_errors(error)}" for id, error in failed.items()))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass, field
 
+from common.model.volume_placement import VolumeMoveReport
 from worker.storage.replication.schedule import VolumeSyncSchedule
 from worker.storage.replication.sync import VolumeSyncResult
 
@@ -19,4 +20,6 @@ class PrimaryVolumeState:
     frozen_seconds: float | None = None  # total; None until a sync has run
     size: int = 0  # bytes
     error: str = ""  # of the last sync, promotion or demotion
+    failed_replicas: dict[str, Exception] = field(default_factory=dict)  # of the last attempt, by node ID
+    move: VolumeMoveReport = field(default_factory=VolumeMoveReport)
     pinned_replica: str = ""  # the ID of the node that is backing up its replica

@@ -25,6 +25,7 @@ from common.aio.timeouts import wait_event
 from common.api.metrics import MetricsPage
 from common.errors import Unavailable
 from common.model import Task, VolumePlacement, VolumePlacementSpec, VolumeState
+from common.model.volume_placement import MOVE_BLOCKED, MOVE_READY, MOVE_SENDING, VolumeMoveReport
 from worker.engine.container.waiters import RecurringEvent
 from worker.host.locks import KeyedLocks
 from worker.images.diff import disk_usage
@@ -33,6 +34,7 @@ from worker.peers.server import PeerRoute
 from worker.storage.replication.change_check import compute_tree_signature
 from worker.storage.replication.child_client import ReplicationHelperPool
 from worker.storage.replication.delivery import VolumeReplicaClient, describe_errors
+from worker.storage.replication.move_readiness import move_phase_after_sync
 from worker.storage.replication.primary_state import PrimaryVolumeState
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.receiver import VolumeReplicaReceiver, require_volume_primary
@@ -147,10 +149,19 @@ class VolumeReplicator:
                 state, epoch=replica.epoch, taken_at=replica.taken_at, size=replica.size, restarted=restarted
             )
         if record is not None and not record.original_name:
-            return replace(state, epoch=record.epoch, size=self._primaries[name].size)
+            return replace(state, epoch=record.epoch, size=self._primaries[name].size, move=self._move_report(name))
         if name in self._volumes.being_restored and (placement := self._own_placement(name)):
             return replace(state, epoch=placement.epoch)  # a report of no data would trigger a failover
         return state
+
+    def _move_report(self, name: str) -> VolumeMoveReport | None:
+        placement = self._own_placement(name)
+        report = self._primaries[name].move
+        return report if placement and placement.move_target and report.applies_to(placement) else None
+
+    def _report_move_phase(self, placement: VolumePlacement, phase: str) -> None:
+        self._primaries[placement.spec.name].move = VolumeMoveReport.for_placement(placement, phase)
+        self.changed.set()
 
     def collect_metrics(self) -> MetricsPage:
         page = MetricsPage("shoal_volume_")
@@ -246,10 +257,16 @@ class VolumeReplicator:
             self._volumes.record_epoch(name, placement.epoch)
             return
         started = datetime.now(UTC)
-        result = await self._sync_replicas(placement, [node_id], blocks_services=True)
-        if node_id in result.failed:
-            raise Unavailable(describe_errors(result.failed[node_id]))
-        self._volumes.record_epoch(name, placement.epoch, VolumeHandover(node_id, placement.epoch + 1, started))
+        if self._move_report(name) is None:  # a retry does not extend the managers' timeout
+            self._report_move_phase(placement, MOVE_SENDING)
+        try:
+            result = await self._sync_replicas(placement, [node_id], blocks_services=True)
+            if node_id in result.failed:
+                raise Unavailable(describe_errors(result.failed[node_id]))
+            self._volumes.record_handover(name, placement.epoch, VolumeHandover(node_id, placement.epoch + 1, started))
+        except Exception:
+            self._report_move_phase(placement, MOVE_BLOCKED)
+            raise
 
     def replicated_volume_names(self) -> list[str]:
         """Return the local volumes that have this node as their primary, and replicas on other nodes."""
@@ -398,6 +415,8 @@ class VolumeReplicator:
             state.wakeup.clear()
             placement = self._placements.get(name)
             node_ids = [id for id in self._sync_destinations(placement) if id != state.pinned_replica]
+            if placement and state.pinned_replica and state.pinned_replica == placement.move_target:
+                self._report_move_phase(placement, MOVE_READY)  # it is responding, and the cutover ends its backup
             if placement and node_ids and await self.roles.prepare_for_sync(placement):
                 self._record_error(name, await self._try_sync(placement, node_ids))
                 await self._wait_until_sync_is_due(placement, node_ids)
@@ -414,7 +433,7 @@ class VolumeReplicator:
         wakeup = self._primaries[name].wakeup
         while placement := self._placements.get(name):
             wakeup.clear()
-            if placement.move_target not in ("", synced.move_target):
+            if placement.move_target and (placement.move_target, placement.since) != (synced.move_target, synced.since):
                 schedule.cooldown_until = -math.inf  # a move is waiting, and the tasks stop soon anyway
                 return
             if has_new_replica := bool({*self._sync_destinations(placement)} - {*node_ids}):
@@ -439,10 +458,16 @@ class VolumeReplicator:
 
     async def _try_sync(self, placement: VolumePlacement, node_ids: Sequence[str]) -> str:
         """Sync the replicas. Return an error message, or "" if all of them were updated."""
+        is_moving = placement.move_target in node_ids
         try:
             result = await self._sync_replicas(placement, node_ids)
         except Exception as error:  # noqa: BLE001 (one volume must not stop the others)
+            if is_moving:
+                target_error = self._primaries[placement.spec.name].failed_replicas.get(placement.move_target)
+                self._report_move_phase(placement, move_phase_after_sync(target_error, error))
             return describe_failure(error)
+        if is_moving:
+            self._report_move_phase(placement, move_phase_after_sync(result.failed.get(placement.move_target)))
         return "; ".join(
             f"failed to sync to node {id}: {describe_errors(error)}" for id, error in result.failed.items()
         )

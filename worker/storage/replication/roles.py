@@ -1,10 +1,12 @@
 """Changes the role of a volume's data on this node: promotes it, demotes it, sets it aside or deletes it.
 
-Data is deleted or overwritten only if it is a replica that later data of the same lineage supersedes. Anything else is set aside.
+Data is deleted or overwritten only if it was handed over, or is a replica that later data of the same lineage supersedes.
+Anything else is set aside.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Awaitable, Callable
 
 import structlog
@@ -20,6 +22,9 @@ from worker.storage.replication.replica_store import ReplicaMetadata, VolumeRepl
 from worker.volumes.base import labels_for_replica
 from worker.volumes.epoch_record import VolumeEpochRecord, new_lineage_id
 from worker.volumes.local import LocalVolumeStore
+from worker.volumes.pool.space import free_bytes
+
+_MIN_BYTES_FOR_DEMOTION = 1 << 20  # for a replica's directories and metadata
 
 log = structlog.get_logger()
 
@@ -175,6 +180,10 @@ class VolumeRoles:
             ):
                 aside = await volumes.rename_stale_volume(name, placement.epoch)
                 log.warning("set aside volume data from a former primary", volume=name, aside=aside)
+                return
+            if free_bytes(os.statvfs(volumes.replicas_dir.parent)) < _MIN_BYTES_FOR_DEMOTION:
+                await volumes.discard(name)
+                log.info("deleted a moved volume, because the disk is too full for a replica", volume=name)
                 return
             metadata = ReplicaMetadata(
                 id=random_hex_id()[:16],

@@ -19,12 +19,12 @@ from common.fs.durable import fsync_directory, write_file_atomically
 from common.text.sizes import format_size
 from worker.images.overlay import mounts_below, read_mount_table
 from worker.runtime.syscalls import open_directory, syncfs
+from worker.volumes.base import REPLICATION_CACHE_DIRS
 from worker.volumes.pool import devices
 from worker.volumes.pool.layout import VolumePoolLayout
 from worker.volumes.pool.space import VolumePoolSpace, free_bytes
 
 MIN_POOL_SIZE = 320 << 20  # bytes; mkfs.xfs rejects less than 300 MiB
-_REPLICATION_CACHES = ("lists", "shadows", "spool")  # next to each volume's data; valid only for its present inodes
 _COPY_OVERHEAD = 1.15  # for XFS's inodes and reserves
 
 
@@ -103,7 +103,7 @@ def _create_pool_disk(layout: VolumePoolLayout, disk: Path) -> None:
 
 
 def _copy_volumes(layout: VolumePoolLayout) -> None:
-    for name in _REPLICATION_CACHES:
+    for name in REPLICATION_CACHE_DIRS:
         for cache in layout.mount_point.glob(f"[!.]*/{name}"):
             shutil.rmtree(cache)
 
