@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import sys
 from typing import Any
 
 from common.compose.errors import ComposeError
@@ -9,6 +11,7 @@ from common.compose.values import as_str
 
 _MODES = {"ro", "rw", "nocopy", "z", "Z", "cached", "delegated", "consistent"}
 _PROPAGATIONS = {"private", "rprivate", "shared", "rshared", "slave", "rslave"}
+_DRIVE_SOURCE = re.compile(r"[a-zA-Z]:[\\/][^:]*:/")  # unlike "c:/data:ro", which mounts the volume c
 
 
 def expand_short_mount_syntax(value: Any, where: str) -> dict[str, Any]:
@@ -17,11 +20,14 @@ def expand_short_mount_syntax(value: Any, where: str) -> dict[str, Any]:
         return value
     text = as_str(value, where)
     parts = text.split(":")
+    has_drive = sys.platform == "win32" and bool(_DRIVE_SOURCE.match(text))
+    if has_drive:
+        parts[:2] = [":".join(parts[:2])]
     if len(parts) > 3 or not all(parts):
         raise ComposeError(where, f"invalid volume {text!r}: expected SOURCE:TARGET[:MODES]")
     if len(parts) == 1:
         return {"type": "volume", "target": text}
-    is_path = parts[0].startswith(("/", ".", "~"))
+    is_path = has_drive or parts[0].startswith(("/", ".", "~"))
     mount: dict[str, Any] = {"type": "bind" if is_path else "volume", "source": parts[0], "target": parts[1]}
     for mode in parts[2].split(",") if len(parts) == 3 else ():
         if mode in _PROPAGATIONS and is_path:

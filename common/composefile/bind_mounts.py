@@ -72,7 +72,7 @@ def _resolve_mount(value: Any, compose: MergedComposeFiles, where: str) -> Entry
     mount = expand_short_mount_syntax(value, where)
     if mount.get("type") != "bind" or not mount.get("source"):
         return mount
-    source = compose.resolve_path(as_str(mount["source"], f"{where}.source"))
+    source = compose.resolve_mount_source(as_str(mount["source"], f"{where}.source"))
     if compose.compose_mode and not source.endswith(".sock"):  # never create a directory for a missing socket
         bind = require_compose_map(mount.get("bind"), f"{where}.bind")
         mount = {**mount, "bind": {"create_host_path": True, **bind}}

@@ -205,6 +205,8 @@ def _rebase_volume(value: Any, base: str) -> Any:
 def _rebase_path(value: Any, base: str) -> Any:
     if not isinstance(value, str) or value.startswith(("/", "~")) or not is_local_build_context(value) or base == ".":
         return value
+    if os.path.isabs(value):  # with a drive letter
+        return value
     path, colon, rest = value.partition(":")
     rebased = os.path.normpath(os.path.join(base, path))
     return f"{rebased if rebased.startswith('..') else f'./{rebased}'}{colon}{rest}"

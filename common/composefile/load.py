@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import posixpath
 import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -124,6 +125,10 @@ class MergedComposeFiles:
 
     def resolve_path(self, path: str) -> str:
         return os.path.normpath(os.path.join(self.directory, os.path.expanduser(path)))
+
+    def resolve_mount_source(self, source: str) -> str:
+        """Like `resolve_path`, but a Windows client does not turn a node's path into one with a drive letter."""
+        return posixpath.normpath(source) if source.startswith("/") else self.resolve_path(source)
 
 
 def load_compose(

@@ -43,7 +43,7 @@ def find_project_paths(compose: MergedComposeFiles) -> ProjectPaths:
                 path = _project_path(source, compose)
                 if path is None:
                     continue
-                path = by_source.setdefault(compose.resolve_path(source), path)
+                path = by_source.setdefault(compose.resolve_mount_source(source), path)
                 if is_writable:
                     writable.add(path)
     return ProjectPaths(by_source, sorted(writable), _parse_settings(compose, by_source))
@@ -65,7 +65,7 @@ def _project_path(source: str, compose: MergedComposeFiles) -> str | None:
     """Return the project path that a mount's source refers to, or None for a path on the node."""
     if source in ("", "/") or source.endswith(".sock"):
         return None
-    absolute = compose.resolve_path(source)
+    absolute = compose.resolve_mount_source(source)
     if absolute == compose.directory or absolute.startswith(compose.directory + os.sep):
         return to_posix_path(os.path.relpath(absolute, compose.directory))
     if source.startswith("/") or os.path.isabs(source):
@@ -81,7 +81,7 @@ def _parse_settings(compose: MergedComposeFiles, by_source: dict[str, str]) -> d
     settings = {}
     for source, options in require_compose_map(compose.extension.get("paths"), PATHS_KEY).items():
         where = f"{PATHS_KEY}.{source}"
-        path = by_source.get(compose.resolve_path(source)) or _project_path(source, compose)
+        path = by_source.get(compose.resolve_mount_source(source)) or _project_path(source, compose)
         if path is None or not _overlaps(path, by_source.values()):  # an outer or inner path may still have a volume
             hint = did_you_mean(source, [display_path(path) for path in by_source.values()])
             raise ComposeError(where, f"no service mounts the project path {source}{hint}")

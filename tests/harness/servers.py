@@ -177,6 +177,9 @@ class Servers:
     def address(self, host: Host, user: str = "root") -> str:
         return f"{user}@{host.ip}"
 
+    def count_logins(self) -> list[int]:
+        return [(host.root / "tmp/server/sshd.log").read_text().count("Accepted publickey") for host in self.hosts]
+
     def deploy_web_service(self) -> None:
         """Build and deploy a global service from the laptop. It serves its node's hostname on the published port 8080."""
         project = self.laptop.directory
