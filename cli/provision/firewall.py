@@ -18,6 +18,7 @@ from common.host import firewall as host_firewall
 _WEB_PORTS = (Port(80, "tcp"), Port(443, "tcp"))
 _MODULES = ("commands", "config", "nft_listing", "firewalld", "iptables", "nftables", "ufw", "sync")  # in import order
 _RESULT_PREFIX = "firewall="  # shell profiles may print other lines
+_REMEDY = "Repair the firewall, or pass --no-firewall to manage it yourself."
 _LOADER = """
 import json, os, sys, types
 os.environ["PATH"] = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -49,7 +50,10 @@ def plan_firewall(host: RemoteHost, facts: HostFacts, ports: Sequence[Port], rel
     if not facts.probe_python:
         return None  # the host is surveyed again when it has Python
     names = [str(port) for port in (*ports, *_WEB_PORTS)]
-    is_enabled, commands = call_on_host(host, facts, "preview_enable", names)
+    try:
+        is_enabled, commands = call_on_host(host, facts, "preview_enable", names)
+    except RemoteCommandError as error:
+        raise CliError(f"{host.name}: cannot inspect the firewall: {error.message}\n  {_REMEDY}") from None
     if is_enabled:
         return FirewallPlan(names, commands, is_new=False) if commands else None
 
@@ -80,9 +84,7 @@ def add_rules(host: RemoteHost, facts: HostFacts, plan: FirewallPlan, report: Re
     try:
         call_on_host(host, facts, "enable", [*plan.ports])
     except RemoteCommandError as error:
-        raise CliError(
-            f"{error.message}\n  Repair the firewall, or pass --no-firewall to manage it yourself."
-        ) from None
+        raise CliError(f"{error.message}\n  {_REMEDY}") from None
     report("firewall configured")
 
 

@@ -1,4 +1,4 @@
-"""Applies a plan in phases: install, create the cluster, join, promote, and verify the overlay.
+"""Applies a plan in phases: install, create the cluster, join, promote, and verify the network.
 
 All hosts join as workers, and managers are then promoted one at a time. An interrupted join therefore never affects the quorum.
 """
@@ -23,6 +23,7 @@ from cli.provision.nodes import fetch_node, list_nodes, update_node
 from cli.provision.plan import CLUSTER_NAME_LABEL, HostPlan, Step
 from cli.provision.progress import HostProgress, Report, wait_until
 from cli.provision.survey import Survey
+from cli.provision.traffic import JoinedHost, verify_traffic
 from common.protocol import checkup
 
 _MAX_OVERLAY_TESTS = 3  # a node that was just promoted may still be reconnecting
@@ -54,8 +55,8 @@ class ClusterFormation:
             if plan.is_manager:
                 run({name: plan}, self._promote)
 
-    def verify_overlay(self) -> list[Finding]:
-        """Send packets through the overlay between the nodes, and return the problems. Raises CliError."""
+    def verify_network(self) -> list[Finding]:
+        """Test the links between the nodes and then real container traffic, and return the problems. Raises CliError."""
         for name in self._plans:
             self._progress.report(name, "testing the overlay network")
         for _ in range(_MAX_OVERLAY_TESTS):
@@ -63,10 +64,16 @@ class ClusterFormation:
             findings = self._overlay_findings(report)
             if all(finding.severity == WARNING for finding in findings):
                 break
+        if all(finding.severity == WARNING for finding in findings):
+            joined = [
+                JoinedHost(self._hosts[name], plan.facts, self._node_ids[name]) for name, plan in self._plans.items()
+            ]
+            findings += verify_traffic(self._manager, joined, self._progress)
+
         failed = {finding.host for finding in findings if finding.severity == ERROR}
         for name, plan in self._plans.items():
             if plan.facts.hostname in failed:
-                self._progress.report(name, "failed the overlay test", "red")
+                self._progress.report(name, "failed the network test", "red")
             else:
                 self._progress.report(name, f"ready ({'manager' if plan.is_manager else 'worker'})", "green")
         return findings

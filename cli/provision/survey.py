@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
@@ -12,7 +12,8 @@ from cli.provision import checks, plan
 from cli.provision.address_change import AddressChange
 from cli.provision.encryption import check_encryption
 from cli.provision.facts import HostFacts, gather_facts
-from cli.provision.findings import NOTHING_CHANGED, Finding, raise_errors
+from cli.provision.findings import NOTHING_CHANGED, WARNING, Finding, raise_errors
+from cli.provision.firewall import FirewallPlan, plan_firewall
 from cli.provision.network_survey import NetworkSurvey
 from cli.provision.nodes import ClusterFacts, gather_cluster_facts
 from cli.provision.plan import HostPlan
@@ -31,6 +32,7 @@ class JoinRequest:
     cluster_name: str = ""
     manager: DaemonClient | None = None
     manager_login: SshDestination | None = None  # if `manager` is reached over SSH
+    manages_firewalls: bool = True
     manager_count: int | None = None
     encryption: bool | None = None  # by default, a new cluster is encrypted and an existing one is unchanged
     address_selectors: Mapping[str, str] = field(default_factory=dict)  # by host name; see addresses.list_candidates
@@ -42,6 +44,8 @@ class Survey:
     plans: Sequence[HostPlan]
     warnings: Sequence[Finding]
     cluster: ClusterFacts
+    firewalls: Mapping[str, FirewallPlan]  # for the hosts that need a change
+    has_provisional_addresses: bool  # the network checks must be repeated after the firewall changes
     address_change: AddressChange | None = None
 
 
@@ -85,6 +89,11 @@ def survey_hosts(request: JoinRequest, outcome: str = NOTHING_CHANGED) -> Survey
         [*_inspect_only_node(request, cluster, all_facts), *all_facts], cluster, ports, request.manager_login
     )
     chosen, network_findings, address_change = network.choose_addresses(request.address_selectors)
+    firewalls = _plan_firewalls(request, hosts, all_facts, cluster)
+    is_provisional = bool(ports) and len(chosen) > 1 and any(firewall.commands for firewall in firewalls.values())
+    if is_provisional:
+        text = "the addresses may change, because the network is checked after the firewall rules are added"
+        network_findings = [Finding("", text, WARNING)]
     raise_errors(network_findings, outcome)
     plans = []
     for facts in all_facts:
@@ -94,7 +103,7 @@ def survey_hosts(request: JoinRequest, outcome: str = NOTHING_CHANGED) -> Survey
     findings += _check_downgrades(request, plans)
     raise_errors(findings, outcome)
     warnings = [*findings, *network_findings, *plan.check_cluster(plans, cluster, request.release)]
-    return Survey(hosts, plans, warnings, cluster, address_change=address_change)
+    return Survey(hosts, plans, warnings, cluster, firewalls, is_provisional, address_change=address_change)
 
 
 def _check_downgrades(request: JoinRequest, plans: Sequence[HostPlan]) -> Iterator[Finding]:
@@ -110,6 +119,17 @@ def _inspect_only_node(request: JoinRequest, cluster: ClusterFacts, listed: Sequ
         return []
     _, found, _ = inspect_hosts([request.manager_login])
     return found
+
+
+def _plan_firewalls(
+    request: JoinRequest, hosts: Mapping[str, RemoteHost], all_facts: Sequence[HostFacts], cluster: ClusterFacts
+) -> dict[str, FirewallPlan]:
+    if not request.manages_firewalls:
+        return {}
+    # Any node may be promoted later, and any cluster may switch to encryption.
+    ports = plan.required_ports(True, replace(cluster, is_encrypted=True))
+    plans = map_concurrently(lambda facts: plan_firewall(hosts[facts.name], facts, ports, request.release), all_facts)
+    return {facts.name: each for facts, each in zip(all_facts, plans, strict=True) if each}
 
 
 def _find_own_cluster(

@@ -26,7 +26,7 @@ from cli.provision.traffic_probe import SERVER_PORT
 from common.host.firewall.config import SETUP_COMMAND
 
 _CONVERGENCE_TIMEOUT = 30  # seconds for routes, names and WireGuard sessions to be set up
-_HOST_TIMEOUT = 4  # seconds
+_HOST_TIMEOUT = 8  # seconds
 _REMEDY = f"run `{SETUP_COMMAND}` on the host if it has a firewall, and `shoal doctor` for details"
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Sequence
 from functools import partial
+from pathlib import Path
 
 from common.host.firewall import config, sync
 from common.settings import DaemonSettings
@@ -12,6 +13,7 @@ from shoal.install import steps
 from shoal.install.steps import SetupStep
 
 _MANAGER_PORT = 2377
+_VXLAN_PORT = 4789
 
 
 def plan_initial_rules(*, opt_out: bool) -> Iterator[SetupStep]:
@@ -28,21 +30,25 @@ def plan_initial_rules(*, opt_out: bool) -> Iterator[SetupStep]:
 
 
 def plan_rules() -> Iterator[SetupStep]:
-    """Yield the step that adds the rules. shoald adds non-default ports, and the VXLAN port once it filters that traffic."""
+    """Yield the step that adds the rules. shoald adds the ports that differ from the defaults."""
     settings = DaemonSettings()
     tcp_ports = (settings.web_http_port, settings.web_https_port, _MANAGER_PORT, settings.peers_port)
     ports = [*(f"{port}/tcp" for port in tcp_ports), f"{settings.wireguard_port}/udp"]
+    if not _is_udp_port_in_use(_VXLAN_PORT):  # opening it could expose the overlay networks of Docker Swarm
+        ports.append(f"{_VXLAN_PORT}/udp")
     is_enabled, commands = sync.preview_enable(ports)
     if commands or not is_enabled:
-        summary = (
-            f"allow container traffic, {', '.join(ports)} and a cluster's VXLAN port in any current or future firewall"
-        )
+        summary = f"allow container traffic and {', '.join(ports)} in any current or future firewall"
         yield SetupStep(_describe(summary, commands), partial(sync.enable, ports))
 
 
 def plan_removal() -> Iterator[SetupStep]:
     if config.CONFIG_FILE.exists():
         yield SetupStep(_describe(f"remove {config.CONFIG_FILE} and its rules", sync.preview_remove()), sync.remove)
+
+
+def _is_udp_port_in_use(port: int) -> bool:
+    return any(f":{port:04X} " in table.read_text() for table in Path("/proc/net").glob("udp*"))
 
 
 def _describe(summary: str, commands: Sequence[str]) -> str:

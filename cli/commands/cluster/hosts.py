@@ -9,6 +9,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import CliError, SilentExit
 from cli.api.ssh import SshDestination, parse_ssh_destination
 from cli.commands.swarm.encryption import encryption_option
+from cli.escape import escape_control_chars
 from cli.flags import grammar
 from cli.flags.field import option_group
 from cli.flags.grammar import command
@@ -18,6 +19,8 @@ from cli.provision.addresses import parse_address_selectors
 from cli.provision.bundle import ReleaseBundle, build_bundle
 from cli.provision.facts import parse_daemon_info
 from cli.provision.findings import WARNING, raise_errors
+from cli.provision.firewall import describe_firewall_plans
+from cli.provision.firewall_phase import configure_firewalls
 from cli.provision.formation import ClusterFormation
 from cli.provision.install import install_python
 from cli.provision.nodes import list_nodes
@@ -53,6 +56,7 @@ _join_options = option_group(
     grammar.option(
         "--managers", type=UINT, help="Total number of managers in the cluster (default: 3 if there are enough hosts)"
     ),
+    grammar.option("--no-firewall", is_flag=True, help="Do not add rules to the hosts' firewalls"),
     wheels_option,
     downgrade_option,
     plan_options,
@@ -75,6 +79,7 @@ def create(
     encryption: str | None,
     selectors: Sequence[str],
     managers: int | None,
+    no_firewall: bool,
     wheels: str,
     allow_downgrade: bool,
     dry_run: bool,
@@ -86,7 +91,11 @@ def create(
     The hosts get this client's version of Shoal. The new context becomes the current one. If the command is interrupted, run it again.
     """
     bundle = build_bundle(wheels)
-    request = replace(_build_request(hosts, selectors, managers, bundle, allow_downgrade), cluster_name=name)
+    request = replace(
+        _build_request(hosts, selectors, managers, bundle, allow_downgrade),
+        cluster_name=name,
+        manages_firewalls=not no_firewall,
+    )
     if encryption:
         request = replace(request, encryption=encryption == "on")
     saved_context.check_context_is_free(name, [destination.url for destination in request.destinations])
@@ -98,7 +107,7 @@ def create(
         nodes = sorted(list_nodes(manager), key=lambda node: node.ssh_address != survey.plans[0].facts.name)
         urls = [f"ssh://{node.ssh_address}" for node in nodes if node.role == "manager" and node.ssh_address]
         saved_context.save_and_use_context(name, urls)
-        findings = formation.verify_overlay()
+        findings = formation.verify_network()
     print_warnings(finding for finding in findings if finding.severity == WARNING)
     raise_errors(
         findings, f'The cluster exists as context "{name}", but its overlay network does not work. {RESUME_HINT}'
@@ -113,6 +122,7 @@ def add(
     session: CliSession,
     selectors: Sequence[str],
     managers: int | None,
+    no_firewall: bool,
     wheels: str,
     allow_downgrade: bool,
     dry_run: bool,
@@ -122,6 +132,7 @@ def add(
     """Works like `shoal cluster create`, for the cluster of the current context. New managers are added to the context."""
     bundle = build_bundle(wheels)
     request = _build_request(hosts, selectors, managers, bundle, allow_downgrade)
+    request = replace(request, manages_firewalls=not no_firewall)
     manager = require_cluster_manager(session)
     survey = _prepare(replace(request, manager=manager, manager_login=session.endpoint.ssh), dry_run=dry_run, yes=yes)
     with HostProgress(survey.hosts) as progress:
@@ -129,7 +140,7 @@ def add(
         formation.form()
         urls = [survey.hosts[plan.facts.name].destination.url for plan in survey.plans if plan.is_manager]
         saved_context.update_active_context(session.connection_options, add=urls)
-        findings = formation.verify_overlay()
+        findings = formation.verify_network()
     print_warnings(finding for finding in findings if finding.severity == WARNING)
     raise_errors(findings, f"The hosts have joined, but the overlay network does not work. {RESUME_HINT}")
     print("\nThe nodes are ready. To move running tasks to them, use `shoal node rebalance`.")
@@ -172,14 +183,22 @@ def _prepare(request: JoinRequest, *, dry_run: bool, yes: bool) -> Survey:
     _show_plan(survey)
     if dry_run:
         raise SilentExit(0)
-    if survey.address_change or any(plan.steps for plan in survey.plans):
+    if survey.firewalls or survey.address_change or any(plan.steps for plan in survey.plans):
         confirm_plan(yes=yes)
     if without_python := {plan.facts.name: plan.facts for plan in survey.plans if not plan.facts.probe_python}:
         with HostProgress(without_python) as progress:
             progress.run_on_each(without_python, lambda f, report: install_python(survey.hosts[f.name], f, report))
         survey = survey_hosts(request, outcome="Only Python was installed.")
         _show_plan(survey)
-    return survey
+        if survey.firewalls.keys() & without_python.keys():
+            confirm_plan(yes=yes)
+
+    checked = configure_firewalls(request, survey)
+    if survey.has_provisional_addresses:
+        _show_plan(checked)
+        if checked.address_change and checked.address_change != survey.address_change:
+            confirm_plan(yes=yes)
+    return checked
 
 
 def _show_plan(survey: Survey) -> None:
@@ -187,7 +206,12 @@ def _show_plan(survey: Survey) -> None:
     for plan in survey.plans:
         facts, role = plan.facts, "manager" if plan.is_manager else "worker"
         system = f"{facts.os_id} {facts.os_version} {facts.architecture}"
-        rows.append((facts.name, facts.hostname, system, plan.address, role, describe_steps(plan)))
+        changes = describe_steps(plan)
+        if facts.name in survey.firewalls and survey.firewalls[facts.name].commands:
+            changes = f"add firewall rules, {changes}" if plan.steps else "add firewall rules"
+        rows.append((facts.name, facts.hostname, system, plan.address, role, changes))
     show_plan(rows, survey.warnings)
+    if survey.firewalls:
+        print(*map(escape_control_chars, describe_firewall_plans(survey.firewalls)), sep="\n", end="\n\n", flush=True)
     if survey.address_change:
         print(f"{survey.address_change}\n", flush=True)

@@ -12,7 +12,7 @@ from cli.api.errors import ApiError, CliError, ConnectError
 from cli.api.ssh import SshDestination
 from cli.commands.cluster import hosts as hosts_commands
 from cli.commands.cluster import remove as remove_command
-from cli.provision import install, network_survey, progress, survey
+from cli.provision import formation, install, network_survey, progress, survey
 from cli.provision.addresses import ProbeResult, ProbeTarget
 from cli.provision.bundle import ReleaseBundle
 from cli.provision.facts import DaemonFacts, HostFacts, parse_facts
@@ -71,6 +71,8 @@ class FakeWorld:
             return self.hosts[str(endpoint.ssh)]
 
         monkeypatch.setattr(survey, "log_in", self._log_in)
+        monkeypatch.setattr(survey, "plan_firewall", lambda *_: None)
+        monkeypatch.setattr(formation, "verify_traffic", lambda *_: [])
         monkeypatch.setattr(survey, "gather_facts", lambda host: host.facts)
         monkeypatch.setattr(network_survey, "probe_reachability", self._probe)
         monkeypatch.setattr(network_survey, "run_over_ssh", lambda *_: "")
