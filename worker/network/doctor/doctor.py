@@ -72,12 +72,6 @@ class NetworkDoctor:
             results = await asyncio.gather(*(self._run_check_limited(check, slots) for check in checks))
         return [difference for differences in results for difference in differences]
 
-    async def repair_host(self) -> None:
-        """Repair the node-wide state now, instead of during the next scan."""
-        for check in [*self._current_checks()]:
-            if check.automatic and not check.networks:
-                await self._run_check(check, repair=True)
-
     async def run(self) -> None:
         """Run the automatic checks forever. The scan speeds up at startup and after it finds a difference."""
         fast = True
@@ -102,9 +96,12 @@ class NetworkDoctor:
         while True:
             await asyncio.sleep(FLUSH_POLL_INTERVAL)
             if not await self._threads.run(partial(tables.has_inet_table, table)):
-                on_host = (check for check in self._current_checks() if check.namespace is None)
-                checks = [check for check in on_host if isinstance(check.desired(), NftTable)]
-                await asyncio.gather(*(self._run_check(check, repair=True) for check in checks))
+                await self.repair_host_tables()
+
+    async def repair_host_tables(self) -> None:
+        on_host = (check for check in self._current_checks() if check.namespace is None)
+        checks = [check for check in on_host if isinstance(check.desired(), NftTable)]
+        await asyncio.gather(*(self._run_check(check, repair=True) for check in checks))
 
     async def _run_check_limited(self, check: NetworkDriftCheck, slots: asyncio.Semaphore) -> list[NetworkDifference]:
         async with slots:

@@ -40,7 +40,6 @@ class _SyncInputs(NamedTuple):
     """Holds everything whose change calls for a new comparison."""
 
     chains: list[NftChain]
-    has_own_table: bool
     ports: list[str]
     service_ports: list[str] | None
     bridges: list[str]
@@ -100,11 +99,11 @@ class HostFirewallWatcher:
             self._next_sync = time.monotonic() + _RETRY_INTERVAL
 
     async def _sync(self, inputs: _SyncInputs) -> None:
-        # A reload may have flushed the tables that isolate containers, and Docker changes the bridge sysctls when it starts.
-        if self._synced and (inputs.chains != self._synced.chains or not inputs.has_own_table):
+        # Docker changes the bridge sysctls when it starts. After a flush, isolation must be restored before forwarding is allowed.
+        if self._synced and inputs.chains != self._synced.chains:
             await self._threads.run(partial(enable_ip_forwarding, ipv6=False))
-            await self._doctor.repair_host()
-        self._synced = inputs._replace(has_own_table=True)
+            await self._doctor.repair_host_tables()
+        self._synced = inputs
 
         commands = await asyncio.to_thread(sync.refresh, inputs.ports, inputs.service_ports, inputs.bridges)
         if commands:
@@ -121,7 +120,6 @@ class HostFirewallWatcher:
         bridges = [network.options.interface for network in list_routed_networks(self._catalog)]
         return _SyncInputs(
             chains=[chain for chain in ruleset.chains if chain.hook or chain.name.startswith(CHAIN_PREFIX)],
-            has_own_table=self._settings.nft_table in ruleset.tables,
             ports=[f"{self._settings.peers_port}/tcp", *(f"{port}/udp" for port in udp_ports)],
             service_ports=None if listening is None else [f"{port}/tcp" for port in sorted(listening)],
             bridges=await asyncio.to_thread(select_bridge_patterns, bridges),

@@ -87,7 +87,6 @@ def _expand_jumps(rules: list[str], table: list[NftChain]) -> Iterator[str]:
 
 
 class HostRuleset(NamedTuple):
-    tables: frozenset[str]  # the names of all tables that have chains
     chains: list[NftChain]  # of the other firewalls
     blocking_chains: list[BlockingFirewallChain]
 
@@ -101,7 +100,7 @@ def read_host_ruleset() -> HostRuleset:
 def _read_ruleset(namespace: int, generation: int) -> HostRuleset:
     """The arguments only serve as the cache key."""
     headers = parse_chains(nft.apply_nft_script("list chains\n"))
-    ruleset = HostRuleset(frozenset(chain.table for chain in headers), [], [])
+    ruleset = HostRuleset([], [])
     for name in dict.fromkeys(f"{chain.family} {chain.table}" for chain in headers if chain.is_foreign_filter):
         try:
             table = parse_chains(nft.apply_nft_script(f"list table {name}\n"))
