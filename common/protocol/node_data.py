@@ -11,3 +11,9 @@ LEAVE_WARNINGS_PATH = "/shoal/v1/leave-warnings"  # on a manager, for the node t
 
 class DataLossWarnings(Spec, frozen=True, kw_only=True, omit_defaults=False):
     warnings: list[str] = []
+
+
+class NodeDataReport(DataLossWarnings, frozen=True, kw_only=True, omit_defaults=False):
+    """`unique_blobs` counts the registry blobs that no other ready node has."""
+
+    unique_blobs: int = 0

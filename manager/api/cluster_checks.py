@@ -6,8 +6,9 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
 from common.identity.certificate import Certificate, parse_pem_bundle
-from common.model import Cluster, ClusterCredentials, Node, Receiver, RegistryContent, Service, WebCertificate
+from common.model import SECOND, Cluster, ClusterCredentials, Node, Receiver, RegistryContent, Service, WebCertificate
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding, certificate_expiry_findings
+from common.upgrade_lease import HEARTBEAT_LABEL, find_active_lease
 from common.web.service_routes import explicit_web_routes, is_private_hostname
 from manager.api import volume_checks
 from manager.api.verdict import ServiceAssessor
@@ -75,7 +76,7 @@ def check_nodes(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
         if node.status.state == "down":
             reason = f": {node.status.message}" if node.status.message else ""
             hint = (
-                "check the machine and run `systemctl status shoald` on it; if it is lost, run "
+                "check the machine and run `systemctl status shoald` on it, or repair it with `shoal cluster add HOST`; if it is lost, run "
                 f"{node_removal_commands(state.view, node)}"
             )
             volumes = [p.spec.name for p in primary_volumes(state.view, node) if not has_replica(state.view, p)]
@@ -118,6 +119,21 @@ def check_versions(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
         )
 
 
+def check_upgrade(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
+    """Report a raised heartbeat period. It outlasts the upgrade if the client or the leader predates the lease."""
+    for cluster in state.view.all(Cluster):
+        if HEARTBEAT_LABEL not in cluster.spec.labels:
+            continue
+        effect = f"failed nodes are detected only after {cluster.spec.dispatcher.heartbeat_period // SECOND} seconds"
+        if lease := find_active_lease(cluster.spec.labels, state.view.now):
+            text = f"an upgrade is running from {lease.holder}, so {effect}"
+            hint = "wait for it to finish"
+        else:
+            text = f"an upgrade has not finished, so {effect}"
+            hint = "run `shoal cluster upgrade` again"
+        yield DoctorFinding(level=WARNING, topic="versions", text=text, next=hint)
+
+
 def check_releases(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     """Report managers whose release is too old to read the current state."""
     for node in state.view.all(Node):
@@ -128,7 +144,7 @@ def check_releases(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
             and node.status.state == "ready"
         ):
             text = f"the manager on this node keeps exiting because its older release does not support {unreadable}"
-            hint = "upgrade the node or remove these objects: see docs/guides/upgrade.md on downgrading"
+            hint = "upgrade the node with `shoal cluster upgrade`, or see docs/guides/upgrade.md on downgrading"
             yield DoctorFinding(level=ERROR, topic="versions", text=text, next=hint, node=node_name(node))
 
 
@@ -278,6 +294,7 @@ CHECKS: tuple[Check, ...] = (
     check_nodes,
     check_disk_pressure,
     check_versions,
+    check_upgrade,
     check_releases,
     check_certificates,
     check_ports,

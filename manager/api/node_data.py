@@ -6,11 +6,11 @@ from aiohttp import web
 
 from common.api import http
 from common.model import Node
-from common.protocol.node_data import LEAVE_WARNINGS_PATH, NODE_DATA_PATH, DataLossWarnings
+from common.protocol.node_data import LEAVE_WARNINGS_PATH, NODE_DATA_PATH, DataLossWarnings, NodeDataReport
 from manager.api.base import Endpoints
 from manager.auth.ca.authorizer import PEER_KEY
 from manager.state.lookup import require_object
-from manager.state.node_data import describe_data_lost_with_cluster, describe_data_lost_with_node
+from manager.state.node_data import describe_data_lost_with_cluster, describe_data_lost_with_node, find_unique_content
 
 
 class NodeRemovalWarningsApi(Endpoints):
@@ -20,7 +20,9 @@ class NodeRemovalWarningsApi(Endpoints):
     async def get_warnings(self, request: web.Request) -> web.Response:
         view = self._context.view
         node = require_object(view, Node, request.match_info["id"])
-        return http.json_response(DataLossWarnings(warnings=describe_data_lost_with_node(view, node)))
+        warnings = describe_data_lost_with_node(view, node, images=http.query_bool(request, "images", default=True))
+        unique_blobs = sum(1 for _ in find_unique_content(view, node))
+        return http.json_response(NodeDataReport(warnings=warnings, unique_blobs=unique_blobs))
 
 
 class LeaveWarningsApi(Endpoints):

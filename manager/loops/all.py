@@ -32,6 +32,7 @@ from manager.loops.socket_groups import SocketGroupLoop
 from manager.loops.stack_gc import StackGarbageCollector
 from manager.loops.traefik_middlewares import TraefikMiddlewareLoop
 from manager.loops.updater import RollingUpdateLoop
+from manager.loops.upgrade_lease import UpgradeLeaseLoop
 from manager.loops.volume_failover import VolumePlacementLoop
 from manager.loops.volume_lineage import VolumeLineageLoop
 from manager.scheduling.scheduler.usage import NodeLoadCache
@@ -72,6 +73,7 @@ def create_control_loops(
         RevisionOutcomeLoop(),
         RootCARotationLoop(),
         NodeRoleChangeLoop(),
+        UpgradeLeaseLoop(),
         ManifestGarbageCollector(image_retention),
         BlobReplicationLoop(),
         BlobGarbageCollector(),

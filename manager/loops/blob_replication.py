@@ -62,6 +62,8 @@ def _reconcile_node(view: StoreView, key: str) -> list[Change | Requeue]:
     if node is not None and can_store_registry_blobs(node):
         for count in range(registry_config(view).copies):
             affected |= {content.id: content for content in view.find(RegistryContent, "count", str(count))}
+        for drained in view.find(Node, "availability", "drain"):
+            affected |= {content.id: content for content in view.find(RegistryContent, "node", drained.id)}
     changes: list[Change | Requeue] = [
         change for content in affected.values() for change in reconcile_blob_replicas(view, content)
     ]

@@ -1,7 +1,7 @@
 """Selects the nodes that store each piece of registry content.
 
 The configured number of nodes is chosen by rendezvous hashing, so every manager computes the same result. An existing holder
-keeps the content until enough other nodes have it.
+keeps the content until enough other nodes have it. Drained nodes do not count, so their content is copied before they are removed.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def blob_replica_expiry(view: StoreView, node: Node) -> datetime | None:
 
 def _desired_holders(view: StoreView, content: RegistryContent) -> list[str]:
     replicas = registry_config(view).copies
-    available = _available_holders(view, content)
+    available = [id for id in _available_holders(view, content) if not _is_drained(view.get(Node, id))]
     if len(available) >= replicas:
         selected = sorted(
             available, key=lambda id: (id not in content.assigned_nodes, _rendezvous_hash(content.id, id))
@@ -83,6 +83,10 @@ def _available_holders(view: StoreView, content: RegistryContent) -> list[str]:
     """Return the holders that are ready, or down but still within the grace period."""
     nodes = [node for id in content.holders if (node := view.get(Node, id)) is not None]
     return [node.id for node in nodes if (due := blob_replica_expiry(view, node)) is None or view.now < due]
+
+
+def _is_drained(node: Node | None) -> bool:
+    return node is not None and node.spec.availability == "drain"
 
 
 def _rendezvous_hash(digest: str, node_id: str) -> bytes:

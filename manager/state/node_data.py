@@ -6,10 +6,19 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from common.model import BackupTarget, Node, Service, SlotPin, VolumePlacement
+from common.model import (
+    BackupTarget,
+    Node,
+    RegistryBlob,
+    RegistryContent,
+    RegistryManifest,
+    Service,
+    SlotPin,
+    VolumePlacement,
+)
 from common.specs.bind_mounts import writable_host_paths
 from common.specs.volume_placement import has_volume_affinity
-from manager.state.lookup import node_name
+from manager.state.lookup import node_name, summarize_names
 from manager.state.references import ReferenceReason, find_references, referencing_services
 from manager.state.slot_pins import all_pins, describe_pin_reasons, repin_command
 from manager.state.volume_losses import record_volume_loss
@@ -17,13 +26,14 @@ from manager.state.volumes import find_volume_placement, has_replica
 from manager.store.base import Change, PutObject, StoreView
 
 
-def describe_data_lost_with_node(view: StoreView, node: Node) -> list[str]:
-    """Return one warning for each volume and host path whose latest data only this node has."""
+def describe_data_lost_with_node(view: StoreView, node: Node, *, images: bool = True) -> list[str]:
+    """Return warnings for the volumes, host paths and registry images whose latest data only this node has."""
     return [
         *(_describe_primary(view, placement, node) for placement in primary_volumes(view, node)),
         *_describe_unplaced_volumes(view, node),
         *_describe_bind_mounts(view, node),
         *_describe_pinned_data(view, node),
+        *(_describe_images(view, node) if images else ()),
     ]
 
 
@@ -46,6 +56,14 @@ def primary_volumes(view: StoreView, node: Node) -> list[VolumePlacement]:
     )
 
 
+def find_unique_content(view: StoreView, node: Node) -> Iterator[RegistryContent]:
+    """Yield the content that this node holds, and no other node that is ready."""
+    for content in view.find(RegistryContent, "node", node.id):
+        others = (view.get(Node, id) for id in content.holders if id != node.id)
+        if node.id in content.holders and not any(other and other.status.state == "ready" for other in others):
+            yield content
+
+
 def record_node_losses(view: StoreView, node: Node) -> list[Change]:
     """Return the changes that report the loss of the node's volumes. Commit them together with its removal."""
     cause = f"node {node_name(node)} was removed"
@@ -64,6 +82,21 @@ def _describe_primary(view: StoreView, placement: VolumePlacement, node: Node) -
     if placement.spec.backup and not has_replica(view, placement):
         return f"{text}. To restore its backup, run `shoal volume restore {name} --on NODE`"
     return text
+
+
+def _describe_images(view: StoreView, node: Node) -> Iterator[str]:
+    repositories: set[str] = set()
+    for content in find_unique_content(view, node):
+        repositories.update(blob.repository for blob in view.find(RegistryBlob, "content", content.id))
+        repositories.update(manifest.repository for manifest in view.find(RegistryManifest, "content", content.id))
+    if not repositories:
+        return
+
+    text = f"registry images of {summarize_names(sorted(repositories))} can be pulled only from node {node_name(node)}"
+    if node.status.state == "ready":
+        yield f"{text}. To keep them, drain the node and wait until `shoal registry df` shows nothing pending"
+    else:
+        yield f"{text}. Push them again, or rebuild them with `shoal up`"
 
 
 def _describe_unplaced_volumes(view: StoreView, node: Node) -> Iterator[str]:

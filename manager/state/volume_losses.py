@@ -80,7 +80,14 @@ def describe_volume_loss(view: StoreView, placement: VolumePlacement, loss: Volu
         taken = f"{loss.replica_taken_at:{_TIME_FORMAT}}"
         source = "backup" if loss.from_backup else "replica"
         return f"volume {name} resumed from a {source}, as it was at {taken}, because {loss.cause}; later writes are {location}"
+    if _awaits_failover(view, placement, loss):
+        return f"volume {name} is waiting to fail over to a replica, because {loss.cause}; writes since the last sync are {location}"
     return f"volume {name} lost its data at {loss.at:{_TIME_FORMAT}}, because {loss.cause}; that data is {location}"
+
+
+def _awaits_failover(view: StoreView, placement: VolumePlacement, loss: VolumeLoss) -> bool:
+    states = (placement.states.get(id) for id in placement.replicas if view.get(Node, id))
+    return loss.epoch == placement.epoch and any(state and state.taken_at != EPOCH for state in states)
 
 
 def _describe_abandoned_data(view: StoreView, placement: VolumePlacement, loss: VolumeLoss) -> str:
@@ -98,6 +105,8 @@ def _describe_abandoned_data(view: StoreView, placement: VolumePlacement, loss: 
 def suggest_loss_remedy(view: StoreView, placement: VolumePlacement, loss: VolumeLoss) -> str:
     name = placement.spec.name
     accept = f"accept the loss with `shoal volume ack {name}`"
+    if _awaits_failover(view, placement, loss):
+        return "no restore is needed: `shoal volume ls --cluster` shows the state of the failover"
     if find_abandoned_data(view, placement, loss):
         return f"switch back to that data with `shoal volume revert {name}`, or {accept}"
     if (node := view.get(Node, loss.node_id)) and node.status.state != "ready":

@@ -268,6 +268,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         ),
         "state": _index_on("status.state")(lambda node: (node.status.state,)),
         "role": _index_on("spec.role")(lambda node: (node.spec.role,)),
+        "availability": _index_on("spec.availability")(lambda node: (node.spec.availability,)),
         "firewall": _index_on("description.blocking_firewall_chain")(
             lambda node: ("blocking",) if node.description.blocking_firewall_chain else ()
         ),

@@ -302,6 +302,7 @@ MESSAGES: dict[str, Any] = {
     "Git fetch request": common.protocol.gitops_api.FetchGitProjectRequest,
     "Git fetch response": common.protocol.gitops_api.FetchGitProjectResponse,
     "data loss warnings": common.protocol.node_data.DataLossWarnings,
+    "node data report": common.protocol.node_data.NodeDataReport,
     "reference query": common.protocol.references.ReferenceQuery,
     "project files check request": common.protocol.project_files_api.CheckFilesRequest,
     "project files check response": common.protocol.project_files_api.CheckFilesResponse,
