@@ -42,9 +42,11 @@ def build_image(directory: Path, init: Path) -> VmImage:
 def run_machine(image: VmImage) -> str:
     """Boot the image, wait until it powers off, and return its console output."""
     console = image.folder / "console"
-    # This processor lacks pointer authentication, which is slow to emulate.
+    # This processor lacks pointer authentication, which is slow to emulate. With -icount, the guest's clock advances by one
+    # nanosecond per instruction, so Shoal's timeouts do not depend on this machine's speed or load.
     command = [
         "qemu-system-aarch64", "-M", "virt", "-cpu", "neoverse-n1", "-m", "1024", "-nodefaults", "-no-reboot",
+        "-icount", "shift=0",
         "-display", "none", "-serial", f"file:{console}", "-kernel", str(image.kernel), "-initrd", str(image.initramfs),
         "-append", "console=ttyAMA0 quiet panic=-1 mitigations=off init=/init",
         "-drive", f"id=root,file={image.disk},format=raw,if=none,cache=unsafe", "-device", "virtio-blk-pci,drive=root",
