@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from common.errors import ShoalError
 from common.host import requirements
 from common.settings import DEFAULT_GROUP, DEFAULT_ROOT
+from common.volume_pool import AUTO, VOLUME_POOL_HELP, parse_volume_pool
 from shoal.install import firewall, steps
 
 _INSTALLED_MESSAGE = (
@@ -22,7 +23,7 @@ _REMOVED_MESSAGE = f"Running containers were not stopped, and all data remains i
 
 def main(argv: Sequence[str]) -> int:
     """Run the setup. If a step fails, print the error and return 1; completed steps stay, and the next run continues from there."""
-    args = _parser().parse_args(argv)
+    args = _parse_arguments(argv)
     try:
         plan = _plan_steps(args)
         if not args.yes:
@@ -51,7 +52,19 @@ def _plan_steps(args: argparse.Namespace) -> list[steps.SetupStep]:
         return [*(firewall.plan_removal() if args.remove else firewall.plan_rules())]
     if args.remove:
         return [*steps.plan_uninstall(), *(() if args.no_firewall else firewall.plan_removal())]
-    return [*firewall.plan_initial_rules(opt_out=args.no_firewall), *steps.plan_install()]
+    return [*firewall.plan_initial_rules(opt_out=args.no_firewall), *steps.plan_install(args.volume_pool)]
+
+
+def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
+    parser = _parser()
+    args = parser.parse_args(argv)
+    try:
+        parse_volume_pool(args.volume_pool)
+    except ValueError as error:
+        parser.error(str(error))
+    if args.volume_pool != AUTO and (args.remove or args.firewall):
+        parser.error("--volume-pool cannot be combined with --remove or --firewall")
+    return args
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -68,6 +81,7 @@ def _parser() -> argparse.ArgumentParser:
         action="store_true",
         help="Remove the systemd unit, the group, the sysctl file and the firewall rules, but keep all data",
     )
+    parser.add_argument("--volume-pool", default=AUTO, metavar="POOL", help=VOLUME_POOL_HELP)
     scope = parser.add_mutually_exclusive_group()
     scope.add_argument(
         "--firewall", action="store_true", help="Only add the firewall rules, or with --remove, only remove them"

@@ -112,7 +112,9 @@ async def test_container_is_thawed_when_freeze_times_out(
     id = shoald.launch("still", "sleep", "1000", Init=True)
     request.addfinalizer(lambda: shoald.remove_containers("still"))
     is_frozen = container_cgroup(shoald, id).is_freeze_requested
-    container = cast(Container, SimpleNamespace(id=id, name="still", bundle=shoald.state / "containers" / id))
+    container = cast(
+        Container, SimpleNamespace(id=id, name="still", suspended=False, bundle=shoald.state / "containers" / id)
+    )
 
     async def run_while_frozen(action: Callable[[], Awaitable[object]]) -> None:
         async with freezer.freeze_containers([container]):

@@ -253,6 +253,7 @@ def test_source_resumes_writing_while_move_target_is_down(volumes: SimulatedVolu
     before = volumes.placement
     target = before.replicas[0]
     volumes.cluster.commit(PutObject(request_volume_move(volumes.cluster.view, before, target)))
+    volumes.report_state()
     volumes.run_until_idle()
     assert volumes.placement.closed
     volumes.cluster.set_node(target, state="down")
@@ -268,6 +269,7 @@ def test_source_resumes_writing_while_move_target_is_down(volumes: SimulatedVolu
 def test_move_is_aborted_after_timeout(volumes: SimulatedVolume) -> None:
     before = volumes.placement
     volumes.cluster.commit(PutObject(request_volume_move(volumes.cluster.view, before, before.replicas[0])))
+    volumes.report_state()
     volumes.run_until_idle()
     assert volumes.placement.closed
     volumes.cluster.advance(301)

@@ -5,8 +5,10 @@ from msgspec.structs import replace
 
 from common.errors import Conflict
 from common.model import Node, ServiceMode, Task, VolumeState
+from common.model.feature_gates import MOVE_REPORTS
 from common.model.service import Global
 from common.model.shared import EXTERNAL_LABEL, VolumeOptions
+from common.model.volume_placement import MOVE_BLOCKED, MOVE_NEEDS_STOP, MOVE_SENDING
 from manager.api.task_messages import task_status_message
 from manager.api.volume_checks import check_losses
 from manager.api.volume_losses import RevertVolumeRequest, revert_volume
@@ -164,9 +166,55 @@ def test_drain_tries_each_target_once_if_the_final_sync_times_out() -> None:
     for _ in range(3):
         volume.run_until_idle()
         targets.append(volume.placement.move_target)
+        volume.report_state()
         report(volume, targets[-1] or "node9", VolumeState(epoch=1, taken_at=volume.cluster.now))
         volume.cluster.advance(CUTOVER_TIMEOUT.total_seconds() + 1)
     assert (sorted(targets[:2]), targets[2]) == (other_nodes(volume, source), "")
+
+
+def report_move_phase(volume: SimulatedVolume, phase: str) -> None:
+    volume.move_phase = phase
+    volume.report_state()
+    volume.run_until_idle()
+
+
+def test_service_never_stops_for_a_final_sync_that_cannot_start() -> None:
+    volume = start_database(copies="1")
+    source = volume.placement.primary
+    volume.cluster.commit(*move_volume(volume.cluster.view, "data", volume.placement.replicas[0]))
+    volume.run_until_idle()
+    report_move_phase(volume, MOVE_BLOCKED)
+    volume.cluster.advance(CUTOVER_TIMEOUT.total_seconds() + 1)
+    assert "was aborted" in volume.placement.abort_reason
+    assert volume.placement.close_count == 0
+    assert volume.writers() == {source}
+
+
+def test_volume_whose_live_sync_never_completes_is_drained_by_a_long_final_sync() -> None:
+    volume = start_database(nodes=2)
+    volume.cluster.set_node(volume.placement.primary, availability="drain")
+    volume.run_until_idle()
+    target = volume.placement.move_target
+    report_move_phase(volume, MOVE_NEEDS_STOP)
+    assert target not in volume.placement.states
+
+    report_move_phase(volume, MOVE_SENDING)
+    volume.cluster.advance(3 * CUTOVER_TIMEOUT.total_seconds())
+    assert volume.placement.closed
+    volume.run_round()
+    volume.run_round()
+    assert volume.writers() == {target}
+
+
+def test_move_does_not_wait_for_a_report_from_an_earlier_release() -> None:
+    volume = start_database(copies="1")
+    node = volume.cluster.view.get(Node, volume.placement.primary)
+    assert node is not None
+    features = [feature for feature in node.description.features if feature != MOVE_REPORTS]
+    volume.cluster.commit(PutObject(replace(node, description=replace(node.description, features=features))))
+    volume.cluster.commit(*move_volume(volume.cluster.view, "data", volume.placement.replicas[0]))
+    volume.run_until_idle()
+    assert volume.placement.closed
 
 
 def test_volume_leaves_a_drained_node_as_soon_as_a_node_joins() -> None:

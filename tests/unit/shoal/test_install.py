@@ -11,7 +11,7 @@ from common.errors import InvalidArgument, Unavailable
 from common.host import kernel_limits, requirements
 from common.host.firewall import config as firewall_config
 from common.settings import DaemonSettings
-from shoal.install import command, docker_shim, steps
+from shoal.install import command, docker_shim, steps, volume_pool
 from worker.runtime import init
 
 PACKAGES = Path(__file__).parents[3] / "packaging/apt.txt"
@@ -26,6 +26,9 @@ class FakeMachine:
         self._log = folder / "log"
         self.bin_dir.mkdir()
         monkeypatch.setenv("PATH", str(self.bin_dir))
+        self.root = folder / "root"
+        (self.root / "volumes").mkdir(parents=True)  # a host with volumes gets no pool by default
+        monkeypatch.setenv("SHOAL_ROOT", str(self.root))
         monkeypatch.setattr(steps, "UNIT_FILE", self.unit)
         monkeypatch.setattr(steps, "SYSCTL_FILE", folder / "etc/sysctl.d/10-shoal.conf")
         monkeypatch.setattr(firewall_config, "CONFIG_FILE", folder / "etc/shoal/firewall.json")
@@ -284,6 +287,39 @@ def test_portable_python_is_rejected_by_setup_and_daemon(
 
 def test_unit_file_escapes_paths_for_systemd() -> None:
     assert 'ExecStart="/opt/100%% \\"mine\\"/shoald"\n' in steps.render_systemd_unit(Path('/opt/100% "mine"/shoald'))
+
+
+@pytest.fixture
+def new_ext4_server(machine: FakeMachine, monkeypatch: pytest.MonkeyPatch) -> FakeMachine:
+    """Provide a host that qualifies for a pool file, but cannot format it."""
+    (machine.root / "volumes").rmdir()
+    machine.add_commands("apt-get", "conmon", "crun", "git")
+    machine.add_commands("setpriv", script="echo no XFS >&2; exit 1")
+    monkeypatch.setattr(volume_pool, "filesystem_type", lambda _: "ext4")
+    monkeypatch.setattr(volume_pool, "suits_pool_file", lambda *_: True)
+    monkeypatch.setattr("worker.volumes.pool.creation._measure_spare_space", lambda _: 1 << 30)
+    return machine
+
+
+def test_only_a_new_server_gets_a_volume_pool_by_default(new_ext4_server: FakeMachine) -> None:
+    def describe_plan(choice: str) -> str:
+        return "\n".join(step.description for step in steps.plan_install(choice))
+
+    assert "create the XFS volume pool" in describe_plan("auto")
+    assert "xfsprogs" in describe_plan("auto")
+    assert "XFS" not in describe_plan("off")
+    new_ext4_server.unit.touch()
+    assert "XFS" not in describe_plan("auto")
+
+
+def test_failed_pool_is_skipped_by_default_and_an_error_on_request(
+    new_ext4_server: FakeMachine, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert command.main(["--yes"]) == 0
+    assert "volumes stay on the root file system: mkfs.xfs failed: no XFS" in capsys.readouterr().out
+    assert command.main(["--volume-pool", "file", "--yes"]) == 1
+    assert new_ext4_server.calls[-1] == "systemctl start shoald.service"
+    assert not [*new_ext4_server.root.glob("volume*")]
 
 
 def test_apt_package_list_covers_the_runtime_dependencies() -> None:

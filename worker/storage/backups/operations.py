@@ -125,7 +125,7 @@ class BackupOperations:
     async def _back_up(self, name: str, ref: TargetRef, key: str, tag: str) -> ProgressMessages:
         if self.is_rehearsal():
             raise Forbidden(REHEARSAL_IS_READ_ONLY)
-        require_backup_tools("restic", "rsync")
+        require_backup_tools("restic")
         self.volumes.get(name)
         resolved = self._resolve_target(ref)
         async with self._init_locks[resolved.repository]:

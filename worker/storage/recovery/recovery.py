@@ -31,6 +31,7 @@ from worker.storage.recovery.planning import RecoveryPlan, RecoveryPlanner, Volu
 from worker.storage.recovery.snapshots import BLOBS_DIR, backed_up_cluster_id, select_cluster_snapshot
 from worker.storage.replication.steps import reserved_disk_bytes
 from worker.volumes.base import FIRST_CREATED
+from worker.volumes.pool.space import measure_filesystem
 
 MAX_CONCURRENT_RESTICS = 4
 _IMAGES = "images"  # the ID of their progress messages
@@ -103,7 +104,7 @@ class ClusterRecovery:
         )
 
     def _require_free_space(self, size: int) -> None:
-        disk = os.statvfs(self.layout.root / "volumes")
+        disk = measure_filesystem(self.layout.root / "volumes")
         free, needed = disk.f_bavail * disk.f_frsize, size + reserved_disk_bytes(disk)
         if free < needed:
             raise NoSpace(
