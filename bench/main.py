@@ -46,6 +46,7 @@ BENCHMARKS = (
     "serve",
     "fanout",
     "overlay",
+    "overlay_vms",
     "reach",
     "changes",
     "mesh",

@@ -2,7 +2,7 @@
 
 * Throughput and round-trip time, compared with a manually configured VXLAN.
 * The same through a service's VIP, compared with its task's address.
-* Throughput on an encrypted network, compared with a manually configured WireGuard tunnel between the hosts.
+* Throughput with encryption, compared with a manual WireGuard tunnel between the hosts, and with a manual VXLAN inside it.
 * The time that a node takes to program 1,000 peers.
 """
 
@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import statistics
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from ipaddress import ip_address, ip_network
 
 from bench.figure import BenchResult
@@ -20,6 +20,7 @@ from common.ids import random_object_id
 from common.model import Network, NetworkSpec
 from common.model.network import IPAM, IPAMPool
 from common.protocol.wire import Peer
+from examples.lab.cluster import Cluster
 from examples.lab.host import Host
 from tests.harness.lab import ClusterLab, lab
 from tests.harness.networks import NetworkTestbed, network_testbed, static_attachment
@@ -42,10 +43,8 @@ def main() -> Iterator[BenchResult]:
         yield BenchResult(
             name="vip_latency_us", value=trips[2] * 1e6, unit="us", peer="direct", peer_value=trips[3] * 1e6
         )
-        encrypted, tunnel = _measure_encrypted(testbed)
-        yield BenchResult(
-            name="encrypted_ratio", value=encrypted / 1e9, unit="Gbit/s", peer="tunnel by hand", peer_value=tunnel / 1e9
-        )
+    with lab(managers=1, workers=1) as testbed:
+        yield from measure_encrypted(testbed.cluster)
     many, one_more = asyncio.run(_measure_programming())
     yield BenchResult(name="program_1k_s", value=many, unit="s")
     yield BenchResult(name="program_one_more_ms", value=one_more * 1e3, unit="ms")
@@ -54,35 +53,44 @@ def main() -> Iterator[BenchResult]:
 def _measure_unencrypted(testbed: ClusterLab) -> tuple[list[float], list[float]]:
     """Return bits per second and round-trip seconds for the overlay, the manual VXLAN, a VIP, and the task's address."""
     one, two = testbed.hosts
-    client, server = _deploy_pair(testbed, "app", "client", "server")
+    client, server = _deploy_pair(testbed.cluster, "app", "client", "server")
     found = one.docker("exec", _container_id(one, "client"), "nslookup", "-type=a", "server")
     vip = found.partition("Name:")[2].split("Address: ")[1].split()[0]
     address = _address(two, "server")
-    _set_up_vxlan(one, two)
+    _set_up_vxlan({one: one.ip, two: two.ip}, "eth0")
     direct, hand = NetworkPath(client, server, address), NetworkPath("/run/netns/a", "/run/netns/b", "10.200.0.2")
     paths = (direct, hand, NetworkPath(client, server, vip), direct)
     return measure_throughput((one, two), paths), measure_round_trip((one, two), paths)
 
 
-def _deploy_pair(testbed: ClusterLab, network: str, *names: str, options: tuple[str, ...] = ()) -> tuple[str, str]:
+def _deploy_pair(cluster: Cluster[Host], network: str, *names: str) -> tuple[str, str]:
     """Create a network with one named service on each host, and return their network namespaces."""
-    testbed.cluster.ask("network", "create", "-d", "overlay", *options, network)
+    manager = cluster.managers[0]
+    manager.docker("network", "create", "-d", "overlay", network)
     words = ("service", "create", "--detach", "--no-resolve-image", "--network", network, "--constraint")
-    for name, host in zip(names, testbed.hosts, strict=True):
-        testbed.cluster.ask(*words, f"node.hostname=={host.name}", "--name", name, "busybox", *SLEEP)
-        testbed.cluster.until_running(name, 1)
-    first, second = (_namespace(host, name) for name, host in zip(names, testbed.hosts, strict=True))
+    for name, host in zip(names, cluster.machines, strict=True):
+        manager.docker(*words, f"node.hostname=={host.name}", "--name", name, "busybox", *SLEEP)
+        cluster.until_running(name, 1)
+    first, second = (_namespace(host, name) for name, host in zip(names, cluster.machines, strict=True))
     return first, second
 
 
-def _measure_encrypted(testbed: ClusterLab) -> list[float]:
-    """Return the bits per second of an encrypted network, and of a manual tunnel between the hosts."""
-    one, two = testbed.hosts
-    asker, answerer = _deploy_pair(testbed, "back", "asker", "answerer", options=("--opt", "encrypted"))
+def measure_encrypted(cluster: Cluster[Host]) -> Iterator[BenchResult]:
+    """Turn on the encryption of a two-node cluster, and compare its throughput with that of manual tunnels."""
+    one, two = cluster.machines
+    client, server = _deploy_pair(cluster, "app", "client", "server")
+    one.shoal("swarm", "update", "--data-path-encryption=on")
     _set_up_wireguard(one, two)
-    host = "/proc/1/ns/net"
-    return measure_throughput(
-        (one, two), (NetworkPath(asker, answerer, _address(two, "answerer")), NetworkPath(host, host, "10.201.0.2"))
+    _set_up_vxlan({one: "10.201.0.1", two: "10.201.0.2"}, "hwg")
+    paths = (
+        NetworkPath(client, server, _address(two, "server")),
+        NetworkPath("/proc/1/ns/net", "/proc/1/ns/net", "10.201.0.2"),
+        NetworkPath("/run/netns/a", "/run/netns/b", "10.200.0.2"),
+    )
+    ours, tunnel, overlay = (rate / 1e6 for rate in measure_throughput((one, two), paths))
+    yield BenchResult(name="encrypted_ratio", value=ours, unit="Mbit/s", peer="tunnel by hand", peer_value=tunnel)
+    yield BenchResult(
+        name="encrypted_vxlan_ratio", value=ours, unit="Mbit/s", peer="VXLAN in tunnel", peer_value=overlay
     )
 
 
@@ -103,15 +111,15 @@ def _set_up_wireguard(*hosts: Host) -> None:
         host.run(*f"wg set hwg peer {key} endpoint {other.ip}:51821 allowed-ips 10.201.0.{far}/32".split())
 
 
-def _set_up_vxlan(*hosts: Host) -> None:
+def _set_up_vxlan(addresses: Mapping[Host, str], underlay: str) -> None:
     """Set up a namespace on each host, bridged to a VXLAN device with the overlay's options and MTU, and static entries."""
-    ends = list(zip(hosts, _ENDPOINTS, strict=True))
+    ends = list(zip(addresses, _ENDPOINTS, strict=True))
     for host, (name, number) in ends:
-        mac, mtu = f"02:42:0a:c8:00:{number:02x}", str(int(host.run("cat", "/sys/class/net/eth0/mtu")) - 50)
+        mac, mtu = f"02:42:0a:c8:00:{number:02x}", str(int(host.run("cat", f"/sys/class/net/{underlay}/mtu")) - 50)
         for line in (
             f"netns add {name}",
             f"link add hbr mtu {mtu} type bridge",
-            f"link add hvx mtu {mtu} type vxlan id 99 dstport 4799 local {host.ip} nolearning proxy",
+            f"link add hvx mtu {mtu} type vxlan id 99 dstport 4799 local {addresses[host]} nolearning proxy",
             "link set hvx master hbr up",
             "link set hbr up",
             f"link add hveth mtu {mtu} type veth peer name eth0 address {mac} mtu {mtu} netns {name}",
@@ -123,7 +131,7 @@ def _set_up_vxlan(*hosts: Host) -> None:
         for other, (_, far) in ends:
             if other is not host:
                 theirs = f"02:42:0a:c8:00:{far:02x}"
-                host.run(*f"bridge fdb add {theirs} dev hvx dst {other.ip} self permanent".split())
+                host.run(*f"bridge fdb add {theirs} dev hvx dst {addresses[other]} self permanent".split())
                 host.run(*f"bridge fdb add {theirs} dev hvx master static".split())
                 host.run(*f"ip neigh add 10.200.0.{far} lladdr {theirs} dev hvx nud permanent".split())
 

@@ -20,6 +20,7 @@ _PROGRAMS_BY_BENCHMARK = {
     "serve": (*_NODE_PROGRAMS, "docker-registry", "curl", "ss"),
     "fanout": (*_LAB_PROGRAMS, "docker-registry", "skopeo", "mkfs.ext4"),
     "overlay": (*_LAB_PROGRAMS, "wg", "wireguard-go"),
+    "overlay_vms": (*_LAB_PROGRAMS, "wg", "qemu-system-x86_64"),
     "web": (*_NODE_PROGRAMS, "haproxy", "ab", "curl"),
     "recover": (*_LAB_PROGRAMS, "restic", "rsync", "mkfs.ext4"),
     "replication_lag": (*_LAB_PROGRAMS, "pgbench", "mkfs.ext4"),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator, Sequence
 
+from cli.provision.encryption import WIREGUARD_PORT
 from cli.provision.facts import HostFacts, Port
 from cli.provision.findings import ERROR, WARNING, Finding
 from common.protocol import checkup
@@ -103,6 +104,8 @@ def python_packages(facts: HostFacts) -> list[str]:
 def check_ports(facts: HostFacts, required: Collection[Port]) -> Iterator[Finding]:
     """Check that no other process uses a port of Shoal. A running shoald may itself use the ports that are not for clusters."""
     for port in required:
+        if port == WIREGUARD_PORT:
+            continue  # `check_encryption` names the alternatives
         if port in facts.used_ports and not (facts.daemon and port.protocol == "udp"):
             command = f"ss -{port.protocol[0]}lpn sport = {port.number}"
             yield Finding(facts.name, f"port {port} is in use: stop the process that `{command}` shows")

@@ -25,6 +25,7 @@ VIP = "10.50.0.200"
 def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the doctor's waits, and prevent automatic repairs before the test has examined the damage."""
     monkeypatch.setattr(doctor, "STARTUP_DELAY", 3600.0)
+    monkeypatch.setattr(doctor, "FLUSH_POLL_INTERVAL", 3600.0)
     monkeypatch.setattr(doctor, "RECHECK_DELAY", 0.01)
     monkeypatch.setattr(dns_checks, "QUERY_TIMEOUT", 0.05)
 

@@ -195,8 +195,43 @@ async def test_sandbox_is_rejected_if_wireguard_is_unavailable(monkeypatch: pyte
     async with network_testbed() as node:
         node.control_plane.networks["app"] = make_overlay(encrypted="")
         node.control_plane.node_info = LocalNodeInfo("me", node.host.address)
-        await node.networks.set_peers([])
+        await node.networks.set_peers([make_peer(node.control_plane.networks["app"], "192.0.2.1", "10.50.0.5")])
         with pytest.raises(Unsupported, match="encrypted networks are unavailable on this node"):
             await node.open("c", static_attachment("app"))
         await node.networks.remove_unused(set)
         assert node.leftovers() == []
+
+
+async def test_vxlan_is_filtered_only_once_all_source_addresses_are_known() -> None:
+    async with network_testbed() as node:
+        network = make_overlay()
+        await node.networks.ensure_network(network)
+        upgraded = replace(make_peer(network, "192.0.2.1", "10.50.0.5"), sources=["::ffff:192.0.2.9", "no address"])
+        older = make_peer(network, "192.0.2.2", "10.50.0.6", node="older")
+
+        await node.networks.set_peers([upgraded, older])
+        assert "goto vxlan_sender" not in node.rules()
+
+        await node.networks.set_peers([upgraded, replace(older, sources=[])])
+        assert "goto vxlan_sender" in node.rules()
+        assert "{ 192.0.2.1, 192.0.2.2, 192.0.2.9 }" in " ".join(node.rules().split())
+
+        await node.networks.set_peers([])
+        assert "goto vxlan_sender" in node.rules()
+        assert "192.0.2.9" not in node.rules()
+
+
+async def test_next_key_waits_until_the_managers_have_distributed_it() -> None:
+    async with network_testbed() as node:
+        node.control_plane.node_info = LocalNodeInfo("me", node.host.address)
+        own_entry = make_peer(make_overlay(encrypted=""), node.host.address, "10.50.0.2", node="me")
+        await node.networks.set_peers([replace(own_entry, wireguard=node.networks.wireguard_info())])
+        keychain = node.networks._wireguard.keychain
+        node.networks.rotate_keys(0)
+        node.networks.rotate_keys(1)
+
+        node.networks.record_keys_sent(node.networks.wireguard_info())
+        assert not keychain.ring.announced_at
+
+        await node.networks.set_peers([replace(own_entry, wireguard=node.networks.wireguard_info())])
+        assert keychain.ring.announced_at
