@@ -22,6 +22,7 @@ from common.model.base import Spec
 from common.net.mtu import MIN_IPV6_MTU
 from common.protocol.checkup import ERROR, UNKNOWN, DoctorFinding
 from common.protocol.data_path import DataPathReport
+from common.upgrade_lease import find_active_lease
 from manager.api.base import Endpoints
 from manager.api.data_path.runner import (
     MAX_CONCURRENT_REQUESTS,
@@ -130,6 +131,8 @@ def _check_cluster(view: StoreView, *, enabled: bool) -> None:
     """Raise Conflict if the cluster's state does not allow the switch."""
     if cluster_settings(view).implicit:
         raise Conflict("this node is not in a cluster yet: run `shoal swarm init --data-path-encryption=on`")
+    if lease := find_active_lease(cluster_settings(view).spec.labels, view.now):
+        raise Conflict(f"an upgrade is running from {lease.holder}: try again when it has finished")
     check_nodes_can_switch_encryption(view)
     if enabled:
         check_wireguard_ports(view)

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from common.model import Network, Node, NodeDescription, NodeStatus, WireGuard
 from common.model.feature_gates import DATA_PATH_PROBE, SUPPORTED_FEATURES
 from common.model.node import EngineDescription
+from common.upgrade_lease import LEASE_LABEL
 from manager.api.data_path import encryption
 from manager.api.data_path.exposure import find_missing_ipv6, find_unencrypted_networks
 from manager.store.base import PutObject
@@ -98,6 +99,13 @@ async def test_refused_switch_changes_nothing(manager: Api, node: dict[str, Any]
     assert status == 409
     assert error in message
     assert not encrypted_networks(manager)
+
+
+async def test_switch_is_refused_during_an_upgrade(manager: Api) -> None:
+    lease = f"{manager.store.view().now.isoformat()} laptop"
+    await manager.post("/swarm/init", {"Spec": {"Labels": {LEASE_LABEL: lease}}})
+    _, message = await manager.expect_error("POST", encryption.PATH, {"Enabled": True})
+    assert "an upgrade is running from laptop" in message
 
 
 async def test_interrupted_switch_is_reported_and_resumes(manager: Api) -> None:
