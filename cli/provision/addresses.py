@@ -24,6 +24,7 @@ class ProbeTarget(NamedTuple):
     address: str
     port: Port
     is_served: bool = False
+    is_alternative: bool = False  # the node advertises another address, so the probe may have to listen for shoald
 
 
 class ProbeResult(NamedTuple):

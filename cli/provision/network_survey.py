@@ -85,13 +85,9 @@ class NetworkSurvey:
         ]
 
     def _list_targets(self, candidates: Candidates) -> Iterator[ProbeTarget]:
-        manager_ports = {node.manager_address.rpartition(":")[2] for node in self.cluster.nodes}
         for target in self._list_node_targets():
             for address in candidates[target.host]:
-                # A manager listens on IPv6 only after it has started to advertise such an address.
-                is_other_family = addresses.is_ipv6(address) != addresses.is_ipv6(target.address)
-                if not (is_other_family and str(target.port.number) in manager_ports):
-                    yield target._replace(address=address)
+                yield target._replace(address=address, is_alternative=address != target.address)
 
         for name, ports in self.new_ports.items():
             yield from (ProbeTarget(name, address, port) for address in candidates[name] for port in ports)

@@ -2,7 +2,8 @@
 
 The client sends two JSON lines, and receives one for each:
 
-1. {"token": ..., "ports": [[number, protocol], ...]}. The host listens on the ports, and responds to every peer with its token.
+1. {"token": ..., "ports": [[number, protocol], ...], "endpoints": [[address, number], ...]}. The host listens on the ports at all
+   addresses and on the TCP endpoints, and responds to every peer with its token.
 2. [[source, address, number, protocol, token], ...]. The host returns [outcome, is_detour] for each attempt. The token shows that an
    address led to the intended host, which matters for private addresses. If it is empty, an accepted TCP connection is enough.
 
@@ -37,6 +38,11 @@ def listen(number: int, protocol: str, token: bytes) -> None:
     threading.Thread(target=_respond, args=(server, protocol, token), daemon=True).start()
 
 
+def listen_at(address: str, number: int, token: bytes) -> None:
+    server = socket.create_server((address, number), family=_address_family(address))
+    threading.Thread(target=_respond, args=(server, "tcp", token), daemon=True).start()
+
+
 def _respond(server: socket.socket, protocol: str, token: bytes) -> None:
     while True:
         with suppress(OSError):
@@ -51,7 +57,7 @@ def _respond(server: socket.socket, protocol: str, token: bytes) -> None:
 
 def attempt(source: str, address: str, number: int, protocol: str, token: str) -> "tuple[str, bool]":
     """Return REACHED or the reason why the target was not reached, and whether the host's routes prefer another source address."""
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    family = _address_family(address)
     try:
         with socket.socket(family, _socket_kind(protocol)) as client:
             is_detour = _bind(client, source) and not _is_preferred_source(family, source, (address, number))
@@ -95,6 +101,10 @@ def _exchange_udp(client: socket.socket, target: "tuple[str, int]", token: bytes
     raise TimeoutError
 
 
+def _address_family(address: str) -> int:
+    return socket.AF_INET6 if ":" in address else socket.AF_INET
+
+
 def _socket_kind(protocol: str) -> int:
     return socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM
 
@@ -113,6 +123,9 @@ def main() -> None:
         with suppress(OSError):  # the port check reports conflicts
             listen(number, protocol, request["token"].encode())
             listening.append([number, protocol])
+    for address, number in request["endpoints"]:
+        with suppress(OSError):  # shoald already listens there, or NAT forwards the address to it
+            listen_at(address, number, request["token"].encode())
     _send(listening)
     with ThreadPoolExecutor(128) as pool:
         _send(list(pool.map(lambda target: attempt(*target), json.loads(sys.stdin.readline()))))

@@ -37,7 +37,8 @@ def probe_reachability(probers: Mapping[str, Prober], targets: Sequence[ProbeTar
         sessions = {name: stack.enter_context(_ProbeSession(prober)) for name, prober in probers.items()}
         for name, session in sessions.items():
             session.send(source)
-            session.send({"token": tokens[name], "ports": probers[name].ports})
+            endpoints = [(t.address, t.port.number) for t in targets if t.host == name and t.is_alternative]
+            session.send({"token": tokens[name], "ports": probers[name].ports, "endpoints": endpoints})
         listening = {(name, Port(*port)) for name, session in sessions.items() for port in session.receive()}
         testable = [target for target in targets if target.is_served or (target.host, target.port) in listening]
         attempts = {name: _list_attempts(name, probers[name], testable) for name in sessions}
