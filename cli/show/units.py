@@ -32,7 +32,10 @@ def format_age(timestamp: float, now: float | None = None) -> str:
     """Format a UNIX timestamp as an age, such as "5 minutes ago", or "N/A" for 0."""
     if not timestamp:
         return "N/A"
-    return f"{humanize_duration((time.time() if now is None else now) - timestamp)} ago"
+    age = (time.time() if now is None else now) - timestamp
+    if age < -_DAY:  # far more than a client's clock is usually off
+        return f"{humanize_duration(-age)} in the future"
+    return f"{humanize_duration(age)} ago"
 
 
 def format_timestamp_age(timestamp: str | None) -> str:

@@ -1,19 +1,24 @@
 """Tests what a scheduled cluster backup saves, when it runs, and the state that a recovery builds from it."""
 
+import dataclasses
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
-from common.errors import Unavailable
+from common.errors import Conflict, Unavailable
+from common.identity.csr import generate_key_and_csr
+from common.identity.requests import JoinRequest, request_join
 from common.model import (
     SECOND,
     BackupSchedule,
     BackupTarget,
     Cluster,
     ClusterBackupPlan,
+    ClusterBackupStatus,
     ContainerSpec,
     Node,
     RegistryBlob,
@@ -31,14 +36,16 @@ from common.model import (
     VolumePlacementSpec,
 )
 from common.model.cluster_backups import CLUSTER_BACKUP_PASSPHRASE_CONTEXT
+from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.shared import Mount
 from common.protocol.cluster_backup import RecoveredData, RecoveredVolume, unpack_backup
 from common.protocol.cluster_recovery import SaveBackupRequest, SaveBackupResponse
 from manager.api.cluster_checks import ClusterCheckInput, check_cluster_backups
+from manager.controllers.all import all_controllers
 from manager.controllers.cluster_backups import ClusterBackupController
 from manager.recovery.backup.inventory import list_backup_inventory, needed_blob_sizes
 from manager.recovery.backup.restoring import build_restored_state, capture_backup, load_backup_state
-from manager.recovery.backup.schedule import describe_cluster_backup_problem
+from manager.recovery.backup.schedule import describe_cluster_backup_problem, next_cluster_backup_time
 from manager.state.backup_targets import seal_backup_target, unseal_backup_target
 from manager.store.base import StoredObject, StoreView
 from manager.store.view import LiveStoreView
@@ -158,3 +165,25 @@ async def test_failed_backup_is_reported_until_a_retry_succeeds(server: Manager)
     assert (findings(), [request.passphrase for request in requests]) == ([], [b"hush", b"hush"])
     late = server.cluster.backup_status.last_success_at + timedelta(hours=3)
     assert "is overdue" in describe_cluster_backup_problem(server.cluster, late)
+
+
+async def test_rehearsal_runs_no_controller_with_effects_outside_the_cluster(server: Manager) -> None:
+    await server.put(replace(server.cluster, is_rehearsal=True))
+    context = dataclasses.replace(server.context, dispatcher=Mock())
+    names = {type(controller).__name__ for controller in all_controllers(context, Mock(), Mock(), 60)}
+    assert names == {"ManagerMembershipController", "RegistryCredentialRefresher", "Autoscaler"}
+
+
+async def test_only_nodes_that_use_the_backup_id_join_a_recovered_cluster(server: Manager) -> None:
+    await server.put(replace(server.cluster, backup_id="cluster0.copy", is_rehearsal=True))
+    join = partial(request_join, server.address, server.cluster.tls_info.trust_root)
+    request = JoinRequest(token=server.tokens.worker, csr=generate_key_and_csr()[1])
+    with pytest.raises(Conflict, match="upgrade the node"):
+        await join(request)
+    response = await join(replace(request, features=(*SUPPORTED_FEATURES,)))
+    assert (response.backup_id, response.is_rehearsal) == ("cluster0.copy", True)
+
+
+def test_cluster_backup_dated_in_the_future_is_repeated() -> None:
+    status = ClusterBackupStatus(last_success_at=TAKEN_AT + timedelta(days=20))
+    assert next_cluster_backup_time(ClusterBackupPlan(schedule=HOURLY), status, TAKEN_AT) <= TAKEN_AT
