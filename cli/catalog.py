@@ -203,6 +203,11 @@ CLUSTER_BACKUP_SCHEDULE = {
     "rm": CommandEntry(f"{_CBS}:rm", "Remove the schedule; backups are kept"),
 }
 
+CLUSTER_API = {
+    "enable": CommandEntry("cli.commands.cluster.api:enable", "Serve the TCP API for users on all managers"),
+    "disable": CommandEntry("cli.commands.cluster.api:disable", "Stop serving the TCP API"),
+}
+
 CLUSTER = {
     "create": CommandEntry("cli.commands.cluster.hosts:create", "Install Shoal on servers over SSH and form a cluster"),
     "add": CommandEntry(
@@ -212,6 +217,7 @@ CLUSTER = {
         "cli.commands.cluster.connect:connect", "Create a context for an existing cluster over SSH"
     ),
     "remove": CommandEntry("cli.commands.cluster.remove:remove", "Drain servers and remove them from the cluster"),
+    "api": CommandEntry(CLUSTER_API, "Manage the TCP API"),
     "backup": CommandEntry("cli.commands.cluster.backup:backup", "Back up the cluster's state and keys to a file"),
     "backup-schedule": CommandEntry(CLUSTER_BACKUP_SCHEDULE, "Manage scheduled backups of the cluster"),
     "recover": CommandEntry(

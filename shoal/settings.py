@@ -261,7 +261,8 @@ def validate_settings(settings: DaemonSettings) -> DaemonSettings:
     """Return the settings if a daemon can start with them. Raises InvalidArgument with the problem and its fix."""
     for host in settings.hosts:
         _check_host(host, settings)
-    if settings.dashboard and not any(host.startswith("tcp://") for host in settings.hosts):
+    has_tcp_host = any(host.startswith("tcp://") for host in settings.hosts)
+    if settings.dashboard and not has_tcp_host and not is_in_cluster(settings.root):
         raise InvalidArgument(
             "--dashboard requires a tcp:// host: add --hosts tcp://0.0.0.0:2376, and --hosts unix://… for local "
             "access. For a local dashboard, run `shoal dashboard` instead"

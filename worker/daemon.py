@@ -61,7 +61,8 @@ from worker.api import (
     web_ca,
 )
 from worker.api.audit import AuditLog, create_audit_queue
-from worker.api.auth import ApiAuthenticator, authenticate_unix_peer
+from worker.api.auth import ApiAuthenticator
+from worker.api.cluster_listener import ClusterApiListener
 from worker.api.containers import routes as container_routes
 from worker.api.deploy_access import DeployRoleAccessControl
 from worker.api.deploy_images import DeployRoleImageAccess
@@ -72,7 +73,6 @@ from worker.api.network_attachments import NetworkAttachmentClient
 from worker.api.projects.files import ProjectFileStore
 from worker.api.public_endpoints import UnauthenticatedEndpoints
 from worker.api.registry_managers import RetryingManagerClient
-from worker.api.tls import ApiTls
 from worker.api.tunnel import listing, ok_to_stop, usage
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.api.tunnel.proxy import RemoteContainerProxy
@@ -171,6 +171,7 @@ class WorkerDaemon:
         self._sampler = UsageSampler(settings.root, runtime, networks, self._proxy, self._containers)
         self._connection, self._session_metrics = CurrentConnection(), SessionMetrics()
         self._users = UserAuthenticator(manager, membership)
+        self._api_listener = ClusterApiListener(settings, membership, manager, networks.firewall_watcher.set_api_port)
 
     async def start_up(self, stack: AsyncExitStack) -> None:
         """Start the components in dependency order. `stack` closes them in reverse order."""
@@ -276,9 +277,8 @@ class WorkerDaemon:
         )
         pool = NodeTunnelPool(membership, tunnel.connect_local)
         stack.push_async_callback(pool.close)
-        has_tcp = any(host.startswith("tcp://") for host in settings.hosts)
-        tls = ApiTls(settings, membership, manager) if has_tcp else None
-        authenticate = ApiAuthenticator(users, tls).authenticate if tls else authenticate_unix_peer
+        tls = self._api_listener.tls
+        authenticate = ApiAuthenticator(users, tls).authenticate
         public = (
             UnauthenticatedEndpoints(users, dashboard_enabled=settings.dashboard).dispatch
             if settings.dashboard or settings.oidc_issuer
@@ -312,9 +312,8 @@ class WorkerDaemon:
             group.create_task(relay_cluster_events(self._events, manager), name="cluster events")
             group.create_task(users.watch_user_updates(), name="users")
             backup_task = group.create_task(self._backups.run(), name="backups")
-            if tls is not None:
-                group.create_task(run_with_restarts("API certificates", tls.run), name="API certificates")
-            async with server.serve_api(app, settings, tls):
+            async with server.serve_api(app, settings, tls) as runner:
+                group.create_task(run_with_restarts("TCP API", partial(self._api_listener.run, runner)), name="TCP API")
                 group.create_task(refresh_socket_mounts(self._containers.list(), settings.socket), name="socket mounts")
                 self._events.publish("daemon", "start", membership.node_id, {"name": settings.socket.name})
                 log.info("ready", socket=str(settings.socket), node=membership.node_id)
@@ -421,7 +420,7 @@ class WorkerDaemon:
             *volumes.routes(events, self._volumes, manager),
             *system.SystemEndpoints(settings, events, self._images, containers, manager, membership).routes(),
             *diskusage.routes(self._images, self._volumes, containers, builder),
-            *address.routes(settings, membership),
+            *address.routes(settings, membership, self._api_listener),
             *file_stamp.routes(),
             *project_files.node_routes(self._volumes),
             *web_ca.routes(self._proxy),

@@ -134,8 +134,9 @@ def _describe_connect_error(endpoint: Endpoint, error: OSError) -> str:
         hint = "Check the hostname"
     elif not endpoint.path:
         hint = (
-            f"Check that shoald runs there and listens on this port (`--hosts tcp://0.0.0.0:{endpoint.port}`), and that the "
-            "firewall allows the port. To connect through SSH instead, use -H ssh://USER@HOST"
+            f"Check that shoald runs there and listens on this port (`shoal cluster api enable`, or "
+            f"`--hosts tcp://0.0.0.0:{endpoint.port}`), and that the firewall allows the port. "
+            "To connect through SSH instead, use -H ssh://USER@HOST"
         )
     elif sys.platform != "linux":
         hint = (

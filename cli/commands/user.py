@@ -120,8 +120,8 @@ def _remote_address(client: DaemonClient) -> str:
     host = client.get("/shoal/v1/address")["Host"]
     if not host:
         raise CliError(
-            "this node does not accept remote connections: start it with --hosts tcp://0.0.0.0:2376 in addition to "
-            "its UNIX socket, or pass --host with the address of another manager"
+            "this node does not accept remote connections: run `shoal cluster api enable`, "
+            "or pass --host with the address of another manager"
         )
     return str(host)
 

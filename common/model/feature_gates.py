@@ -70,6 +70,7 @@ BACKUP_IDS = "backup IDs"  # an older node of a recovered cluster would expire t
 # An older manager would create unencrypted networks, and an older node cannot switch a network that is in use.
 DATA_PATH_ENCRYPTION = "data path encryption"
 PEER_SOURCES = "peer sources"  # an older node would drop `Peer.sources`, and its assignment digest would differ
+CLUSTER_API = "cluster API"  # an older manager would not listen on the cluster's TCP port
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -103,6 +104,7 @@ SUPPORTED_FEATURES = [
     PREPARED_UPDATES,
     LITERAL_BRACES,
     DOCKER_SOCKET,
+    CLUSTER_API,
     MOVE_REPORTS,
     DATA_PATH_ENCRYPTION,
     PEER_SOURCES,

@@ -15,6 +15,7 @@ CREDENTIAL_USE_PATH = "/shoal/v1/users/used"  # the node reports used credential
 DASHBOARD_TOKEN_PATH = "/shoal/v1/users/page"  # creates and revokes dashboard tokens
 PROVIDER_PATH = "/shoal/v1/users/provider"  # returns the OIDC provider, and completes a sign-in
 SERVER_CERTIFICATE_PATH = "/shoal/v1/users/server"  # issues the server certificate for the node's API
+LISTENER_CONFIG_PATH = "/shoal/v1/users/listener"  # streams ApiListenerConfig
 USER_OU, SERVER_OU = "user", "api"  # OUs that are not node roles, so these cannot pass as nodes
 USE_REPORT_INTERVAL = 600.0  # minimum seconds between reports for one credential
 _TOKEN_PREFIX = "shoal_"  # lets secret scanners recognize leaked tokens
@@ -44,6 +45,13 @@ class UsersUpdate(msgspec.Struct, frozen=True, omit_defaults=True):
     all: bool = False
     users: list[UserRecord] = []
     deleted: list[str] = msgspec.field(name="gone", default_factory=list)
+
+
+class ApiListenerConfig(msgspec.Struct, frozen=True):
+    """Holds the address of this manager's TCP API for clients. `port` is 0 unless the cluster has enabled the API."""
+
+    host: str = ""
+    port: int = 0
 
 
 class CredentialUseReport(msgspec.Struct, frozen=True):

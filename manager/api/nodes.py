@@ -13,6 +13,7 @@ from common.api import http
 from common.api.filters import QueryFilters
 from common.errors import Conflict, InvalidArgument, NotFound, VersionConflict
 from common.model import Node, NodeSpec
+from common.protocol.node_access import API_HOST_LABEL, is_valid_api_host
 from common.protocol.node_data import DataLossWarnings
 from manager.api import serializers
 from manager.api.base import Endpoints
@@ -138,6 +139,8 @@ class NodesApi(Endpoints):
 
 def _check_node_spec(spec: NodeSpec) -> None:
     check_labels(spec.labels)
+    if API_HOST_LABEL in spec.labels and not is_valid_api_host(spec.labels[API_HOST_LABEL]):
+        raise InvalidArgument(f"invalid label {API_HOST_LABEL}: expected a hostname or IP address without a port")
     if spec.role not in ("worker", "manager"):
         raise InvalidArgument(f"invalid Role: {spec.role!r}: use worker or manager")
     if spec.availability not in ("active", "pause", "drain"):

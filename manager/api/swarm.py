@@ -36,6 +36,7 @@ from manager.api import serializers
 from manager.api.base import Endpoints
 from manager.api.ca import certificate_response
 from manager.api.docker_clients import check_swarm_initialized
+from manager.api.remote_access import check_api_port_change
 from manager.auth.ca import removal
 from manager.auth.ca.authority import initialize_ca, issue_certificate, issuing_root_ca, probe_external_ca
 from manager.auth.ca.rotation import apply_cluster_spec, managers_missing_next_key
@@ -141,6 +142,7 @@ class SwarmApi(Endpoints):
 
         await self._context.store.barrier()  # catch up with the version that the user has seen
         cluster = _cluster_at_version(self._context.view, version)
+        check_api_port_change(self._context.view, cluster, spec)
         changed = apply_cluster_spec(cluster, spec, self._context.vault)
         if rotated:
             issuing_root_ca(cluster)  # without a root CA, there is no cluster to join

@@ -27,6 +27,7 @@ from common.notation.web import parse_web_route
 from common.protocol import users_api
 from manager.api import serializers
 from manager.api.base import Endpoints
+from manager.api.remote_access import stream_listener_config
 from manager.auth.ca.authority import issue_certificate, issuing_root_ca
 from manager.state import user_credentials
 from manager.state.lookup import require_object
@@ -83,6 +84,7 @@ class UsersApi(Endpoints):
             web.post(f"{PATH}/{{name}}/renew", self.renew_credential),
             web.delete(f"{PATH}/{{name}}", self.remove),
             web.get(users_api.USERS_PATH, self.watch),
+            web.get(users_api.LISTENER_CONFIG_PATH, self.watch_listener_config),
             web.get(users_api.USERS_SYNC_PATH, self.read_barrier),
             web.post(users_api.SERVER_CERTIFICATE_PATH, self.issue_server_certificate),
         ]
@@ -178,6 +180,10 @@ class UsersApi(Endpoints):
         async for event in events:
             if update := _user_updates(event.changes):
                 yield _encode_line(update)
+
+    async def watch_listener_config(self, request: web.Request) -> web.StreamResponse:
+        lines = stream_listener_config(self._context.store, self._context.node_id)
+        return await http.stream_response(request, lines, "application/x-ndjson")
 
     async def read_barrier(self, _: web.Request) -> web.Response:
         await self._context.store.barrier()

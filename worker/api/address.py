@@ -6,16 +6,18 @@ from aiohttp import web
 
 from common.api import http
 from common.settings import DaemonSettings
+from worker.api.cluster_listener import ClusterApiListener
 from worker.membership.addresses import join_host_port
 from worker.membership.membership import NodeMembership
 
 _WILDCARD_ADDRESSES = ("0.0.0.0", "::")
 
 
-def routes(settings: DaemonSettings, membership: NodeMembership) -> list[web.RouteDef]:
+def routes(settings: DaemonSettings, membership: NodeMembership, listener: ClusterApiListener) -> list[web.RouteDef]:
     async def address(_: web.Request) -> web.Response:
-        """Return the address as `Host`, which is "" if the daemon does not listen on TCP."""
-        return http.json_response({"Host": advertised_tcp_host(settings, membership)})
+        """Return the address as `Host`, which is "" if the daemon does not listen on TCP. `IsConfigured`: it is from the settings."""
+        configured = advertised_tcp_host(settings, membership)
+        return http.json_response({"Host": configured or listener.url, "IsConfigured": bool(configured)})
 
     return [web.get("/shoal/v1/address", address, allow_head=False)]
 

@@ -78,7 +78,9 @@ def create_api_runner(app: web.Application) -> web.AppRunner:
 
 
 @asynccontextmanager
-async def serve_api(app: web.Application, settings: DaemonSettings, tls: ApiTls | None = None) -> AsyncIterator[None]:
+async def serve_api(
+    app: web.Application, settings: DaemonSettings, tls: ApiTls | None = None
+) -> AsyncIterator[web.AppRunner]:
     """Listen on every configured host during the block. `tls` is used for the TCP hosts."""
     runner = create_api_runner(app)
     await runner.setup()
@@ -96,8 +98,10 @@ async def serve_api(app: web.Application, settings: DaemonSettings, tls: ApiTls 
                 raise Unavailable(f"cannot listen on {host}: {os.strerror(error.errno or errno.EIO)}") from None
             log.info("listening", host=host)
         async with asyncio.TaskGroup() as group:
-            accept_tasks = [group.create_task(_accept(runner, sock, tls)) for sock in listeners if tls is not None]
-            yield
+            accept_tasks = [
+                group.create_task(accept_tls_connections(runner, sock, tls)) for sock in listeners if tls is not None
+            ]
+            yield runner
             for task in accept_tasks:
                 task.cancel()
     finally:
@@ -108,7 +112,7 @@ async def serve_api(app: web.Application, settings: DaemonSettings, tls: ApiTls 
             path.unlink(missing_ok=True)
 
 
-async def _accept(runner: web.AppRunner, sock: socket.socket, tls: ApiTls) -> None:
+async def accept_tls_connections(runner: web.AppRunner, sock: socket.socket, tls: ApiTls) -> None:
     """Accept TLS connections until canceled. Early clients wait until the server has its certificate."""
     await tls.ready.wait()
     async with unauthenticated.serve_tls(runner, sock, tls.context):

@@ -60,13 +60,13 @@ class ApiTls:
         if self._server_pem:
             self.ready.set()
 
-    async def run(self) -> None:
-        """Track membership changes and renew the server certificate until canceled."""
+    async def run(self, public_host: str = "") -> None:
+        """Track membership changes and renew the server certificate, which also covers `public_host`, until canceled."""
         while True:
             changed = asyncio.create_task(self._membership.wait_for_change())
             self.context.verify_mode = ssl.CERT_REQUIRED if self._membership.is_standalone else ssl.CERT_OPTIONAL
             try:
-                delay = await self._ensure_certificate()
+                delay = await self._ensure_certificate(public_host)
                 self.ready.set()
                 await asyncio.wait([changed], timeout=delay)
             finally:
@@ -86,7 +86,7 @@ class ApiTls:
             del self._verified_clients[next(iter(self._verified_clients))]
         return True
 
-    async def _ensure_certificate(self) -> float | None:
+    async def _ensure_certificate(self, public_host: str) -> float | None:
         """Obtain a certificate from the cluster CA unless one is configured. Return the seconds until the next check, or None."""
         if self._client_cas:
             return None
@@ -96,6 +96,8 @@ class ApiTls:
         interfaces = await asyncio.to_thread(list_host_addresses, self._settings.bridge_name)
         addresses = (str(address) for assigned in interfaces.values() for address in assigned)
         names = [*self._settings.tls_names, *_LOOPBACK_NAMES, *filter(str.isascii, [host.hostname()]), *addresses]
+        if public_host and public_host not in names:
+            names.append(public_host)
         desired = (names, self._membership.identity.roots)
         if not self._membership.runs_manager or (
             desired == self._issued_for and self._valid_from <= time.time() < self._renew_at

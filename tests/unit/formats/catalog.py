@@ -310,6 +310,7 @@ MESSAGES: dict[str, Any] = {
     "backup site response": common.protocol.backup_api.BackupSite,
     "volume restored report": common.protocol.backup_api.RestoredVolume,
     "backup from replica request": worker.storage.backups.from_replica.ReplicaBackupRequest,
+    "API listener config": common.protocol.users_api.ApiListenerConfig,
     "user list update": common.protocol.users_api.UsersUpdate,
     "credential use report": common.protocol.users_api.CredentialUseReport,
     "dashboard token request": common.protocol.users_api.DashboardTokenRequest,

@@ -62,6 +62,12 @@ class HostFirewallWatcher:
         self._blocking_chain = ""
         self._synced: _SyncInputs | None = None
         self._next_sync = 0.0
+        self._api_port = 0
+
+    def set_api_port(self, port: int) -> None:
+        """Allow the port of the cluster's TCP API, or none if it is 0."""
+        self._api_port = port
+        self._next_sync = 0.0
 
     def describe(self, node: NodeDescription) -> NodeDescription:
         return replace(node, blocking_firewall_chain=self._blocking_chain)
@@ -117,6 +123,8 @@ class HostFirewallWatcher:
     async def _collect_inputs(self, ruleset: HostRuleset) -> _SyncInputs:
         udp_ports = [self._settings.wireguard_port, *sorted(self._firewall.tunnel_ports)]
         listening = self._firewall.listening_ports
+        if listening is not None and self._api_port:
+            listening = listening | {self._api_port}
         bridges = [network.options.interface for network in list_routed_networks(self._catalog)]
         return _SyncInputs(
             chains=[chain for chain in ruleset.chains if chain.hook or chain.name.startswith(CHAIN_PREFIX)],

@@ -60,7 +60,7 @@ SHARED_OBJECTS = (
     ("config", "ID", {"Data": "eA=="}),
     ("network", "Id", {"Driver": "overlay"}),
 )
-STREAMING_PATHS = ("/shoal/v1/events", "/shoal/v1/users", "/shoal/v1/cluster/watch")
+STREAMING_PATHS = ("/shoal/v1/events", "/shoal/v1/users", "/shoal/v1/users/listener", "/shoal/v1/cluster/watch")
 VERSIONS = ("1.24", "1.52")  # oldest and newest Engine API versions
 
 

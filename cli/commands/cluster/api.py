@@ -1,0 +1,88 @@
+"""Implements `shoal cluster api`, which turns the managers' TCP API on and off."""
+
+from __future__ import annotations
+
+import socket
+import ssl
+from functools import partial
+
+from cli.api.client import DaemonClient
+from cli.api.errors import CliError, ConnectError
+from cli.endpoint import TLS_PORT, parse_daemon_address
+from cli.flags import grammar
+from cli.flags.grammar import command
+from cli.flags.types import UINT
+from cli.node_addresses import derive_api_url
+from cli.provision.progress import HostProgress, Report, wait_until
+from cli.session import CliSession
+from common.protocol.node_access import API_HOST_LABEL, API_PORT_LABEL, parse_api_port
+
+_LISTEN_TIMEOUT = 20.0  # seconds
+_CONNECT_TIMEOUT = 5.0  # seconds
+
+
+@command(examples=["shoal cluster api enable && shoal user create alice --role view"])
+@grammar.option("--port", type=UINT, help=f"TCP port (default: the current one, or {TLS_PORT})")
+@grammar.pass_session
+def enable(session: CliSession, port: int | None) -> None:
+    """All current and future managers listen, without a restart. Clients need TLS and a user's certificate or token."""
+    client = session.client
+    if "IsConfigured" not in client.get("/shoal/v1/address"):
+        raise CliError("this manager runs an older release: run `shoal cluster upgrade` first")
+    swarm = client.get("/swarm")
+    if port is None:
+        port = parse_api_port(swarm["Spec"].get("Labels") or {}) or TLS_PORT
+
+    urls = [derive_api_url(node, port) for node in client.get("/nodes") if node.get("ManagerStatus")]
+    _set_port(client, port)
+
+    outcome = (
+        f"The TCP API is enabled, but this machine cannot use these addresses. Check that firewalls allow {port}/tcp, and that no "
+        f"other process uses it. To change an address, run `shoal node update --label-add {API_HOST_LABEL}=HOST NODE`."
+    )
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.load_verify_locations(cadata=swarm["TLSInfo"]["TrustRoot"])
+    with HostProgress(urls) as progress:
+        progress.run_on_each({url: url for url in urls}, partial(_wait_for_listener, tls), outcome)
+    print("The TCP API is enabled. Give access to it with `shoal user create NAME --role ROLE`.")
+
+
+@command()
+@grammar.pass_session
+def disable(session: CliSession) -> None:
+    """Managers stop accepting connections, unless their own settings have a tcp:// host. Users are kept."""
+    address = session.client.get("/shoal/v1/address")
+    is_configured = address.get("IsConfigured", bool(address["Host"]))
+    if session.endpoint.tls and not is_configured:
+        raise CliError("disabling the TCP API over TCP would lock you out: connect with -H ssh://USER@HOST")
+    _set_port(session.client, None)
+    print("The cluster's TCP API is disabled.")
+    if is_configured:
+        grammar.echo(
+            f"WARNING: this node still listens on {address['Host']}: remove it from its `hosts` setting", err=True
+        )
+
+
+def _set_port(client: DaemonClient, port: int | None) -> None:
+    swarm = client.get("/swarm")
+    labels = swarm["Spec"].get("Labels") or {}
+    if port is None:
+        labels.pop(API_PORT_LABEL, None)
+    else:
+        labels[API_PORT_LABEL] = str(port)
+    client.post("/swarm/update", {**swarm["Spec"], "Labels": labels}, version=swarm["Version"]["Index"])
+
+
+def _wait_for_listener(tls: ssl.SSLContext, url: str, report: Report) -> None:
+    endpoint = parse_daemon_address(url)
+
+    def shake_hands() -> bool:
+        try:
+            with socket.create_connection((endpoint.host, endpoint.port), _CONNECT_TIMEOUT) as sock:
+                tls.wrap_socket(sock, server_hostname=endpoint.host).close()
+        except (OSError, UnicodeError) as error:
+            raise ConnectError(str(error)) from None
+        return True
+
+    wait_until(shake_hands, "a TLS connection", report, _LISTEN_TIMEOUT)
+    report("listening")
