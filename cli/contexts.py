@@ -12,10 +12,12 @@ The Docker CLI's contexts can be used too, but not changed. One of Shoal's own w
 
 from __future__ import annotations
 
+import json
 import os
+import re
 
 from cli.api.errors import CliError
-from cli.api.fastjson import decode_json
+from common.fs.textfiles import decode_text
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -26,8 +28,6 @@ DEFAULT_CONTEXT = "default"
 
 
 def _is_valid_name(text: str) -> bool:
-    import re
-
     return bool(re.fullmatch(r"[a-zA-Z0-9][a-zA-Z0-9_.+-]+", text))
 
 
@@ -181,7 +181,7 @@ def _context_path(name: str) -> str:
 def _read_json(path: str) -> dict[str, Any] | None:
     try:
         with open(path, "rb") as file:
-            content = _parse_json(file.read())
+            content = json.loads(decode_text(file.read()))
     except FileNotFoundError:
         return None
     except (OSError, ValueError) as error:
@@ -191,18 +191,7 @@ def _read_json(path: str) -> dict[str, Any] | None:
     return content
 
 
-def _parse_json(data: bytes) -> Any:
-    """Parse JSON. The text decoder is slow to import, so use it only for a file saved in another encoding."""
-    try:
-        return decode_json(data)
-    except ValueError:
-        from common.fs.textfiles import decode_text
-
-        return decode_json(decode_text(data).encode())
-
-
 def _write_json(path: str, content: dict[str, Any]) -> None:
-    import json
 
     temporary = f"{path}.{os.getpid()}.new"
     try:

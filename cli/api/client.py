@@ -5,9 +5,10 @@ Paths carry no API version unless DOCKER_API_VERSION is set, so the daemon respo
 
 from __future__ import annotations
 
+import json
+
 from cli.api.connection import DaemonConnection, connect_to_daemon
 from cli.api.errors import ApiError, ConnectError
-from cli.api.fastjson import encode_json
 from cli.api.response import DaemonResponse
 from cli.api.urls import with_query
 
@@ -87,7 +88,7 @@ class DaemonClient:
 
     def hijack(self, path: str, body: Any = None, **query: Any) -> DaemonConnection:
         """Send a POST request and return the connection after the daemon has upgraded it to a raw stream."""
-        data = b"" if body is None else encode_json(body)
+        data = b"" if body is None else json.dumps(body, separators=(",", ":")).encode()
         connection = connect_to_daemon(self._endpoint, self._timeout)
         try:
             head = self._encode_head(
@@ -104,7 +105,7 @@ class DaemonClient:
     def _request_json(
         self, method: str, path: str, query: dict[str, Any], body: Any, headers: Mapping[str, str] | None = None
     ) -> Any:
-        data = None if body is None else encode_json(body)
+        data = None if body is None else json.dumps(body, separators=(",", ":")).encode()
         content_type = "application/json" if data else ""
         with self.stream(method, path, query=query, body=data, content_type=content_type, headers=headers) as response:
             return response.json()

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import _socket
 import os
+import socket
 import sys
-from _socket import socket as plain_socket
 
 from cli.api.errors import ConnectError
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    import socket
     import ssl
     from types import TracebackType
 
@@ -26,7 +24,7 @@ _SYSTEMD_RUN_DIR = "/run/systemd/system"  # exists if systemd is the init system
 class DaemonConnection:
     """Wraps a connected socket with a read buffer. Callers that hijack the connection may use `sock` directly."""
 
-    def __init__(self, sock: plain_socket, endpoint: Endpoint, tunnel: RemoteStream | None = None) -> None:
+    def __init__(self, sock: socket.socket, endpoint: Endpoint, tunnel: RemoteStream | None = None) -> None:
         self.sock = sock
         self._tunnel = tunnel
         self._endpoint = endpoint
@@ -130,7 +128,7 @@ def connect_to_daemon(endpoint: Endpoint, timeout: float | None = None) -> Daemo
 def _describe_connect_error(endpoint: Endpoint, error: OSError) -> str:
     if endpoint.path and isinstance(error, PermissionError):
         return f"permission denied while connecting to {endpoint.url}: {_suggest_socket_access(endpoint.path)}"
-    if isinstance(error, _socket.gaierror):
+    if isinstance(error, socket.gaierror):
         hint = "Check the hostname"
     elif not endpoint.path:
         hint = (
@@ -170,11 +168,10 @@ def _suggest_socket_access(path: str) -> str:
     return f"{join.format('shoal')}. If that group is missing, first run `sudo groupadd shoal` and restart shoald"
 
 
-def connect_unix_socket(path: str) -> plain_socket:
-    """Connect to a UNIX socket without importing `socket`, which is slow to load."""
+def connect_unix_socket(path: str) -> socket.socket:
     if sys.platform == "win32":
         raise OSError("Python on Windows has no UNIX sockets")
-    sock = plain_socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
+    sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         sock.connect(path)
     except OSError:
@@ -184,7 +181,6 @@ def connect_unix_socket(path: str) -> plain_socket:
 
 
 def _connect_tcp(endpoint: Endpoint) -> socket.socket:
-    import socket
 
     sock = socket.create_connection((endpoint.host, endpoint.port), CONNECT_TIMEOUT)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

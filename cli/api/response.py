@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import codecs
+import json
+
 from cli.api.errors import ApiError, ConnectError
-from cli.api.fastjson import decode_json
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -39,14 +41,12 @@ class DaemonResponse:
     def json(self) -> Any:
         data = self.read()
         try:
-            return decode_json(data) if data.strip() else None
+            return json.loads(data) if data.strip() else None
         except ValueError:
             raise ApiError(self.status, f"response is not valid JSON: {data[:200]!r}") from None
 
     def iter_json(self) -> Iterator[Any]:
         """Yield each JSON document of a streamed body as soon as it is complete."""
-        import codecs
-        import json
 
         decoder, text = codecs.getincrementaldecoder("utf-8")("replace"), ""
         scan = json.JSONDecoder().raw_decode
@@ -70,7 +70,7 @@ class DaemonResponse:
     def _read_error(self) -> ApiError:
         data = self.read()
         try:
-            body = decode_json(data)
+            body = json.loads(data)
             return ApiError(self.status, str(body["message"]), response_body=body)
         except (ValueError, KeyError, TypeError):
             return ApiError(self.status, data.decode(errors="replace").strip() or f"{self.status} {self.reason}")

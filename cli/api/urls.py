@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 from cli.api.errors import CliError
 
 TYPE_CHECKING = False
@@ -51,7 +53,5 @@ def _format_query_value(value: Any) -> str:
     if isinstance(value, bool):
         return "1" if value else "0"
     if isinstance(value, dict):
-        import json
-
         return json.dumps(value)
     return str(value)

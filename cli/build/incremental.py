@@ -9,8 +9,8 @@ from __future__ import annotations
 import os
 import stat
 import time
-from _socket import gethostname
 from collections.abc import Collection, Iterator, Mapping
+from socket import gethostname
 from typing import Any
 
 from cli.api.client import DaemonClient

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import _signal  # type: ignore[import-not-found]
+import signal
 
 from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_DAEMON, EXIT_INTERRUPTED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, ApiError, ConnectError
@@ -148,30 +148,30 @@ class SignalForwarder:
     """Forwards signals for the duration of the block, by calling `send` with a signal name such as "TERM".
 
     If the container has stopped or was removed, the signal is ignored. If forwarding fails for another reason, the signal is raised in
-    this process. Uses the C module `_signal`, because `signal` is slow to import.
+    this process.
     """
 
     def __init__(self, send: Callable[[str], object], enabled: bool = True) -> None:
         self._send = send
         self._signal_names: dict[int, str] = {
-            getattr(_signal, f"SIG{name}"): name
+            getattr(signal, f"SIG{name}"): name
             for name in _FORWARDED_SIGNALS
-            if enabled and hasattr(_signal, f"SIG{name}")
+            if enabled and hasattr(signal, f"SIG{name}")
         }
 
     def __enter__(self) -> None:
-        self._previous_handlers = [(signum, _signal.signal(signum, self._forward)) for signum in self._signal_names]
+        self._previous_handlers = [(signum, signal.signal(signum, self._forward)) for signum in self._signal_names]
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         for signum, handler in self._previous_handlers:
-            _signal.signal(signum, handler)
+            signal.signal(signum, handler)
 
     def _forward(self, signum: int, _: FrameType | None) -> None:
         try:
             self._send(self._signal_names[signum])
         except (ApiError, ConnectError) as error:
             if getattr(error, "status", 0) not in (404, 409):
-                _signal.signal(signum, _signal.SIG_DFL)
-                _signal.raise_signal(signum)
+                signal.signal(signum, signal.SIG_DFL)
+                signal.raise_signal(signum)

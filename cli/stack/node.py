@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
-from _socket import gethostname
 from functools import cached_property
+from socket import gethostname
 from typing import Any
 
 from cli.api.client import DaemonClient

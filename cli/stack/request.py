@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import base64
 import getpass
-from _socket import gethostname
 from collections.abc import Mapping
 from functools import partial
+from socket import gethostname
 from typing import Any
 
 from cli.api.client import DaemonClient

@@ -6,9 +6,8 @@ A single thread runs one poll loop. A slow daemon pauses the reading of input, a
 from __future__ import annotations
 
 import os
+import socket
 import sys
-from _socket import SHUT_WR
-from _socket import socket as plain_socket
 
 from cli.api.connection import DaemonConnection
 from cli.api.errors import ConnectError
@@ -32,15 +31,15 @@ class AttachStreamPump:
         self,
         connection: DaemonConnection,
         *,
-        stdin: int | plain_socket | None = None,
-        stdout: int | plain_socket = 1,
+        stdin: int | socket.socket | None = None,
+        stdout: int | socket.socket = 1,
         multiplexed: bool = False,
         on_input: Callable[[bytes], None] | None = None,
     ) -> None:
         self._connection = connection
         self._sock = connection.sock
         self._stdin = stdin
-        self._stdin_bridge: plain_socket | None = None
+        self._stdin_bridge: socket.socket | None = None
         self._stdout = stdout
         self._decoder = StdioFrameDecoder() if multiplexed else None
         self._on_input = on_input
@@ -117,7 +116,7 @@ class AttachStreamPump:
 
                 self._outgoing, self._is_outgoing_encrypted = encrypt_close_notify(self._sock), True
             else:
-                self._sock.shutdown(SHUT_WR)
+                self._sock.shutdown(socket.SHUT_WR)
         except OSError:
             return  # the daemon has already closed the connection
 

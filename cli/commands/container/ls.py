@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import sys
 import time
 
-from cli.api.fastjson import quote_json_string
 from cli.api.urls import object_path
 from cli.flags import grammar
 from cli.flags.grammar import command
@@ -114,7 +114,7 @@ def container_list_columns(trunc: bool, *, digests: bool = True) -> Columns:
         "Image": ("IMAGE", lambda c: _format_image(c["Image"], digests) if trunc else c["Image"]),
         "Command": (
             "COMMAND",
-            lambda c: quote_json_string(ellipsize(c["Command"], 20) if trunc else c["Command"]),
+            lambda c: json.dumps(ellipsize(c["Command"], 20) if trunc else c["Command"], ensure_ascii=False),
         ),
         "RunningFor": ("CREATED", lambda c: format_age(c["Created"])),
         "Status": ("STATUS", lambda c: c["Status"]),

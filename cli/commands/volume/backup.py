@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.escape import escape_control_chars
@@ -43,7 +45,6 @@ def _post_with_progress(
     session: CliSession, action: str, request: dict[str, Any], *, quiet: bool = False
 ) -> dict[str, Any]:
     """Send a request, print its progress, and return the result in its `aux` messages."""
-    from cli.api.fastjson import encode_json
 
     result: dict[str, Any] = {}
 
@@ -52,7 +53,10 @@ def _post_with_progress(
         return message
 
     with session.client.stream(
-        "POST", f"{VOLUMES_PATH}/{action}", body=encode_json(request), content_type="application/json"
+        "POST",
+        f"{VOLUMES_PATH}/{action}",
+        body=json.dumps(request, separators=(",", ":")).encode(),
+        content_type="application/json",
     ) as response:
         print_progress_messages(map(collect_result, response.iter_json()), quiet=quiet)
     return result

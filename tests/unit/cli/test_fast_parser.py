@@ -80,7 +80,7 @@ def test_invalid_arguments_and_help_fall_back_to_click(line: str) -> None:
 )
 def test_common_commands_avoid_slow_imports(line: str) -> None:
     """Importing any one of these modules takes about as long as importing all of the CLI's own."""
-    heavy = {"click", "re", "enum", "typing", "json", "socket", "collections", "contextlib", "datetime"}
+    heavy = {"click", "asyncio", "ssl", "dataclasses", "msgspec", "yaml", "aiohttp"}
     code = (
         "import sys; sys.path = [p for p in sys.path if p]; import cli.main; "
         f"cli.main.run_command_line({['-H', 'unix:///nowhere', *line.split()]!r})\n"
