@@ -14,11 +14,11 @@ CONSTRAINTS := PIP_CONSTRAINT=packaging/constraints.txt
 
 # The directories of `make test`, and those with a target of their own. `make test-integration` runs all others.
 QUICK_SUITES := smoke lint simulation unit
-SEPARATE_SUITES := alerts ansible arm64 dashboard databases distributions node projects s3 servers traefik vms wheel
+SEPARATE_SUITES := alerts ansible arm64 dashboard databases distributions node projects s3 servers traefik vms wheel windows
 
 .PHONY: setup update-constraints demo demo-single dashboard lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-integration test-dashboard test-wheel test-vm-smoke
-.PHONY: test-release test-alerts test-ansible test-arm64 test-compose test-databases test-deploys test-debian test-haproxy test-node test-platforms test-postgres-ha test-projects test-s3 test-servers test-traefik test-vms
+.PHONY: test-release test-alerts test-ansible test-arm64 test-compose test-databases test-deploys test-debian test-haproxy test-node test-platforms test-postgres-ha test-projects test-s3 test-servers test-traefik test-windows test-vms
 # The targets share .venv, apt and the processors.
 .NOTPARALLEL:
 
@@ -61,7 +61,7 @@ test-all: test test-remainder
 test-remainder: test-integration test-dashboard test-wheel test-vm-smoke
 
 # Run before a release, in addition to test-all.
-test-release: test-platforms test-arm64 test-compose test-node test-ansible test-alerts test-debian test-haproxy test-databases test-postgres-ha test-deploys test-projects test-s3 test-servers test-traefik test-vms
+test-release: test-platforms test-arm64 test-compose test-node test-ansible test-alerts test-debian test-haproxy test-databases test-postgres-ha test-deploys test-projects test-s3 test-servers test-traefik test-windows test-vms
 
 # Compiles changed tests once, half of them on each processor. Otherwise every xdist worker would compile all of them.
 COMPILED := .venv/compiled
@@ -113,6 +113,10 @@ test-s3: setup
 # Finds functions in the client that macOS or Windows lack.
 test-platforms: setup
 	for platform in darwin win32; do .venv/bin/mypy --platform $$platform --no-warn-unreachable --cache-dir /dev/null -p cli || exit; done
+
+test-windows:
+	@packaging/setup wine
+	$(PY) -m pytest -q tests/windows
 
 test-servers: setup
 	$(PYTEST) tests/servers

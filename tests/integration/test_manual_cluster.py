@@ -62,7 +62,7 @@ def test_ci_guide_deploys_as_a_restricted_user_and_from_git(shared_directory: Pa
     with manual_lab(workers=0, form=False) as hosts:
         prerequisites = Reader(hosts, "docs/guides/cluster.md")
         prerequisites.run_block("shoal swarm init")
-        prerequisites.run_block("systemctl restart shoald")
+        prerequisites.run_block("shoal cluster api enable")
         with Reader(hosts, "docs/guides/ci.md") as reader:
             assert "+ service shop_web" in reader.run_through("shoal up --wait")
             assert WELCOME_PAGE in reader.run("curl http://localhost:8080/")
