@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
 import socket
 from collections.abc import Sequence
 from functools import cached_property
@@ -69,7 +68,7 @@ class _LoginResolver:
         return template._replace(host=host) if template and node_access.is_valid_api_host(host) else None
 
     def _is_same_host_here(self, original: SshDestination, resolved: SshDestination | None) -> bool:
-        if _is_ip_address(original.host) and resolved in (None, original):
+        if node_access.is_ip_address(original.host) and resolved in (None, original):
             return True
         here = resolve_ssh_destination(original)
         if resolved and here != resolved._replace(user=here.user):
@@ -102,14 +101,6 @@ def _recorded_login(node: NodeJson, label: str) -> SshDestination | None:
         return parse_ssh_destination(_labels(node).get(label, ""))
     except CliError:
         return None
-
-
-def _is_ip_address(host: str) -> bool:
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 def _can_resolve(host: str) -> bool:

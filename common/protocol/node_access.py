@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 import re
 from collections.abc import Mapping
 
@@ -24,8 +25,19 @@ def is_valid_api_host(host: str) -> bool:
 
 def find_api_host(node_labels: Mapping[str, str], manager_address: str) -> str:
     """Return the host at which clients reach a manager. `manager_address` comes last, because it is often private."""
-    candidates = (node_labels.get(API_HOST_LABEL, ""), extract_host(node_labels.get(SSH_RESOLVED_LABEL, "")))
+    candidates = [node_labels.get(API_HOST_LABEL, ""), extract_host(node_labels.get(SSH_RESOLVED_LABEL, ""))]
+    typed_host = extract_host(node_labels.get(SSH_ADDRESS_LABEL, ""))
+    if is_ip_address(typed_host):  # earlier releases recorded only this label, in which a name may be an alias
+        candidates.append(typed_host)
     return next(filter(is_valid_api_host, candidates), extract_host(manager_address))
+
+
+def is_ip_address(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
 
 
 def extract_host(address: str) -> str:
