@@ -55,11 +55,16 @@ class HostFacts:
     dialed_addresses: tuple[str, ...] = ()
     clock_offset: tuple[float, float] = (0.0, 0.0)  # see RemoteHost.measure_clock
     can_use_socket: bool  # the login user is root or in the group shoal
-    releases: frozenset[str]  # those that are completely staged
+    releases: frozenset[str]  # those that are staged and intact
     current_release: str
     shoald: str  # the executable in the systemd unit
     custom_unit_file: str = ""  # a unit or drop-in that gives shoald flags or another executable
     has_unfinished_upgrade: bool = False
+    is_broken: bool = False  # systemd has no installation that it could start
+    data_version: str = ""  # of the Shoal that last wrote to the data directory
+    cluster_id: str = ""  # this and the next two are read from the disk
+    stored_node_id: str = ""
+    stored_role: str = ""
     has_cluster_identity: bool
     daemon: DaemonFacts | None  # None if shoald does not respond
 
@@ -74,7 +79,7 @@ class HostFacts:
 
     @property
     def node_id(self) -> str:
-        return self.daemon.node_id if self.daemon else ""
+        return self.daemon.node_id if self.daemon and self.daemon.node_id else self.stored_node_id
 
 
 def gather_facts(host: RemoteHost) -> HostFacts:
@@ -126,6 +131,11 @@ def parse_facts(name: str, output: str) -> HostFacts:
         shoald=first("shoald"),
         custom_unit_file=first("custom_unit"),
         has_unfinished_upgrade=bool(first("unfinished_upgrade")),
+        is_broken=bool(first("broken")),
+        data_version=first("data_version"),
+        cluster_id=first("stored_cluster_id"),
+        stored_node_id=first("stored_node_id"),
+        stored_role=first("stored_role"),
         has_cluster_identity=bool(first("cluster_identity")),
         daemon=parse_daemon_info(json.loads(first("info")), tuple(values["objects"])) if first("info") else None,
     )

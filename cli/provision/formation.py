@@ -22,6 +22,7 @@ from cli.provision.findings import ERROR, WARNING, Finding
 from cli.provision.nodes import fetch_node, list_nodes, update_node
 from cli.provision.plan import CLUSTER_NAME_LABEL, HostPlan, Step
 from cli.provision.progress import HostProgress, Report, wait_until
+from cli.provision.replacement import replace_node
 from cli.provision.survey import Survey
 from cli.provision.traffic import JoinedHost, verify_traffic
 from common.protocol import checkup
@@ -51,6 +52,9 @@ class ClusterFormation:
             first_host = next(iter(self._plans))  # the node itself may have no line in the progress display
             run({first_host: self._address_change}, partial(change_address, self._manager))
         self._node_ids = dict(zip(self._plans, run(self._plans, self._join), strict=True))
+        for name, plan in self._plans.items():
+            if plan.former_node:
+                run({name: plan.former_node}, partial(replace_node, self._manager, self._node_ids[name]))
         for name, plan in self._plans.items():
             if plan.is_manager:
                 run({name: plan}, self._promote)

@@ -13,6 +13,7 @@ export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=
 cd /
 
 BASE=/opt/shoal
+DATA=/var/lib/shoal
 LOG=/var/log/shoal-install.log
 UNIT=/etc/systemd/system/shoald.service
 SELECTING_FILES="$UNIT /usr/local/bin/shoal /usr/local/bin/shoald $BASE/current"
@@ -59,10 +60,14 @@ list_ports() {
 }
 
 shoal_facts() {
-    for marker in "$BASE"/releases/*/.complete; do
-        [ ! -e "$marker" ] || echo "release=$(basename "$(dirname "$marker")")"
+    intact=$(for release in "$BASE"/releases/*; do ! is_intact "$release" || echo "release=${release##*/}"; done)
+    echo "$intact"
+    can_start "$intact" || echo "broken=yes"
+    [ ! -L "$BASE/current" ] || echo "current_release=$(basename "$(readlink "$BASE/current")")"
+    for key in node_id cluster_id role; do
+        echo "stored_$key=$(read_json_string "$key" "$DATA/swarm/identity.json")"
     done
-    [ ! -e "$BASE/current" ] || echo "current_release=$(basename "$(readlink "$BASE/current")")"
+    echo "data_version=$(read_json_string shoal "$DATA/format.json")"
     [ ! -e "$UNIT" ] || echo "shoald=$(unit_executable)"
     grep -ls '^ExecStart=.*shoald"\{0,1\}  *[^ ]' "$UNIT" | sed 's/^/custom_unit=/'
     grep -ls '^ExecStart=' "$UNIT".d/*.conf | sed 's/^/custom_unit=/'
@@ -75,6 +80,26 @@ shoal_facts() {
         [ -z "$(local_shoal "$kind" ls --quiet)" ] || echo "objects=${kind}s"
     done
     ! local_shoal network ls --filter scope=swarm --format '{{.Name}}' | grep -qvx ingress || echo "objects=networks"
+}
+
+# Tests that a release has all its files and runs. After a distribution upgrade, the new Python does not find its packages.
+is_intact() {
+    [ -e "$1/.complete" ] && "$1/bin/python" -I -c '
+import csv, glob, os, sysconfig
+os.chdir(sysconfig.get_path("purelib"))
+for record in glob.glob("*.dist-info/RECORD"):
+    for path, _, size in csv.reader(open(record, encoding="utf-8")):
+        assert not size or path.endswith(".pyc") or os.path.getsize(path) == int(size), path
+' && "$1/bin/shoald" --version >/dev/null
+}
+
+# Tests the installation that systemd starts. $1 has the facts about intact releases.
+can_start() {
+    executable=$(unit_executable)
+    case $executable in
+        "$BASE"/releases/*) echo "$1" | grep -qxF "release=$(basename "${executable%/bin/shoald}")" && has shoal ;;
+        *) "$executable" --version >/dev/null ;;
+    esac
 }
 
 # Runs an operation to its end even if the connection is lost, because an interrupted package manager needs manual repair.
@@ -124,10 +149,10 @@ prepare_apt() {
 stage() {
     release=$BASE/releases/$1
     shift
-    if [ ! -e "$release/.complete" ]; then
+    if ! is_intact "$release"; then
         python=$(find_python)
         report "creating a Python environment"
-        rm -rf "$release"
+        rm -rf "$release/.complete" "$release"
         "$python" -I -m venv "$release"
         "$python" -I -m zipfile --extract "$release.zip" "$release/wheels"
         report "installing Shoal and its Python dependencies"
@@ -158,8 +183,18 @@ check_settings() {
     "$BASE/releases/$1/bin/shoald" --check >/dev/null
 }
 
-create_backup_dir() {
-    install -d -m 700 "$BASE/backups"
+restart_daemon() {
+    report "restarting shoald"
+    "$(unit_executable)" --check >/dev/null
+    systemctl reset-failed shoald.service || true
+    systemctl restart shoald.service
+}
+
+# Activates a release in place of an installation that does not work, so there is nothing to revert to.
+replace_release() {
+    systemctl reset-failed shoald.service || true
+    activate "$1"
+    discard_rollback
 }
 
 # Activates a release and keeps what is needed to revert. If an earlier upgrade is unfinished, its copies are the good ones.
@@ -200,6 +235,7 @@ finish_upgrade() {
     active=$(readlink "$BASE/current")
     previous=$(readlink "$BASE/rollback/current" || true)
     discard_rollback
+    [ "$active" != "$previous" ] || return 0
     for release in "$BASE"/releases/*; do
         case ${release#"$BASE"/} in "$active" | "$previous") continue ;; esac
         echo "$release/" | grep -qsFf - /proc/[0-9]*/cmdline || rm -rf "$release/.complete" "$release"
@@ -229,6 +265,25 @@ leave() {
     local_shoal swarm leave --force
 }
 
+# Removes Shoal with the staged release $1. $2 may be --delete-data. Only the daemon knows each container's stop signal.
+uninstall() {
+    release=$BASE/releases/$1
+    shift
+    report "stopping containers"
+    for container in $(local_shoal ps --quiet); do
+        local_shoal stop "$container" &
+    done
+    wait
+    report "uninstalling Shoal"
+    "$release/bin/shoald" setup --remove --teardown --yes "$@"
+    for link in /usr/local/bin/shoal /usr/local/bin/shoald; do
+        case $(readlink "$link") in "$BASE"/*) rm "$link" ;; esac
+    done
+    [ $# = 0 ] || rm -rf /etc/shoal "$BASE/backups" "$LOG"
+    rm -rf "$BASE/current" "$BASE"/rollback* "$BASE/releases"
+    rmdir --ignore-fail-on-non-empty "$BASE"
+}
+
 # Prints the path of a Python that can run shoald. Portable builds lack system calls that it needs.
 find_python() {
     is_suitable='import os, sys; sys.exit(sys.version_info < (3, 11) or not {"memfd_create", "pidfd_open"} <= set(dir(os)))'
@@ -249,7 +304,11 @@ local_shoal() {
 }
 
 has_cluster_identity() {
-    grep -qs '"cluster_id": *"[^"]' /var/lib/shoal/swarm/identity.json
+    [ -n "$(read_json_string cluster_id "$DATA/swarm/identity.json")" ]
+}
+
+read_json_string() {
+    grep -os "\"$1\": *\"[^\"]*" "$2" | sed -n '1s/.*"//p'
 }
 
 unit_executable() {

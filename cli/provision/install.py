@@ -56,7 +56,20 @@ def wait_for_daemon(host: RemoteHost, report: Report) -> None:
     try:
         wait_until(lambda: host.daemon.get("/info"), "shoald to respond", report)
     except CliError as error:
-        log = ""
-        with suppress(CliError):
-            log = "".join(f"\n    {line}" for line in host.run("daemon_log").splitlines())
-        raise CliError(error.message + (log and f"\n  `journalctl -u shoald` ends with:{log}")) from None
+        raise CliError(error.message + describe_daemon_log(host)) from None
+
+
+def describe_daemon_log(host: RemoteHost) -> str:
+    """Return the end of the daemon's log as lines to append to an error, or "" if it is unavailable."""
+    log = ""
+    with suppress(CliError):
+        log = "".join(f"\n    {line}" for line in host.run("daemon_log").splitlines())
+    return log and f"\n  `journalctl -u shoald` ends with:{log}"
+
+
+def store_private_file(host: RemoteHost, data: bytes, path: str) -> None:
+    """Write a file durably, in a directory that only root can read."""
+    directory = path.rpartition("/")[0]
+    host.run("install", "-d", "-m", "700", directory)
+    host.upload(data, path)
+    host.run("sync", path, directory)

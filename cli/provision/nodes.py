@@ -22,6 +22,7 @@ class ClusterNode:
     hostname: str
     role: str = "worker"  # the desired role
     is_ready: bool = True
+    availability: str = "active"
     version: str = ""  # of Shoal; empty if the node has never connected
     ssh_address: str = ""
     peer_address: str = ""  # HOST:PORT
@@ -34,6 +35,7 @@ class ClusterNode:
 class ClusterFacts:
     """Describes the cluster that hosts are to join. It has no nodes if it does not exist yet."""
 
+    id: str = ""
     nodes: tuple[ClusterNode, ...] = ()
     data_path_port: int = 4789
     is_encrypted: bool = False  # whether all overlay networks use WireGuard
@@ -50,6 +52,7 @@ def gather_cluster_facts(client: DaemonClient) -> ClusterFacts:
     before = time.time()
     now = datetime.fromisoformat(client.get("/info")["SystemTime"]).timestamp()
     return ClusterFacts(
+        id=swarm.get("ID", ""),
         nodes=tuple(nodes),
         data_path_port=swarm.get("DataPathPort") or ClusterFacts.data_path_port,
         is_encrypted=bool(swarm.get("DataPathEncryption")),
@@ -71,6 +74,7 @@ def parse_node(node: dict[str, Any]) -> ClusterNode:
         id=node["ID"],
         hostname=description.get("Hostname", ""),
         role=node["Spec"]["Role"],
+        availability=node["Spec"].get("Availability", "active"),
         is_ready=node["Status"]["State"] == "ready",
         version=(description.get("Engine") or {}).get("EngineVersion", "").rpartition("+shoal.")[2],
         ssh_address=(node["Spec"].get("Labels") or {}).get(SSH_ADDRESS_LABEL, ""),

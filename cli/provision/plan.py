@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 
@@ -12,10 +12,10 @@ from cli.provision.checks import python_packages
 from cli.provision.encryption import WIREGUARD_PORT
 from cli.provision.facts import HostFacts, Port
 from cli.provision.findings import WARNING, Finding
-from cli.provision.nodes import ClusterFacts
+from cli.provision.nodes import ClusterFacts, ClusterNode
 
 CLUSTER_NAME_LABEL = "shoal.cluster-name"  # on the cluster: marks it as the result of `cluster create`
-_DEFAULT_MANAGERS = 3
+DEFAULT_MANAGERS = 3
 _MANAGER_PORT, _PEER_PORT = Port(2377, "tcp"), Port(7946, "tcp")
 
 
@@ -35,23 +35,30 @@ class HostPlan:
     is_manager: bool
     address: str  # advertised to the other nodes
     steps: tuple[Step, ...]
+    former_node: ClusterNode | None = None  # what the host was before it was reinstalled
 
 
-def choose_managers(hosts: Sequence[HostFacts], cluster: ClusterFacts, requested: int | None) -> set[str]:
+def choose_managers(
+    hosts: Sequence[HostFacts], cluster: ClusterFacts, requested: int | None, former_managers: Collection[str] = ()
+) -> set[str]:
     """Return the names of the hosts that are or become managers, so that the cluster has `requested` managers in total.
 
     By default it gets three if these hosts suffice, because two managers tolerate no more failures than one. No manager is demoted.
-    Raises CliError if the request cannot be met.
+    Reinstalled hosts that are named in `former_managers` get their role back. Raises CliError if the request cannot be met.
     """
     manager_ids = {node.id for node in cluster.nodes if node.role == "manager"}
     managers = [facts.name for facts in hosts if facts.node_id in manager_ids] if cluster.nodes else [hosts[0].name]
-    others = [facts.name for facts in hosts if facts.name not in managers]
     existing = len(manager_ids) or 1
+    if requested is None:
+        returning = [name for name in former_managers if name not in managers]
+        managers += returning
+        existing += len(returning)
+    others = [facts.name for facts in hosts if facts.name not in managers]
     if requested is not None and not existing <= requested <= existing + len(others):
         raise CliError(
             f"invalid --managers {requested}: with these hosts, the cluster can have {existing} to {existing + len(others)} managers"
         )
-    missing = max((requested or _DEFAULT_MANAGERS) - existing, 0)
+    missing = max((requested or DEFAULT_MANAGERS) - existing, 0)
     return {*managers, *(others[:missing] if missing <= len(others) else ())}
 
 
@@ -65,28 +72,29 @@ def required_ports(is_manager: bool, cluster: ClusterFacts) -> list[Port]:
 
 def check_membership(facts: HostFacts, cluster: ClusterFacts, *, is_first_node: bool) -> Iterator[Finding]:
     """Check that the host is a node of this cluster already, or can become one without losing anything."""
-    leave = f"`ssh {facts.name} shoal swarm leave --force`" if ":" not in facts.name else "`shoal swarm leave --force`"
-    if facts.daemon is None:
-        if facts.has_cluster_identity:
-            yield Finding(
-                facts.name,
-                "belongs to a cluster, but its shoald does not respond: start it with `systemctl start shoald`, or delete "
-                "/var/lib/shoal to discard its data",
-            )
-    elif facts.daemon.is_locked:
+    if facts.daemon and facts.daemon.is_locked:
         yield Finding(facts.name, "is a locked manager: run `shoal swarm unlock` on it")
     elif facts.is_in_cluster and not cluster.find_node(facts.node_id):
-        yield Finding(
-            facts.name,
-            "is already in another cluster: to extend that cluster, use `shoal cluster add`; to reuse the host, run "
-            f"`shoal cluster remove` in that cluster, or {leave}",
-        )
-    elif facts.daemon.object_kinds and not is_first_node:
-        keep = "" if cluster.nodes else "list it first to keep them, or "
+        yield Finding(facts.name, describe_foreign_node(facts, cluster.id))
+    elif facts.is_in_cluster and facts.daemon is None:
+        yield Finding(facts.name, f"its shoald does not respond: repair it with `shoal cluster upgrade {facts.name}`")
+    elif facts.daemon and facts.daemon.object_kinds and not is_first_node:
         kinds = " and ".join(facts.daemon.object_kinds)
-        yield Finding(
-            facts.name, f"has {kinds} of its own, which joining would delete: {keep}discard them with {leave}"
+        remedy = "move them to the cluster first" if cluster.nodes else "list it first to keep them"
+        yield Finding(facts.name, f"has {kinds} of its own, which joining would delete: {remedy}")
+
+
+def describe_foreign_node(facts: HostFacts, cluster_id: str) -> str:
+    """Describe a host that is in a cluster, but is not a node of the selected one."""
+    if cluster_id and facts.cluster_id == cluster_id:
+        return (
+            "has this cluster's ID, but is not one of its nodes. If it was removed while it was down, finish that with "
+            "`shoal swarm leave` on it, which keeps its volumes"
         )
+    return (
+        "is already in another cluster: to extend or repair that cluster, select it with --context or -H and use "
+        "`shoal cluster add`; to reuse the host, run `shoal cluster remove` there"
+    )
 
 
 def is_resumable(hosts: Sequence[HostFacts], cluster: ClusterFacts) -> bool:
@@ -104,8 +112,8 @@ def check_cluster(hosts: Sequence[HostPlan], cluster: ClusterFacts, release: str
         yield Finding("", text, WARNING)
     nodes = sum(bool(node.version) for node in cluster.nodes) + _count(hosts, Step.INIT, Step.JOIN)
     managers = sum(node.role == "manager" for node in cluster.nodes) + _count(hosts, Step.INIT, Step.PROMOTE)
-    if managers < _DEFAULT_MANAGERS <= nodes:
-        text = "the cluster cannot be changed while a manager is down: for failover, use `shoal node promote` to have three"
+    if managers < DEFAULT_MANAGERS <= nodes:
+        text = "the cluster cannot be changed while a manager is down: for failover, pass --managers 3, or use `shoal node promote`"
         yield Finding("", text, WARNING)
 
 
@@ -121,7 +129,7 @@ def plan_steps(
     if node is None:
         if release not in facts.releases:
             yield from [Step.INSTALL_PYTHON, Step.STAGE] if python_packages(facts) else [Step.STAGE]
-        if facts.current_release != release or facts.daemon is None:
+        if facts.current_release != release or facts.daemon is None or facts.is_broken:
             yield Step.ACTIVATE
     if not facts.can_use_socket:
         yield Step.GRANT_ACCESS
@@ -142,4 +150,6 @@ def describe_steps(plan: HostPlan) -> str:
         if step in steps:
             actions.append(text)
             break
+    if plan.former_node:
+        actions.append(f"replace former node {plan.former_node.id[:12]}")
     return ", ".join(actions) or "none"

@@ -1,23 +1,28 @@
-"""Removes hosts from a cluster: drain, demote, leave, and delete the node.
+"""Removes hosts from a cluster: drain, wait for registry blobs, demote, leave, and delete the node.
 
 The node is deleted last, and its label records the SSH address, so a repeated command finds it even after the host has left.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from cli.api.client import DaemonClient
+from cli.api.ssh import SshDestination
 from cli.api.urls import object_path
 from cli.provision.facts import HostFacts
 from cli.provision.findings import ERROR, WARNING, Finding
-from cli.provision.nodes import SSH_ADDRESS_LABEL, ClusterNode, fetch_node, update_node
+from cli.provision.nodes import SSH_ADDRESS_LABEL, ClusterNode, fetch_node, list_nodes, update_node
+from cli.provision.plan import describe_foreign_node
 from cli.provision.progress import Report, wait_until
 from cli.provision.remote import RemoteHost
 
 _NODE_DATA_PATH = "shoal/v1/cluster/node-data"
 _VOLUMES_PATH = "/shoal/v1/cluster/volumes"
+_REGISTRY_USAGE_PATH = "/shoal/v1/registry/usage"
+_IDLE_POLLS = 3  # an earlier release assigns blobs shortly after a node is deleted
 _STOPPED_STATES = ("complete", "shutdown", "failed", "rejected", "remove", "orphaned")
 
 
@@ -29,9 +34,9 @@ class NodeRemoval:
     node: ClusterNode
     must_leave: bool
 
-    def describe_steps(self) -> str:
+    def describe_steps(self, *, is_dissolving: bool) -> str:
         steps = {
-            "drain": self.node.is_ready,
+            "drain": self.node.is_ready and not is_dissolving,
             "demote": self.node.role == "manager",
             "leave": self.must_leave,
             "delete node": True,
@@ -39,29 +44,50 @@ class NodeRemoval:
         return ", ".join(step for step, is_needed in steps.items() if is_needed)
 
 
+class NodeData(NamedTuple):
+    """Describes what only one node has. `unique_blobs` is None if the manager's release does not count them."""
+
+    warnings: list[str]
+    unique_blobs: int | None
+
+
 def plan_removals(
-    names: Sequence[str], all_facts: Sequence[HostFacts], nodes: Sequence[ClusterNode]
-) -> tuple[list[NodeRemoval], list[Finding]]:
-    """Match hosts with nodes. A host that has no facts, or is not a member, can only match by its recorded SSH address."""
+    names: Sequence[str],
+    all_facts: Sequence[HostFacts],
+    nodes: Sequence[ClusterNode],
+    logins: Mapping[str, SshDestination],
+) -> list[NodeRemoval]:
+    """Match hosts with nodes. A host that has no facts, or is not a member, can only match by its SSH address."""
     removals: dict[str, NodeRemoval] = {}
-    findings = []
     for name in names:
         facts = next((facts for facts in all_facts if facts.name == name), None)
-        own = next((node for node in nodes if facts and node.id == facts.node_id), None)
-        recorded = [
-            node for node in nodes if node.ssh_address == name and (not facts or node.hostname == facts.hostname)
-        ]
-        if own:
-            removals[own.id] = NodeRemoval(name, own, must_leave=True)
-        elif facts and facts.is_in_cluster and facts.daemon:
-            findings.append(Finding(name, "is in another cluster: select that cluster with --context"))
-        elif facts and facts.is_in_cluster:
-            findings.append(Finding(name, "its shoald does not respond: start it with `systemctl start shoald`"))
-        elif recorded:
-            removals |= {node.id: NodeRemoval(name, node, must_leave=False) for node in recorded}
+        for node in nodes:
+            if facts and node.id == facts.node_id:
+                removals[node.id] = NodeRemoval(name, node, must_leave=facts.daemon is not None)
+            elif name in (node.ssh_address, str(logins.get(node.id, ""))) and _may_have_been(facts, node):
+                removals.setdefault(node.id, NodeRemoval(name, node, must_leave=False))
+    return sorted(removals.values(), key=lambda removal: removal.node.is_ready)
+
+
+def _may_have_been(facts: HostFacts | None, node: ClusterNode) -> bool:
+    return facts is None or (not facts.is_in_cluster and (node.hostname == facts.hostname or not node.is_ready))
+
+
+def check_host(facts: HostFacts, cluster_id: str, *, is_node: bool, force: bool) -> Iterator[Finding]:
+    """Check a host that accepted the login."""
+    if not facts.is_in_cluster:
+        if not is_node:
+            yield Finding(facts.name, "is not a node of this cluster", WARNING)
+    elif facts.daemon is None and (is_node or facts.cluster_id == cluster_id):
+        if force:
+            yield Finding(
+                facts.name, "its shoald does not respond, so only --uninstall can stop its containers", WARNING
+            )
         else:
-            findings.append(Finding(name, "is not a node of this cluster", WARNING if facts else ERROR))
-    return sorted(removals.values(), key=lambda removal: removal.node.is_ready), findings
+            text = f"its shoald does not respond: repair it with `shoal cluster add {facts.name}` so that its data can move"
+            yield Finding(facts.name, f"{text}, or pass --force")
+    elif not is_node:
+        yield Finding(facts.name, describe_foreign_node(facts, cluster_id))
 
 
 def check_quorum(removals: Sequence[NodeRemoval], nodes: Sequence[ClusterNode]) -> Iterator[Finding]:
@@ -71,7 +97,10 @@ def check_quorum(removals: Sequence[NodeRemoval], nodes: Sequence[ClusterNode]) 
     remaining = [node for node in nodes if node.role == "manager" and node.id not in removed]
     reachable = sum(node.is_reachable_manager for node in remaining)
     if not remaining:
-        yield Finding("", "no manager would remain: promote another node first with `shoal node promote`")
+        yield Finding(
+            "",
+            "no manager would remain: promote another node first with `shoal node promote`, or list all nodes to end the cluster",
+        )
     elif reachable <= len(remaining) // 2:
         text = f"only {reachable} of the remaining {len(remaining)} managers would be reachable: restore or remove the others first"
         yield Finding("", text)
@@ -79,9 +108,14 @@ def check_quorum(removals: Sequence[NodeRemoval], nodes: Sequence[ClusterNode]) 
         yield Finding("", "two managers remain, and both must be running: add or promote a third", WARNING)
 
 
-def check_node_data(manager: DaemonClient, removal: NodeRemoval, *, force: bool) -> Iterator[Finding]:
+def fetch_node_data(manager: DaemonClient, node_id: str, *, images: bool = True) -> NodeData:
+    response = manager.get(object_path(_NODE_DATA_PATH, node_id), images=str(int(images)))
+    return NodeData(response["Warnings"], response.get("UniqueBlobs"))
+
+
+def check_node_data(manager: DaemonClient, removal: NodeRemoval, *, force: bool, images: bool) -> Iterator[Finding]:
     """Report the data that only this node has. With `force`, the findings are warnings."""
-    for text in manager.get(object_path(_NODE_DATA_PATH, removal.node.id))["Warnings"]:
+    for text in fetch_node_data(manager, removal.node.id, images=images).warnings:
         yield Finding(removal.name, text, WARNING if force else ERROR)
 
 
@@ -105,6 +139,28 @@ def drain_node(manager: DaemonClient, removal: NodeRemoval, report: Report) -> N
     update_node(manager, node_id, labels={SSH_ADDRESS_LABEL: removal.name}, Availability="drain")
     wait_until(is_drained, "tasks and their volumes to move to other nodes", report, timeout=float("inf"))
     report("drained")
+
+
+def wait_for_registry_blobs(manager: DaemonClient, removal: NodeRemoval, report: Report) -> None:
+    """Wait without a time limit until other nodes have this node's blobs, or until that has become impossible."""
+    idle_polls = 0
+
+    def is_finished() -> bool:
+        nonlocal idle_polls
+        ready = {node.id: node for node in list_nodes(manager) if node.is_ready}
+        receivers = {node.id for node in ready.values() if node.availability == "active"}
+        if removal.node.id not in ready or not receivers:
+            return True
+        if (count := fetch_node_data(manager, removal.node.id).unique_blobs) is not None:
+            return count == 0
+
+        usage = manager.get(_REGISTRY_USAGE_PATH)["nodes"]
+        is_copying = any(node["waiting"] for node in usage if node["id"] in receivers)
+        idle_polls = 0 if is_copying else idle_polls + 1
+        return idle_polls >= _IDLE_POLLS
+
+    what = "registry images to be copied to other nodes (see `shoal registry df`)"
+    wait_until(is_finished, what, report, timeout=float("inf"))
 
 
 def remove_node(manager: DaemonClient, host: RemoteHost | None, removal: NodeRemoval, report: Report) -> None:

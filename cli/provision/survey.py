@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
@@ -19,6 +20,7 @@ from cli.provision.nodes import ClusterFacts, gather_cluster_facts
 from cli.provision.plan import HostPlan
 from cli.provision.progress import map_concurrently
 from cli.provision.remote import RemoteHost, log_in
+from cli.provision.replacement import check_replacements, find_former_nodes
 from cli.provision.versions import check_downgrade
 
 
@@ -49,10 +51,14 @@ class Survey:
     address_change: AddressChange | None = None
 
 
-def inspect_hosts(
-    destinations: Sequence[SshDestination],
-) -> tuple[dict[str, RemoteHost], list[HostFacts], list[Finding]]:
-    """Log in to the hosts and gather their facts. The findings are errors for the hosts where that failed."""
+class HostInspection(NamedTuple):
+    hosts: dict[str, RemoteHost]  # by name
+    facts: list[HostFacts]
+    errors: list[Finding]  # for the hosts that have no facts
+
+
+def inspect_hosts(destinations: Sequence[SshDestination]) -> HostInspection:
+    """Log in to the hosts and gather their facts."""
 
     def try_gather(host: RemoteHost) -> HostFacts | Finding:
         try:
@@ -63,20 +69,28 @@ def inspect_hosts(
     hosts, findings = log_in(destinations)
     results = map_concurrently(try_gather, hosts)
     findings += [result for result in results if isinstance(result, Finding)]
-    return {host.name: host for host in hosts}, [r for r in results if isinstance(r, HostFacts)], findings
+    all_facts = [result for result in results if isinstance(result, HostFacts)]
+    return HostInspection({host.name: host for host in hosts}, all_facts, findings)
 
 
-def survey_hosts(request: JoinRequest, outcome: str = NOTHING_CHANGED) -> Survey:
+def survey_hosts(
+    request: JoinRequest, outcome: str = NOTHING_CHANGED, inspection: HostInspection | None = None
+) -> Survey:
     """Return the plan, or raise one CliError that lists the problems, followed by `outcome`."""
-    hosts, all_facts, findings = inspect_hosts(request.destinations)
+    hosts, all_facts, findings = inspection or inspect_hosts(request.destinations)
     findings += [f for facts in all_facts if not facts.is_in_cluster for f in checks.check_system(facts)]
     findings += checks.check_duplicates(all_facts)
     if len(all_facts) < len(request.destinations):
         raise_errors(findings, outcome)
 
     cluster = gather_cluster_facts(request.manager) if request.manager else _find_own_cluster(request, hosts, all_facts)
+    former = find_former_nodes(all_facts, cluster.nodes)
+    if former:
+        findings += check_replacements(request.manager or hosts[all_facts[0].name].daemon, former)
+        cluster = replace(cluster, nodes=tuple(node for node in cluster.nodes if node not in former.values()))
+    former_managers = [name for name, node in former.items() if node.role == "manager"]
     first_node = "" if cluster.nodes else all_facts[0].name
-    managers = plan.choose_managers(all_facts, cluster, request.manager_count)
+    managers = plan.choose_managers(all_facts, cluster, request.manager_count, former_managers)
     ports = {f.name: plan.required_ports(f.name in managers, cluster) for f in all_facts if not f.is_in_cluster}
     for facts in all_facts:
         findings += plan.check_membership(facts, cluster, is_first_node=facts.name == first_node)
@@ -99,7 +113,7 @@ def survey_hosts(request: JoinRequest, outcome: str = NOTHING_CHANGED) -> Survey
     for facts in all_facts:
         is_manager, is_first_node = facts.name in managers, facts.name == first_node
         steps = plan.plan_steps(facts, cluster, request.release, is_manager=is_manager, is_first_node=is_first_node)
-        plans.append(HostPlan(facts, is_manager, chosen[facts.name], tuple(steps)))
+        plans.append(HostPlan(facts, is_manager, chosen[facts.name], tuple(steps), former.get(facts.name)))
     findings += _check_downgrades(request, plans)
     raise_errors(findings, outcome)
     warnings = [*findings, *network_findings, *plan.check_cluster(plans, cluster, request.release)]

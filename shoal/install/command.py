@@ -13,6 +13,8 @@ from common.host import requirements
 from common.settings import DEFAULT_GROUP, DEFAULT_ROOT
 from common.volume_pool import AUTO, VOLUME_POOL_HELP, parse_volume_pool
 from shoal.install import firewall, steps
+from shoal.install.teardown import plan_teardown
+from shoal.settings import load_settings
 
 _INSTALLED_MESSAGE = (
     "Shoal is running. Try `shoal info`. To use it without sudo, add a user to its group, which grants root-level "
@@ -39,6 +41,12 @@ def main(argv: Sequence[str]) -> int:
         return 1
     if args.firewall:
         _print_line("Shoal's firewall rules are removed." if args.remove else "Shoal's firewall rules are in place.")
+    elif args.teardown:
+        _print_line(
+            "Shoal is stopped, and its data is deleted."
+            if args.delete_data
+            else "Shoal is stopped, and its data is kept."
+        )
     elif args.remove:
         _print_line(_REMOVED_MESSAGE)
     else:
@@ -48,10 +56,15 @@ def main(argv: Sequence[str]) -> int:
 
 
 def _plan_steps(args: argparse.Namespace) -> list[steps.SetupStep]:
+    if args.teardown and (args.firewall or not args.remove):
+        raise ShoalError("--teardown requires --remove, and cannot be combined with --firewall")
+    if args.delete_data and not args.teardown:
+        raise ShoalError("--delete-data requires --remove --teardown")
     if args.firewall:
         return [*(firewall.plan_removal() if args.remove else firewall.plan_rules())]
     if args.remove:
-        return [*steps.plan_uninstall(), *(() if args.no_firewall else firewall.plan_removal())]
+        teardown = plan_teardown(load_settings([])[0], delete_data=args.delete_data) if args.teardown else ()
+        return [*steps.plan_uninstall(), *(() if args.no_firewall else firewall.plan_removal()), *teardown]
     return [*firewall.plan_initial_rules(opt_out=args.no_firewall), *steps.plan_install(args.volume_pool)]
 
 
@@ -82,6 +95,14 @@ def _parser() -> argparse.ArgumentParser:
         help="Remove the systemd unit, the group, the sysctl file and the firewall rules, but keep all data",
     )
     parser.add_argument("--volume-pool", default=AUTO, metavar="POOL", help=VOLUME_POOL_HELP)
+    parser.add_argument(
+        "--teardown",
+        action="store_true",
+        help="With --remove, also stop all containers, and remove their networks and mounts",
+    )
+    parser.add_argument(
+        "--delete-data", action="store_true", help="With --teardown, delete all volumes, images and cluster state"
+    )
     scope = parser.add_mutually_exclusive_group()
     scope.add_argument(
         "--firewall", action="store_true", help="Only add the firewall rules, or with --remove, only remove them"

@@ -26,6 +26,11 @@ from shoal.settings import find_root_directory
 
 UNIT_FILE = Path("/etc/systemd/system/shoald.service")
 SYSCTL_FILE = Path("/etc/sysctl.d/10-shoal.conf")  # sorts early, so that other files override it
+NEEDRESTART_FILE = Path("/etc/needrestart/conf.d/shoal.conf")
+_NEEDRESTART_RULE = """\
+# An unattended restart of shoald can reschedule tasks, and locks a manager that uses autolock.
+$nrconf{override_rc}{qr(^shoald\\.service$)} = 0;
+"""
 SYSTEMD_RUN_DIR = Path("/run/systemd/system")  # exists if systemd is the init system: sd_booted(3)
 # progress lines of apt-get and dnf
 _PACKAGE_PROGRESS = re.compile(r"(?:\[ *\d+/\d+\])? *(?:Setting up|Installing *:?) +(?P<name>\S*[^\s:])(?: |$)")
@@ -66,6 +71,7 @@ def plan_install(volume_pool: str = OFF) -> Iterator[SetupStep]:
         yield SetupStep(pool.describe(), partial(_create_requested_pool, pool))
     if SYSTEMD_RUN_DIR.is_dir():
         yield from _kernel_limit_steps()
+        yield from _needrestart_steps()
         text = render_systemd_unit(shoald_path())
         if not UNIT_FILE.exists() or UNIT_FILE.read_text() != text:
             yield SetupStep(f"write {UNIT_FILE}", lambda: _write(UNIT_FILE, text))
@@ -79,8 +85,9 @@ def plan_uninstall() -> Iterator[SetupStep]:
         yield _command_step("systemctl", "disable", "--now", UNIT_FILE.name)
         yield SetupStep(f"remove {UNIT_FILE}", UNIT_FILE.unlink)
         yield _command_step("systemctl", "daemon-reload")
-    if SYSCTL_FILE.exists():
-        yield SetupStep(f"remove {SYSCTL_FILE}", SYSCTL_FILE.unlink)
+    for file in (SYSCTL_FILE, NEEDRESTART_FILE):
+        if file.exists():
+            yield SetupStep(f"remove {file}", file.unlink)
     if docker_shim.is_shim_installed():
         yield SetupStep(f"remove {docker_shim.SHIM_FILE}", docker_shim.SHIM_FILE.unlink)
     if _has_group():
@@ -115,6 +122,11 @@ def _create_requested_pool(pool: VolumePoolPlan) -> None:
         if has_unit:
             _spawn(("systemctl", "start", UNIT_FILE.name)).wait()
         raise
+
+
+def _needrestart_steps() -> Iterator[SetupStep]:
+    if NEEDRESTART_FILE.parent.is_dir() and not NEEDRESTART_FILE.exists():
+        yield SetupStep(f"write {NEEDRESTART_FILE}", partial(_write, NEEDRESTART_FILE, _NEEDRESTART_RULE))
 
 
 def _kernel_limit_steps() -> Iterator[SetupStep]:

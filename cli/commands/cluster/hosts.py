@@ -22,12 +22,15 @@ from cli.provision.findings import WARNING, raise_errors
 from cli.provision.firewall import describe_firewall_plans
 from cli.provision.firewall_phase import configure_firewalls
 from cli.provision.formation import ClusterFormation
+from cli.provision.growth import choose_workers_to_promote, include_workers
 from cli.provision.install import install_python
 from cli.provision.nodes import list_nodes
 from cli.provision.plan import describe_steps
 from cli.provision.progress import RESUME_HINT, HostProgress
 from cli.provision.prompt import confirm_plan, print_warnings, show_plan
-from cli.provision.survey import JoinRequest, Survey, survey_hosts
+from cli.provision.repair import repair_nodes
+from cli.provision.repair_plan import RepairRequest
+from cli.provision.survey import HostInspection, JoinRequest, Survey, inspect_hosts, survey_hosts
 from cli.session import CliSession
 
 HOSTS_USAGE = "[USER@]HOST[:PORT]..."
@@ -99,7 +102,10 @@ def create(
     if encryption:
         request = replace(request, encryption=encryption == "on")
     saved_context.check_context_is_free(name, [destination.url for destination in request.destinations])
-    survey = _prepare(request, dry_run=dry_run, yes=yes)
+    inspection = _inspect(request)
+    if repair_nodes(inspection, bundle, RepairRequest(bundle.name, allow_downgrade), None, dry_run=dry_run, yes=yes):
+        inspection = _inspect(request)
+    survey = _prepare(request, inspection, dry_run=dry_run, yes=yes)
     manager = survey.hosts[survey.plans[0].facts.name].daemon
     with HostProgress(survey.hosts) as progress:
         formation = ClusterFormation(survey, bundle, manager, progress)
@@ -129,12 +135,23 @@ def add(
     yes: bool,
     hosts: Sequence[str],
 ) -> None:
-    """Works like `shoal cluster create`, for the cluster of the current context. New managers are added to the context."""
+    """Works like `shoal cluster create`, for the cluster of the current context. New managers are added to the context.
+
+    A node whose installation is broken is repaired, and a host that was reinstalled replaces its former node.
+    """
     bundle = build_bundle(wheels)
     request = _build_request(hosts, selectors, managers, bundle, allow_downgrade)
     request = replace(request, manages_firewalls=not no_firewall)
+    inspection = _inspect(request)
+    if repair_nodes(inspection, bundle, RepairRequest(bundle.name, allow_downgrade), session, dry_run=dry_run, yes=yes):
+        inspection = _inspect(request)
+    elif not inspection.errors:
+        inspection = _include_future_managers(session, inspection, managers)
+        request = replace(request, destinations=[host.destination for host in inspection.hosts.values()])
+
     manager = require_cluster_manager(session)
-    survey = _prepare(replace(request, manager=manager, manager_login=session.endpoint.ssh), dry_run=dry_run, yes=yes)
+    request = replace(request, manager=manager, manager_login=session.endpoint.ssh)
+    survey = _prepare(request, inspection, dry_run=dry_run, yes=yes)
     with HostProgress(survey.hosts) as progress:
         formation = ClusterFormation(survey, bundle, manager, progress)
         formation.form()
@@ -176,14 +193,24 @@ def _build_request(
     )
 
 
-def _prepare(request: JoinRequest, *, dry_run: bool, yes: bool) -> Survey:
-    """Check the hosts and have the plan approved. Hosts without any Python get one, so that their network can be checked too."""
+def _inspect(request: JoinRequest) -> HostInspection:
     grammar.echo(f"Checking {', '.join(map(str, request.destinations))} for Shoal {request.release}\n", err=True)
-    survey = survey_hosts(request)
+    return inspect_hosts(request.destinations)
+
+
+def _include_future_managers(session: CliSession, inspection: HostInspection, managers: int | None) -> HostInspection:
+    nodes = list_nodes(require_cluster_manager(session))
+    workers = choose_workers_to_promote(inspection.facts, nodes, managers)
+    return include_workers(inspection, workers, saved_context.find_logins(session)) if workers else inspection
+
+
+def _prepare(request: JoinRequest, inspection: HostInspection, *, dry_run: bool, yes: bool) -> Survey:
+    """Check the hosts and have the plan approved. Hosts without any Python get one, so that their network can be checked too."""
+    survey = survey_hosts(request, inspection=inspection)
     _show_plan(survey)
     if dry_run:
         raise SilentExit(0)
-    if survey.firewalls or survey.address_change or any(plan.steps for plan in survey.plans):
+    if survey.firewalls or survey.address_change or any(plan.steps or plan.former_node for plan in survey.plans):
         confirm_plan(yes=yes)
     if without_python := {plan.facts.name: plan.facts for plan in survey.plans if not plan.facts.probe_python}:
         with HostProgress(without_python) as progress:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
+from cli.api.ssh import parse_ssh_destination
 from cli.commands.cluster.hosts import HOSTS_USAGE, downgrade_option, parse_hosts, plan_options, wheels_option
 from cli.flags import grammar
 from cli.flags.grammar import command
@@ -11,6 +13,11 @@ from cli.flags.types import DURATION
 from cli.provision.bundle import build_bundle
 from cli.provision.progress import HostProgress
 from cli.provision.prompt import confirm_plan, show_plan
+from cli.provision.repair import repair_nodes
+from cli.provision.repair_plan import RepairRequest
+from cli.provision.saved_context import record_logins
+from cli.provision.survey import inspect_hosts
+from cli.provision.upgrade.lease import UpgradeLeaseHolder
 from cli.provision.upgrade.rollout import UpgradeRollout, revert_stranded_hosts
 from cli.provision.upgrade.survey import NoManagerError, UpgradeSurvey, list_recorded_hosts, survey_upgrade
 from cli.session import CliSession
@@ -44,6 +51,7 @@ def upgrade(
     """Takes a backup, then restarts one node at a time with this client's version. Tasks keep running.
 
     A node that does not become healthy is reverted, and the upgrade stops. If the command is interrupted, run it again.
+    Broken installations are repaired first, even if no manager is up.
 
     Without hosts, all nodes of the current context's cluster are upgraded. List the hosts to upgrade only some, or if they were
     installed manually.
@@ -52,10 +60,18 @@ def upgrade(
     if not 0 < seconds <= _MAX_TIMEOUT:
         raise grammar.UsageError("--timeout must be greater than zero and at most 1h")
     bundle = build_bundle(wheels)
-    destinations = parse_hosts(hosts) or list_recorded_hosts(session.client)
+    destinations = parse_hosts(hosts) or list_recorded_hosts(session)
     grammar.echo(f"Checking {', '.join(map(str, destinations))} for Shoal {bundle.name}\n", err=True)
+    inspection = inspect_hosts(destinations)
+    repair = RepairRequest(bundle.name, allow_downgrade, is_upgrade=True, timeout=seconds)
+    if repair_nodes(inspection, bundle, repair, session, dry_run=dry_run, yes=yes):
+        inspection = inspect_hosts(destinations)
+
+    plan = partial(
+        survey_upgrade, release=bundle.name, context_manager=lambda: session.client, allow_downgrade=allow_downgrade
+    )
     try:
-        survey = survey_upgrade(destinations, bundle.name, lambda: session.client, allow_downgrade=allow_downgrade)
+        survey = plan(inspection)
     except NoManagerError as error:
         if error.stranded_hosts and not dry_run:
             revert_stranded_hosts(error.stranded_hosts)
@@ -63,11 +79,18 @@ def upgrade(
     _show_plan(survey)
     if dry_run:
         return
-    if any(upgrade.is_needed for upgrade in survey.upgrades):
+    has_changes = any(upgrade.is_needed for upgrade in survey.upgrades)
+    if has_changes:
         confirm_plan(yes=yes)
-    with HostProgress(upgrade.facts.name for upgrade in survey.upgrades) as progress:
-        rollout = UpgradeRollout(survey, bundle, progress, seconds)
-        rollout.run()
+    record_logins(session, {upgrade.node.id: parse_ssh_destination(upgrade.facts.name) for upgrade in survey.upgrades})
+
+    lease = UpgradeLeaseHolder(survey.cluster)
+    with lease.hold():
+        if has_changes:  # the lease's previous holder may have changed the hosts since they were inspected
+            survey = plan(inspect_hosts(destinations))
+        with HostProgress(upgrade.facts.name for upgrade in survey.upgrades) as progress:
+            rollout = UpgradeRollout(survey, lease, bundle, progress, seconds)
+            rollout.run()
     print(f"\nThe nodes run Shoal {bundle.name}. {rollout.backup_note}".rstrip())
 
 

@@ -3,5 +3,5 @@
 survey.py inspects the hosts, plan.py checks and orders them, and rollout.py applies the plan through node.py and cluster.py.
 
 The client keeps no state, so any run can continue an interrupted one. A host keeps its previous installation until the new
-release is healthy, and the cluster keeps its normal heartbeat period in a label for as long as the period is raised.
+release is healthy, and the heartbeat period is raised only while the client holds a lease (lease.py).
 """

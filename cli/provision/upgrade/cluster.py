@@ -3,15 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from datetime import datetime
 from typing import Any, TypeVar
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, ConnectError
-from cli.provision.nodes import SSH_ADDRESS_LABEL, ClusterNode, list_nodes, update_node
+from cli.api.ssh import parse_ssh_destination
+from cli.node_addresses import login_labels
+from cli.provision.nodes import ClusterNode, list_nodes, update_node
 from common.protocol import cluster_backup
 
 Result = TypeVar("Result")
-HEARTBEAT_LABEL = "shoal.upgrade.heartbeat-period"  # on the cluster: the period to restore, in nanoseconds
+# Maps the cluster's labels, its heartbeat period in nanoseconds and a manager's time to the new labels and period.
+SpecChange = Callable[[dict[str, str], int, datetime], tuple[dict[str, str], int]]
+_MAX_UPDATE_ATTEMPTS = 5
 
 
 class UpgradingCluster:
@@ -20,11 +26,19 @@ class UpgradingCluster:
     def __init__(self, managers: Sequence[DaemonClient]) -> None:
         self._managers = managers
 
+    def has_leader(self) -> bool:
+        for client in self._managers:
+            with suppress(ApiError, ConnectError):
+                swarm = client.get("/info")["Swarm"]
+                if swarm.get("ControlAvailable") and not swarm.get("Error"):
+                    return True
+        return False
+
     def list_nodes(self) -> list[ClusterNode]:
         return self._call(list_nodes)
 
     def record_address(self, node_id: str, ssh_address: str) -> None:
-        self._call(lambda client: update_node(client, node_id, labels={SSH_ADDRESS_LABEL: ssh_address}))
+        self._call(lambda client: update_node(client, node_id, labels=login_labels(parse_ssh_destination(ssh_address))))
 
     def fetch_unlock_key(self) -> str:
         """Return the key that restarted managers need, or "" if autolock is off."""
@@ -40,32 +54,25 @@ class UpgradingCluster:
         data = self._call(download)
         return cluster_backup.encrypt_backup(data, passphrase.encode()) if passphrase else data
 
-    def extend_heartbeat_period(self, seconds: float) -> None:
-        """Keep restarting nodes from being marked down, which would reschedule their tasks."""
-
-        def extend(labels: dict[str, str], period: int) -> int:
-            labels.setdefault(HEARTBEAT_LABEL, str(period))
-            return max(period, int(seconds * 1e9))
-
-        self._update_heartbeat_period(extend)
-
-    def restore_heartbeat_period(self) -> None:
-        """Undo `extend_heartbeat_period`, also if an earlier run called it."""
-        self._update_heartbeat_period(lambda labels, period: int(labels.pop(HEARTBEAT_LABEL, period)))
-
-    def _update_heartbeat_period(self, compute: Callable[[dict[str, str], int], int]) -> None:
-        """Set the period that `compute` returns, together with its changes to the labels."""
+    def update_labels_and_heartbeat(self, compute: SpecChange) -> None:
+        """Apply a change atomically. It is computed again if the cluster changes concurrently."""
 
         def update(client: DaemonClient) -> None:
+            now = datetime.fromisoformat(client.get("/info")["SystemTime"])
             swarm = client.get("/swarm")
             spec: dict[str, Any] = {**swarm["Spec"], "Labels": swarm["Spec"].get("Labels") or {}}
-            labels = {**spec["Labels"]}
-            period = compute(labels, spec["Dispatcher"]["HeartbeatPeriod"])
+            labels, period = compute(spec["Labels"], spec["Dispatcher"]["HeartbeatPeriod"], now)
             changed = {**spec, "Labels": labels, "Dispatcher": {**spec["Dispatcher"], "HeartbeatPeriod": period}}
             if changed != spec:
                 client.post("/swarm/update", changed, version=swarm["Version"]["Index"])
 
-        self._call(update)
+        for _ in range(_MAX_UPDATE_ATTEMPTS - 1):
+            try:
+                return self._call(update)
+            except ApiError as error:
+                if "out of sequence" not in error.reason:
+                    raise
+        return self._call(update)
 
     def _call(self, request: Callable[[DaemonClient], Result]) -> Result:
         *first, last = self._managers

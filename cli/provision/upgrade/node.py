@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from cli.api.address import Endpoint
 from cli.api.client import DaemonClient
-from cli.api.errors import CliError
 from cli.provision import install
 from cli.provision.bundle import ReleaseBundle
-from cli.provision.facts import HostFacts
+from cli.provision.facts import HostFacts, parse_daemon_info
 from cli.provision.progress import Report
 from cli.provision.remote import RemoteHost
 
@@ -39,7 +36,7 @@ class NodeHost:
     def __init__(self, host: RemoteHost, facts: HostFacts) -> None:
         self.name = host.name
         self._host, self._facts = host, facts
-        relay = tuple(host.as_root(facts.probe_python, "-I", "-S", "-c", _RELAY_SCRIPT))
+        relay = tuple(host.as_root(facts.probe_python or "python3", "-I", "-S", "-c", _RELAY_SCRIPT))
         endpoint = Endpoint(host.destination.url, ssh=host.destination, relay_command=relay)
         self.daemon = DaemonClient(endpoint, timeout=_API_TIMEOUT)
 
@@ -53,9 +50,7 @@ class NodeHost:
 
     def store_backup(self, data: bytes, name: str) -> str:
         """Write a backup that only root can read, and return its path."""
-        self._host.run("create_backup_dir")
-        self._host.upload(data, f"{BACKUP_DIR}/{name}")
-        self._host.run("sync", f"{BACKUP_DIR}/{name}", BACKUP_DIR)
+        install.store_private_file(self._host, data, f"{BACKUP_DIR}/{name}")
         return f"{BACKUP_DIR}/{name}"
 
     def switch_release(self, release: str, report: Report) -> None:
@@ -66,6 +61,15 @@ class NodeHost:
 
     def finish_upgrade(self, report: Report) -> None:
         self._host.run_step("finish_upgrade", report=report)
+
+    def restart_daemon(self, report: Report) -> None:
+        self._host.run_step("restart_daemon", report=report)
+
+    def replace_release(self, release: str, report: Report) -> None:
+        self._host.run_step("replace_release", release, report=report)
+
+    def is_locked(self) -> bool:
+        return parse_daemon_info(self.daemon.get("/info")).is_locked
 
     def find_health_problem(self, unlock_key: str) -> str:
         """Return why the daemon is not taking part in the cluster, or "". A locked manager is unlocked."""
@@ -79,7 +83,5 @@ class NodeHost:
         with self.daemon.stream("GET", "/metrics") as response:
             return "" if _SESSION_METRIC in response.read() else "the node has no session with a manager"
 
-    def read_daemon_log(self) -> list[str]:
-        with suppress(CliError):
-            return self._host.run("daemon_log").splitlines()
-        return []
+    def describe_daemon_log(self) -> str:
+        return install.describe_daemon_log(self._host)

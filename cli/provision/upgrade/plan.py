@@ -44,16 +44,16 @@ def plan_upgrades(
     upgrades: dict[str, NodeUpgrade] = {}
     findings: list[Finding] = []
     for facts in all_facts:
-        node = _find_node(facts, nodes)
+        node = next((node for node in nodes if node.id == facts.node_id), None)
         if node is None:
-            text = "is not a node of this cluster" if facts.daemon else "has no running shoald: check its journal"
+            text = f"is not a node of this cluster: if it was reinstalled, run `shoal cluster add {facts.name}`"
             findings.append(Finding(facts.name, text))
         elif node.id in upgrades:
             findings.append(Finding(facts.name, f"is the same node as {upgrades[node.id].facts.name}: list it once"))
         else:
             upgrades[node.id] = NodeUpgrade(facts, node, release)
     pending = [upgrade for upgrade in upgrades.values() if upgrade.is_needed]
-    for upgrade in pending:
+    for upgrade in upgrades.values():
         findings += _check_host(upgrade)
     if pending:
         findings += _check_versions(pending, nodes, release, allow_downgrade)
@@ -78,14 +78,8 @@ def _upgrade_order(upgrade: NodeUpgrade) -> tuple[bool, bool, bool, str]:
     return not upgrade.facts.has_unfinished_upgrade, node.role == "manager", node.is_leader, node.hostname
 
 
-def _find_node(facts: HostFacts, nodes: Sequence[ClusterNode]) -> ClusterNode | None:
-    """Identify a host by its daemon, or by its recorded address if the daemon is down or locked."""
-    matches = (n for n in nodes if (n.id == facts.node_id if facts.node_id else n.ssh_address == facts.name))
-    return next(matches, None)
-
-
-def _check_host(upgrade: NodeUpgrade) -> Iterator[Finding]:
-    facts = upgrade.facts
+def check_installation(facts: HostFacts) -> Iterator[Finding]:
+    """Check that a release can replace the host's installation."""
     yield from check_system(facts)
     if facts.custom_unit_file:
         yield Finding(
@@ -93,8 +87,14 @@ def _check_host(upgrade: NodeUpgrade) -> Iterator[Finding]:
             f"{facts.custom_unit_file} changes the command line of shoald, which the upgrade replaces: move the flags to "
             "/etc/shoal/shoald.toml, and undo the change",
         )
+
+
+def _check_host(upgrade: NodeUpgrade) -> Iterator[Finding]:
+    facts = upgrade.facts
+    if upgrade.is_needed:
+        yield from check_installation(facts)
     if not facts.has_unfinished_upgrade and not (facts.daemon and upgrade.node.is_ready):
-        yield Finding(facts.name, "is down: repair or remove it, or list only the other hosts")
+        yield Finding(facts.name, "is down: find the cause with `shoal doctor` on it, or list only the other hosts")
 
 
 def _check_versions(

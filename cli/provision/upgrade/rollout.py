@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import NoReturn
 
-from cli.api.errors import EXIT_INTERRUPTED, ApiError, CliError, ConnectError
+from cli.api.errors import ApiError, CliError, ConnectError
 from cli.provision.bundle import ReleaseBundle
 from cli.provision.progress import RESUME_HINT, HostProgress, Report
+from cli.provision.upgrade.lease import UpgradeLeaseHolder
 from cli.provision.upgrade.node import NodeHost
 from cli.provision.upgrade.plan import NodeUpgrade, find_quorum_problem
 from cli.provision.upgrade.survey import UpgradeSurvey
@@ -32,9 +34,17 @@ def revert_stranded_hosts(hosts: Sequence[NodeHost]) -> NoReturn:
 class UpgradeRollout:
     """Upgrades the nodes that need it. `timeout` is the time in seconds that each has to become healthy."""
 
-    def __init__(self, survey: UpgradeSurvey, bundle: ReleaseBundle, progress: HostProgress, timeout: float) -> None:
+    def __init__(
+        self,
+        survey: UpgradeSurvey,
+        lease: UpgradeLeaseHolder,
+        bundle: ReleaseBundle,
+        progress: HostProgress,
+        timeout: float,
+    ) -> None:
         self._cluster, self._hosts, self._upgrades = survey.cluster, survey.hosts, survey.upgrades
         self._pending = {upgrade.facts.name: upgrade for upgrade in survey.upgrades if upgrade.is_needed}
+        self._lease = lease
         self._bundle = bundle
         self._progress = progress
         self._timeout = timeout
@@ -44,7 +54,8 @@ class UpgradeRollout:
     def run(self) -> None:
         """Raise CliError at the first node that fails, after reverting it. Earlier nodes keep the new release."""
         for upgrade in self._upgrades:
-            self._cluster.record_address(upgrade.node.id, upgrade.facts.name)
+            if not upgrade.node.ssh_address:
+                self._cluster.record_address(upgrade.node.id, upgrade.facts.name)
             if not upgrade.is_needed:
                 self._progress.report(upgrade.facts.name, "up to date", "green")
         if self._pending:
@@ -52,7 +63,6 @@ class UpgradeRollout:
             self._unlock_key = self._cluster.fetch_unlock_key()
             self._take_backup()
             self._restart_nodes()
-        self._restore_heartbeat_period()
 
     def _stage(self, upgrade: NodeUpgrade, report: Report) -> None:
         self._hosts[upgrade.facts.name].stage(self._bundle, report)
@@ -70,37 +80,14 @@ class UpgradeRollout:
         self.backup_note = f"The backup is {path} on {holder.facts.name}{passphrase}."
 
     def _restart_nodes(self) -> None:
-        try:
-            self._cluster.extend_heartbeat_period(2 * self._timeout + _RESTART_ALLOWANCE)
-            for name, upgrade in self._pending.items():
-                outcome = f"The upgrade has stopped. {self.backup_note} Fix the cause. {RESUME_HINT}"
-                self._progress.run_on_each({name: upgrade}, self._upgrade_node, outcome)
-        except CliError as error:
-            try:
-                self._restore_heartbeat_period()
-            except CliError as restore_error:
-                raise CliError(f"{error.message}\n{restore_error.message}") from None
-            raise
-        except KeyboardInterrupt:
-            # A node may be restarting, and would lose its tasks with the normal period.
-            raise CliError(
-                f"Interrupted. Failed nodes are detected slowly until the upgrade finishes. {RESUME_HINT}",
-                EXIT_INTERRUPTED,
-            ) from None
-
-    def _restore_heartbeat_period(self) -> None:
-        def restore() -> str:
-            self._cluster.restore_heartbeat_period()
-            return ""
-
-        if problem := self._wait_until_resolved(restore, lambda _: None):
-            raise CliError(
-                f"Cannot restore the heartbeat period, so failed nodes are detected slowly: {problem}. {RESUME_HINT}"
-            )
+        self._lease.extend_heartbeat_period(2 * self._timeout + _RESTART_ALLOWANCE)
+        outcome = f"The upgrade has stopped. {self.backup_note} Fix the cause. {RESUME_HINT}"
+        for name, upgrade in self._pending.items():
+            self._progress.run_on_each({name: upgrade}, self._upgrade_node, outcome)
 
     def _upgrade_node(self, upgrade: NodeUpgrade, report: Report) -> None:
         host = self._hosts[upgrade.facts.name]
-        if problem := self._wait_until_resolved(partial(self._find_quorum_problem, upgrade), report):
+        if problem := self._wait_until_resolved(partial(self._find_restart_obstacle, upgrade), report):
             raise CliError(f"not upgraded: {problem}")
         try:
             host.switch_release(upgrade.release, report)
@@ -108,15 +95,17 @@ class UpgradeRollout:
         except CliError as error:
             problem = error.message
         if problem:
-            log = "".join(f"\n    {line}" for line in host.read_daemon_log())
+            log = host.describe_daemon_log()
             outcome = self._revert(upgrade, report)
-            raise CliError(f"did not come back: {problem}\n  {outcome}" + (log and f"\n  Its log ended with:{log}"))
+            raise CliError(f"did not come back: {problem}\n  {outcome}{log}")
         host.finish_upgrade(report)
         self._progress.report(host.name, "upgraded", "green")
 
     def _revert(self, upgrade: NodeUpgrade, report: Report) -> str:
         """Restore the previous installation, and return the outcome as a sentence."""
         try:
+            with suppress(ApiError, ConnectError):  # only another client's lease prevents the revert
+                self._lease.renew()
             self._hosts[upgrade.facts.name].revert_release(report)
         except CliError as error:
             return f"It could not be reverted: {error.message}"
@@ -124,7 +113,8 @@ class UpgradeRollout:
             return f"It was reverted, but is still unhealthy: {problem}"
         return "It was reverted, and is healthy again."
 
-    def _find_quorum_problem(self, upgrade: NodeUpgrade) -> str:
+    def _find_restart_obstacle(self, upgrade: NodeUpgrade) -> str:
+        self._lease.renew()
         return find_quorum_problem(upgrade.node, self._cluster.list_nodes())
 
     def _wait_until_healthy(self, upgrade: NodeUpgrade, report: Report) -> str:

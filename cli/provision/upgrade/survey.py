@@ -7,13 +7,15 @@ from dataclasses import dataclass
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError, ConnectError
-from cli.api.ssh import SshDestination, parse_ssh_destination
+from cli.api.ssh import SshDestination
 from cli.provision.findings import NOTHING_CHANGED, WARNING, Finding, raise_errors
 from cli.provision.nodes import ClusterNode, list_nodes
-from cli.provision.survey import inspect_hosts
+from cli.provision.saved_context import find_logins
+from cli.provision.survey import HostInspection
 from cli.provision.upgrade.cluster import UpgradingCluster
 from cli.provision.upgrade.node import NodeHost
 from cli.provision.upgrade.plan import NodeUpgrade, plan_upgrades
+from cli.session import CliSession
 
 _LIST_HOSTS_HINT = "list the hosts, as in `shoal cluster upgrade root@node1 root@node2`"
 
@@ -34,26 +36,29 @@ class UpgradeSurvey:
     warnings: Sequence[Finding]
 
 
-def list_recorded_hosts(manager: DaemonClient) -> list[SshDestination]:
-    """Return the SSH addresses of all nodes. Raises CliError if one is unknown."""
+def list_recorded_hosts(session: CliSession) -> list[SshDestination]:
+    """Return the logins of all nodes, or those that the context knows if no manager responds. Raises CliError if one is unknown."""
+    logins = find_logins(session)
     try:
-        nodes = list_nodes(manager)
+        nodes = list_nodes(session.client)
     except (ApiError, ConnectError) as error:
-        raise CliError(f"{error.message}\nCannot list the nodes: select a cluster, or {_LIST_HOSTS_HINT}") from None
-    if unknown := [node.hostname or node.id for node in nodes if not node.ssh_address]:
+        if not logins:
+            raise CliError(f"{error.message}\nCannot list the nodes: select a cluster, or {_LIST_HOSTS_HINT}") from None
+        nodes = []
+    if unknown := [node.hostname or node.id for node in nodes if node.id not in logins]:
         raise CliError(f"no SSH address is recorded for {', '.join(unknown)}: {_LIST_HOSTS_HINT}")
-    return [parse_ssh_destination(node.ssh_address) for node in nodes]
+    return [*dict.fromkeys(logins.values())]
 
 
 def survey_upgrade(
-    destinations: Sequence[SshDestination],
+    inspection: HostInspection,
     release: str,
     context_manager: Callable[[], DaemonClient],
     *,
     allow_downgrade: bool = False,
 ) -> UpgradeSurvey:
     """Return the plan, or raise one CliError that lists the problems. `context_manager` is used if no host is a manager."""
-    remote_hosts, all_facts, findings = inspect_hosts(destinations)
+    remote_hosts, all_facts, findings = inspection
     raise_errors(findings, f"{NOTHING_CHANGED} To upgrade the other nodes first, list only their hosts.")
     hosts = {facts.name: NodeHost(remote_hosts[facts.name], facts) for facts in all_facts}
     managers = [hosts[f.name].daemon for f in all_facts if f.daemon and f.daemon.is_manager]

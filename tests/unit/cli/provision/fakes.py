@@ -177,7 +177,7 @@ class FakeHost:
         responses |= {"/swarm": {"JoinTokens": {"Worker": JOIN_TOKEN}}, "/tasks": []}
         if path.endswith("/volumes"):
             return [world.volume_states.pop(0)] if world.volume_states else []
-        return {"Warnings": world.node_data} if "node-data" in path else responses[path]
+        return {"Warnings": world.node_data, "UniqueBlobs": 0} if "node-data" in path else responses[path]
 
     def post(self, path: str, body: Any, **_: object) -> Any:
         world = self._world

@@ -9,7 +9,7 @@ import pytest
 from cli import contexts
 from cli.main import run_command_line
 from cli.provision.facts import DaemonFacts, Port
-from tests.unit.cli.provision.fakes import JOIN_TOKEN, FakeWorld
+from tests.unit.cli.provision.fakes import JOIN_TOKEN, FakeWorld, debian_host
 
 NODE1, NODE2, NODE3, NODE4 = (f"admin@node{number}" for number in range(1, 5))
 CREATE = ("create", NODE1, NODE2, NODE3)
@@ -94,7 +94,6 @@ def test_remove_resumes_after_any_change(world: FakeWorld, cluster: Cluster, cha
     [
         (NODE1, {"daemon": DaemonFacts("x", "10.0.0.1"), "shoald": "shoald"}, "is already in another cluster"),
         (NODE3, {"daemon": DaemonFacts("x", "10.0.0.3"), "shoald": "shoald"}, "is already in another cluster"),
-        (NODE3, {"has_cluster_identity": True}, "belongs to a cluster, but its shoald does not respond"),
         (
             NODE3,
             {"daemon": DaemonFacts("x", object_kinds=("services",)), "shoald": "shoald"},
@@ -228,3 +227,58 @@ def test_remove_waits_for_the_final_sync_of_a_volume(world: FakeWorld, cluster: 
     cluster("create", NODE1, NODE2)
     world.volume_states = [{"Home": "node2", "Moving": "node1"}] * 5
     assert (cluster("remove", "--force", NODE2)[0], world.volume_states) == (0, [])
+
+
+def test_third_server_makes_all_three_managers(world: FakeWorld, cluster: Cluster) -> None:
+    cluster("create", NODE1)
+    cluster("add", NODE2)
+    code, output = cluster("add", NODE3)
+    assert (code, world.roles()) == (0, THREE_MANAGERS), output
+    assert context_hosts() == {NODE1, NODE2, NODE3}
+
+
+def test_larger_cluster_promotes_existing_workers_only_on_request(world: FakeWorld, cluster: Cluster) -> None:
+    cluster(*CREATE, "--managers", "1")
+    cluster("add", NODE4)
+    assert [*world.roles().values()].count("manager") == 1
+    cluster("add", "--managers", "3", NODE4)
+    assert [*world.roles().values()].count("manager") == 3
+
+
+def reinstall_node3(world: FakeWorld) -> None:
+    node = world.nodes.pop("id-node3")
+    node["Spec"]["Labels"]["zone"] = "c"
+    world.nodes["former"] = {**node, "ID": "former", "Status": {"State": "down"}}
+    world.hosts[NODE3].facts = debian_host(3)
+    world.changes.clear()
+
+
+@pytest.mark.parametrize("changes", range(5, 13))
+def test_reinstalled_manager_replaces_its_node_after_any_interruption(
+    world: FakeWorld, cluster: Cluster, changes: int
+) -> None:
+    cluster(*CREATE)
+    reinstall_node3(world)
+    world.change_limit = changes
+    cluster("add", NODE3)
+    world.change_limit = float("inf")
+    code, output = cluster("add", NODE3)
+    assert (code, len(world.nodes), world.roles()) == (0, 3, THREE_MANAGERS), output
+    assert world.nodes["id-node3"]["Spec"]["Labels"]["zone"] == "c"
+
+
+def test_reinstalled_host_does_not_replace_the_only_holder_of_a_volume(world: FakeWorld, cluster: Cluster) -> None:
+    cluster(*CREATE)
+    reinstall_node3(world)
+    world.node_data = ["volume db exists only on node node3"]
+    code, output = cluster("add", NODE3)
+    assert (code, world.changes) == (1, [])
+    assert "volume db exists only" in output
+
+
+def test_broken_node_is_removed_only_with_force(world: FakeWorld, cluster: Cluster) -> None:
+    cluster("create", NODE1, NODE2)
+    set_facts(world, NODE2, daemon=None, has_cluster_identity=True, stored_node_id="id-node2")
+    code, output = cluster("remove", NODE2)
+    assert (code, f"shoal cluster add {NODE2}" in output) == (1, True)
+    assert (cluster("remove", "--force", NODE2)[0], world.roles()) == (0, {"node1": "manager"})

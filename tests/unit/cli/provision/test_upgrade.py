@@ -3,6 +3,7 @@
 import copy
 import time
 from dataclasses import replace
+from datetime import UTC, datetime
 from types import SimpleNamespace
 from typing import Any
 
@@ -14,10 +15,11 @@ from cli.provision.facts import DaemonFacts, HostFacts
 from cli.provision.findings import ERROR
 from cli.provision.nodes import ClusterNode
 from cli.provision.progress import HostProgress
-from cli.provision.upgrade import rollout
+from cli.provision.upgrade import lease, rollout
 from cli.provision.upgrade.cluster import UpgradingCluster
 from cli.provision.upgrade.plan import find_quorum_problem, plan_upgrades
 from cli.provision.upgrade.survey import UpgradeSurvey
+from common.upgrade_lease import LEASE_LABEL
 from tests.unit.cli.provision.fakes import debian_host
 
 OLD, NEW = "0.2.0-old", "0.3.0-new"
@@ -26,7 +28,9 @@ NORMAL_SPEC = {"Labels": {"team": "ops"}, "Dispatcher": {"HeartbeatPeriod": 7 * 
 
 def installed_host(number: int, release: str = OLD, **changes: Any) -> HostFacts:
     shoald = f"/opt/shoal/releases/{release}/bin/shoald"
-    facts = debian_host(number, current_release=release, shoald=shoald, daemon=DaemonFacts(f"id{number}"))
+    facts = debian_host(
+        number, current_release=release, shoald=shoald, stored_node_id=f"id{number}", daemon=DaemonFacts(f"id{number}")
+    )
     return replace(facts, **changes)
 
 
@@ -67,6 +71,7 @@ def test_manager_restarts_only_if_the_others_keep_the_quorum(
     [
         ([installed_host(9)], cluster_nodes(3), "is not a node of this cluster"),
         ([installed_host(1), installed_host(1, name="alias")], cluster_nodes(3), "is the same node"),
+        ([installed_host(4, NEW)], cluster_nodes(3, 1, down=(4,)), "is down"),
         ([installed_host(4, daemon=None)], cluster_nodes(3, 1), "is down"),
         ([installed_host(1)], cluster_nodes(3, down=(2,)), "would break the quorum"),
         ([installed_host(1, custom_unit_file="/etc/x.conf")], cluster_nodes(3), "/etc/x.conf changes the command line"),
@@ -96,6 +101,7 @@ class SimulatedCluster(UpgradingCluster):
             monotonic=lambda: self.now, sleep=self._sleep, strftime=time.strftime, gmtime=time.gmtime
         )
         monkeypatch.setattr(rollout, "time", clock)
+        monkeypatch.setattr(lease, "time", clock)
 
     def _sleep(self, seconds: float) -> None:
         self.now += seconds
@@ -109,8 +115,9 @@ class SimulatedCluster(UpgradingCluster):
         upgrades, findings = plan_upgrades([host.facts for host in self.hosts.values()], self.list_nodes(), NEW)
         assert not findings
         survey = UpgradeSurvey(self, self.hosts, upgrades, [])
-        with HostProgress(self.hosts) as progress:
-            rollout.UpgradeRollout(survey, ReleaseBundle(NEW, b"", False), progress, 60).run()
+        holder = lease.UpgradeLeaseHolder(self)
+        with holder.hold(), HostProgress(self.hosts) as progress:
+            rollout.UpgradeRollout(survey, holder, ReleaseBundle(NEW, b"", False), progress, 60).run()
 
     def releases(self) -> list[str]:
         return [host.release for host in self.hosts.values()]
@@ -127,12 +134,16 @@ class SimulatedCluster(UpgradingCluster):
     def take_backup(self, passphrase: str) -> bytes:
         return b"backup"
 
-    def get(self, _: str) -> Any:
+    def get(self, path: str) -> Any:
+        if path == "/info":
+            return {"SystemTime": datetime.fromtimestamp(self.now, UTC).isoformat()}
         return {"Spec": copy.deepcopy(self.spec), "Version": {"Index": 1}}
 
     def post(self, _: str, spec: Any, version: int) -> None:
+        previous = self.spec
         self.spec = spec
-        self.record("heartbeat")
+        if spec["Dispatcher"] != previous["Dispatcher"]:
+            self.record("heartbeat")
 
 
 class SimulatedHost:
@@ -183,8 +194,8 @@ class SimulatedHost:
             raise ConnectError("shoald is not running")
         return ""
 
-    def read_daemon_log(self) -> list[str]:
-        return ["crashed"]
+    def describe_daemon_log(self) -> str:
+        return "crashed"
 
 
 def test_backup_comes_first_then_workers_and_the_leader_last(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -224,3 +235,33 @@ def test_resumed_upgrade_reverts_the_node_that_the_interrupted_one_broke(monkeyp
     with pytest.raises(CliError, match="healthy again"):
         cluster.upgrade()
     assert (cluster.releases(), cluster.spec) == ([OLD, NEW, OLD, NEW], NORMAL_SPEC)
+
+
+def test_second_upgrade_is_refused_while_the_first_renews_its_lease(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = SimulatedCluster(monkeypatch)
+    first = lease.UpgradeLeaseHolder(cluster)
+
+    def renew_later(seconds: float) -> None:
+        cluster.now += seconds
+        first.renew()
+
+    monkeypatch.setattr(lease.time, "sleep", renew_later)
+    with first.hold():
+        with pytest.raises(CliError, match="another upgrade or repair is running"):
+            cluster.upgrade()
+        assert LEASE_LABEL in cluster.spec["Labels"]
+    assert (cluster.changes, cluster.spec) == ([], NORMAL_SPEC)
+
+
+def test_client_that_lost_its_lease_restarts_no_further_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = SimulatedCluster(monkeypatch)
+
+    def suspend_laptop(_: object) -> None:
+        cluster.now += 61
+        lease.UpgradeLeaseHolder(cluster).renew()
+
+    monkeypatch.setattr(cluster.hosts["admin@node4"], "finish_upgrade", suspend_laptop)
+    with pytest.raises(CliError, match="another upgrade"):
+        cluster.upgrade()
+    assert cluster.releases() == [OLD, OLD, OLD, NEW]
+    assert LEASE_LABEL in cluster.spec["Labels"]

@@ -1,0 +1,152 @@
+"""Removes what deliberately outlives the daemon: containers, helper processes, network devices, nftables tables and mounts.
+
+The host is then as after a reboot, so a later installation continues with the data. Every step is safe to repeat.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from common.errors import ShoalError
+from common.host.firewall.config import WIREGUARD_INTERFACE
+from common.settings import DaemonSettings
+from shoal.directory_lock import ROOT_MODE, lock_directory
+from shoal.install.steps import SetupStep
+from worker.images.overlay import read_mount_table
+from worker.network.firewall.port_listeners import ListenerKeeper
+from worker.network.kernel import links, nft, rtnl
+from worker.network.kernel.netlink import NetlinkSocket
+from worker.network.wireguard.userspace import remove_wireguard_go_device
+from worker.volumes.pool.devices import run_tool, unmount_pool
+from worker.volumes.pool.layout import VolumePoolLayout
+from worker.volumes.pool.mounting import mount_volume_pool
+
+_STOP_TIMEOUT = 30.0  # seconds after each signal
+_POLL_INTERVAL = 0.1  # seconds
+
+
+class _Process(NamedTuple):
+    pid: int
+    parent: int
+    argv: list[str]
+
+
+def plan_teardown(settings: DaemonSettings, *, delete_data: bool) -> Iterator[SetupStep]:
+    """Yield the steps. They fail if the daemon is running."""
+    if not settings.root.exists():
+        return
+
+    def run_locked(action: Callable[[DaemonSettings], None]) -> None:
+        with lock_directory("root", settings.root, ROOT_MODE):
+            action(settings)
+
+    yield SetupStep("stop all containers and helper processes", partial(run_locked, _stop_processes))
+    yield SetupStep("remove Shoal's network devices and nftables tables", partial(run_locked, _remove_networks))
+    yield SetupStep(f"unmount containers and volumes, and remove {settings.state}", partial(run_locked, _remove_mounts))
+    if delete_data:
+        description = f"delete {settings.root}, with all volumes, images, local backups and cluster state"
+        yield SetupStep(description, partial(run_locked, _delete_data))
+
+
+def _stop_processes(settings: DaemonSettings) -> None:
+    def list_containers() -> list[int]:
+        processes = [*_list_processes()]
+        monitors = {p.pid for p in processes if "--conmon-pidfile" in p.argv and _is_helper(p, settings.state)}
+        return [process.pid for process in processes if process.parent in monitors]
+
+    _terminate(list_containers)
+    _terminate(lambda: [process.pid for process in _list_processes() if _is_helper(process, settings.state)])
+    for listener in ListenerKeeper(settings.state / "network" / "port-listeners.pid").take_over():
+        listener.close()
+
+
+def _list_processes() -> Iterator[_Process]:
+    """Yield all processes except zombies and kernel threads."""
+    for directory in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            parent = int((directory / "stat").read_bytes().rpartition(b")")[2].split()[1])
+            if command := os.fsdecode((directory / "cmdline").read_bytes()):
+                yield _Process(int(directory.name), parent, command.split("\0"))
+
+
+def _is_helper(process: _Process, state: Path) -> bool:
+    """Return whether this daemon started the process. A daemon in a container has the same paths, but another PID namespace."""
+    argv = process.argv
+    is_own_module = "-m" in argv and any(word == "relay" or word.startswith("worker.") for word in argv)
+    is_own_program = is_own_module or "--conmon-pidfile" in argv or Path(argv[0]).name == "haproxy"
+    if is_own_program and any(word.startswith(f"{state}/") for word in argv):
+        with suppress(OSError):
+            return Path(f"/proc/{process.pid}/ns/pid").samefile("/proc/self/ns/pid")
+    return False
+
+
+def _terminate(list_pids: Callable[[], list[int]]) -> None:
+    for number in (signal.SIGTERM, signal.SIGKILL):
+        for pid in list_pids():
+            with suppress(ProcessLookupError):
+                os.kill(pid, number)
+        deadline = time.monotonic() + _STOP_TIMEOUT
+        while list_pids() and time.monotonic() < deadline:
+            time.sleep(_POLL_INTERVAL)
+    if remaining := list_pids():
+        raise ShoalError(f"process {remaining[0]} does not exit: reboot the host, and run the command again")
+
+
+def _remove_networks(settings: DaemonSettings) -> None:
+    with NetlinkSocket() as sock:
+        devices = [link.name for link in rtnl.list_links(sock) if link.alias.startswith(f"{settings.nft_table}: ")]
+    for name in devices:
+        links.remove_interface(name)
+    remove_wireguard_go_device(WIREGUARD_INTERFACE + settings.instance_suffix)
+
+    name = settings.nft_table
+    for table in (f"inet {name}", f"inet {name}_svc", f"inet {name}_wg"):
+        nft.apply_nft_script(f"table {table}\ndelete table {table}\n")
+    with suppress(nft.NftError):  # the kernel may lack this family
+        nft.apply_nft_script(f"table bridge {name}\ndelete table bridge {name}\n")
+
+
+def _remove_mounts(settings: DaemonSettings) -> None:
+    """Leave disks that the administrator mounted on the root directory or on one of its direct subdirectories."""
+    root = settings.root.resolve()
+    state = settings.state.resolve()
+    for point in reversed(_list_mount_points()):
+        is_own = state in point.parents or root in point.parent.parents
+        if is_own and point in _list_mount_points():  # an earlier unmount may have propagated
+            run_tool("umount", "--lazy", point)
+
+    pool = VolumePoolLayout(root)
+    if pool.has_pool() and pool.mount_point.is_mount():
+        unmount_pool(pool.mount_point)
+    if state.exists() and not root.is_relative_to(state):
+        _delete_directory(state)
+
+
+def _list_mount_points() -> list[Path]:
+    return [Path(mount.point) for mount in read_mount_table()]
+
+
+def _delete_data(settings: DaemonSettings) -> None:
+    pool = VolumePoolLayout(settings.root.resolve())
+    if pool.uuid_file.exists():
+        mount_volume_pool(pool)
+        _delete_directory(pool.mount_point)
+        unmount_pool(pool.mount_point)
+    _delete_directory(pool.root)
+
+
+def _delete_directory(directory: Path) -> None:
+    """Delete a directory, or empty it if it is a mount point. Raises ShoalError if another file system is mounted inside."""
+    mount_points = _list_mount_points()
+    if nested := next((point for point in mount_points if directory in point.parents), None):
+        raise ShoalError(f"{nested} was not mounted by Shoal: unmount it, and run the command again")
+    run_tool("find", directory, "-mindepth", "1", "-delete")
+    if directory not in mount_points:
+        directory.rmdir()
