@@ -1,154 +1,149 @@
-"""Measures the replication lag of PostgreSQL under pgbench, and the throughput that replication costs.
+"""Measures what replication costs with default settings, by file system, database size and number of files.
 
-Two databases with default settings run on one worker, and only one is replicated. pgbench loads them in turn, as fast as it can. The
-lag is the age of the oldest write that the replica's disk lacks. The replica shares the machine's CPUs and disk with the database.
+The load is 50 pgbench transactions or one new file per second. The lag is the age of the snapshot on the replica's disk. Throughput
+is also measured at full speed, against the same volume after its replica is removed. Both nodes share the machine's CPUs and disk.
+The 20 GB database is aged for 30 minutes first, and is skipped unless the disk has space for two copies.
 """
 
 from __future__ import annotations
 
-import json
-import os
 import re
-import statistics
+import shutil
 import subprocess
+import sys
 import time
-from collections.abc import Iterator
-from contextlib import suppress
-from datetime import datetime
-from pathlib import Path
-from tempfile import TemporaryDirectory
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
 
 from bench.figure import BenchResult
-from examples.lab.host import Host
-from tests.databases.bank_cluster import HOST_MOUNTS
-from tests.harness.api import request_raw
-from tests.harness.lab import ClusterLab, lab
+from bench.replicated_volume import DISK, ReplicatedVolume, SyncFigures, deploy_volume
 
-DISK = "/var/tmp"
-SCALE, CLIENTS = 10, 4  # 150 MB of tables and indexes, which is more than shared_buffers
-ROUNDS, ROUND_SECONDS = 3, 25
-SAMPLE_INTERVAL = 0.1  # seconds
-COPIES = {"replicated": 1, "plain": 0}
-_PROGRAM = """
+MB = 10**6
+OBSERVED_SECONDS = 90
+PGBENCH_SECONDS = 40
+AGING_SECONDS = 1800
+_FILL_FACTOR = 20  # percent; fewer rows per page make a large database faster to create
+_MB_PER_SCALE = 70.5
+_DATABASE_PROGRAM = """
 PATH=$(echo /usr/lib/postgresql/*/bin | tr ' ' '\\n' | tail -n 1):$PATH
 as_postgres='/usr/bin/setpriv --reuid postgres --regid postgres --clear-groups'
-mkdir -p /data/db /shared/$0 && chown postgres /data/db /shared/$0
+mkdir -p /data/db /shared/db && chown postgres /data/db /shared/db
 $as_postgres initdb -D /data/db --auth=trust --locale=C --no-sync
-exec $as_postgres postgres -D /data/db -c listen_addresses= -k /shared/$0
+exec $as_postgres postgres -D /data/db -c listen_addresses= -k /shared/db
 """
+_FILES_PROGRAM = """
+trap exit TERM
+mkdir -p /data/0
+while sleep 1; do head -c 16384 /dev/urandom >/data/0/new-$(date +%s); done
+"""
+Measurement = Generator[BenchResult, None, SyncFigures]
 
 
 def main() -> Iterator[BenchResult]:
-    with (
-        TemporaryDirectory(dir=DISK, prefix="shoal-lag-") as directory,
-        lab(1, 2, new=True, disk=6 << 30, disks=DISK) as testbed,
-    ):
-        databases = DatabasePair(testbed, Path(directory))
-        lags: list[float] = []
-        replicated, plain, paused, cpu = [], [], 0.0, 0.0
-        for _ in range(ROUNDS):
-            paused, cpu = paused - databases.paused_seconds(), cpu - databases.daemon_cpu_seconds()
-            replicated.append(databases.run_pgbench("replicated", lags))
-            paused, cpu = paused + databases.paused_seconds(), cpu + databases.daemon_cpu_seconds()
-            databases.wait_for_replica()
-            plain.append(databases.run_pgbench("plain", []))
-    percentiles, percent = statistics.quantiles(lags, n=100), 100 / (ROUNDS * ROUND_SECONDS)
-    yield BenchResult(name="replication_lag_p50", value=percentiles[49], unit="s")
-    yield BenchResult(name="replication_lag_p99", value=percentiles[98], unit="s")
-    yield BenchResult(
-        name="replication_pgbench",
-        value=statistics.mean(replicated),
-        unit="tps",
-        peer="unreplicated",
-        peer_value=statistics.mean(plain),
-    )
-    yield BenchResult(name="replication_paused", value=paused * percent, unit="%")
-    yield BenchResult(name="replication_cpu_both_nodes", value=cpu * percent, unit="% of a core")
-
-
-class DatabasePair:
-    """Deploys and fills the databases on construction. `shared` is a directory for their sockets."""
-
-    def __init__(self, testbed: ClusterLab, shared: Path) -> None:
-        self._lab, self._shared = testbed, shared
-        self._primary, self._replica = testbed.host("worker1"), testbed.host("worker2")
-        shared.chmod(0o755)
-        testbed.managers[0].docker("node", "update", "--availability", "pause", self._replica.name)
-        self._deploy(dict.fromkeys(COPIES, 0))
-        for name in COPIES:
-            self._fill(name)
-        testbed.managers[0].docker("node", "update", "--availability", "active", self._replica.name)
-        self._deploy(COPIES)
-        self.wait_for_replica()
-
-    def _deploy(self, copies: dict[str, int]) -> None:
-        binds = [f"{self._shared}:/shared", *(f"{path}:{path}:ro" for path in HOST_MOUNTS)]
-        services = {
-            name: {
-                "image": "busybox",
-                "command": ["sh", "-c", ". /shared/program", name],
-                "restart": "always",
-                "volumes": [f"{name}:/data", *binds],
-                "deploy": {"placement": {"constraints": ["node.role==worker"]}},
-            }
-            for name in copies
-        }
-        volumes = {name: {"x-shoal": {"copies": count}} for name, count in copies.items()}
-        (self._shared / "program").write_text(_PROGRAM)
-        file = self._shared / "compose.json"
-        file.write_text(json.dumps({"name": "lag", "services": services, "volumes": volumes}))
-        self._lab.managers[0].shoal("up", "-d", "-f", str(file))
-
-    def _fill(self, name: str) -> None:
-        self._lab.cluster.until(
-            lambda: not subprocess.call(self._client_command("pg_isready", name, "-q")),
-            f"{name} accepts connections",
-            timeout=120,
+    for filesystem in ("ext4", "btrfs", "xfs"):
+        few = yield from measure_files(filesystem, 20_000)
+        many = yield from measure_files(filesystem, 200_000)
+        yield _compare(
+            f"{filesystem}_200000_files_freeze",
+            many.median_freeze * 1000,
+            "ms",
+            "20,000 files",
+            few.median_freeze * 1000,
         )
-        filled = subprocess.run(
-            self._client_command("pgbench", name, "-iq", f"-s{SCALE}"), capture_output=True, text=True, check=False
-        )
-        assert not filled.returncode, filled.stderr
-        subprocess.run(self._client_command("psql", name, "-qXc", "CHECKPOINT"), check=True)
+        small = yield from measure_database(filesystem, 200)
+        medium = yield from measure_database(filesystem, 2000)
 
-    def _client_command(self, program: str, name: str, *arguments: str) -> list[str]:
-        return ["env", f"PGHOST={self._shared / name}", "PGUSER=postgres", program, *arguments]
+    if shutil.disk_usage(DISK).free < 48_000 * MB:
+        print(f"skipping the 20 GB database, which needs 48 GB in {DISK}", file=sys.stderr)
+        return
+    large = yield from measure_database("xfs", 20_000, AGING_SECONDS)
+    yield _compare("xfs_20000mb_freeze", large.median_freeze * 1000, "ms", "200 MB", small.median_freeze * 1000)
+    yield _compare("xfs_20000mb_memory", large.peak_memory / MB, "MB", "2 GB", medium.peak_memory / MB)
 
-    def run_pgbench(self, name: str, lags: list[float]) -> float:
-        """Return the transactions per second, and append samples of the lag to `lags`."""
-        command = self._client_command("pgbench", name, "-n", f"-c{CLIENTS}", f"-T{ROUND_SECONDS}")
-        started = time.time()
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as pgbench:
-            while pgbench.poll() is None:
-                lags.append(time.time() - max(self._snapshot_time(), started))
-                time.sleep(SAMPLE_INTERVAL)
-            return float(re.findall(r"^tps = (\S+)", pgbench.communicate()[0], re.M)[0])
 
-    def wait_for_replica(self) -> None:
-        """Wait until the replica has all writes so far, so that their sync does not disturb the next round."""
-        since = time.time()
-        self._lab.cluster.until(lambda: self._snapshot_time() > since, "the replica is current", timeout=300)
+def measure_files(filesystem: str, count: int) -> Measurement:
+    with deploy_files(filesystem, count) as volume:
+        return (yield from _report(f"{filesystem}_{count}_files", volume.observe(OBSERVED_SECONDS)))
 
-    def _snapshot_time(self) -> float:
+
+def measure_database(filesystem: str, megabytes: int, aging_seconds: float = 0) -> Measurement:
+    name = f"{filesystem}_{megabytes}mb"
+    with deploy_database(filesystem, megabytes) as volume:
+        with steady_load(volume):
+            time.sleep(aging_seconds)
+            figures = yield from _report(name, volume.observe(OBSERVED_SECONDS))
+        yield from compare_throughput(name, volume)
+    return figures
+
+
+def compare_throughput(name: str, volume: ReplicatedVolume) -> Iterator[BenchResult]:
+    steady = run_pgbench(volume, "-R50")
+    fastest = run_pgbench(volume)
+    volume.set_copies(0)
+    _wait_for_database(volume)
+    yield _compare(f"{name}_pgbench_50", steady, "tps", "unreplicated", run_pgbench(volume, "-R50"))
+    yield _compare(f"{name}_pgbench_max", fastest, "tps", "unreplicated", run_pgbench(volume))
+
+
+@contextmanager
+def deploy_files(filesystem: str, count: int) -> Iterator[ReplicatedVolume]:
+    with deploy_volume(filesystem, _FILES_PROGRAM) as volume:
+        for number in range(count // 1000):
+            directory = volume.data_dir / str(number)
+            directory.mkdir(exist_ok=True)
+            for name in range(1000):
+                (directory / str(name)).write_text(f"{number} {name}")
+        volume.set_copies(1)
+        yield volume
+
+
+@contextmanager
+def deploy_database(filesystem: str, megabytes: int) -> Iterator[ReplicatedVolume]:
+    with deploy_volume(filesystem, _DATABASE_PROGRAM) as volume:
+        _wait_for_database(volume)
+        fill = _client_command(volume, "pgbench", "-iq", f"-F{_FILL_FACTOR}", f"-s{round(megabytes / _MB_PER_SCALE)}")
+        subprocess.run(fill, capture_output=True, check=True)
+        subprocess.run(_client_command(volume, "psql", "-qXc", "CHECKPOINT"), check=True)
+        volume.set_copies(1)
+        _wait_for_database(volume)
+        yield volume
+
+
+@contextmanager
+def steady_load(volume: ReplicatedVolume) -> Iterator[None]:
+    command = _client_command(volume, "pgbench", "-n", "-c4", "-R50", "-T86400")
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as pgbench:
         try:
-            metadata = (self._replica.root / "var/lib/shoal/volumes/.copies/lag_replicated/copy.json").read_bytes()
-        except FileNotFoundError:
-            return 0.0
-        return datetime.fromisoformat(json.loads(metadata)["taken"]).timestamp()
-
-    def paused_seconds(self) -> float:
-        metrics = request_raw(Path(self._primary.url.removeprefix("unix://")), "/metrics")[1].decode()
-        return sum(map(float, re.findall(r"^shoal_volume_paused_seconds_total{.+} (\S+)", metrics, re.M)))
-
-    def daemon_cpu_seconds(self) -> float:
-        return _cpu_seconds_outside_containers(self._primary) + _cpu_seconds_outside_containers(self._replica)
+            yield
+            assert pgbench.poll() is None, "pgbench has failed"
+        finally:
+            pgbench.terminate()
 
 
-def _cpu_seconds_outside_containers(host: Host) -> float:
-    """Return the CPU time of the host's daemon and its helpers, including those that have exited."""
-    ticks = 0
-    for process in host.group.direct_processes():
-        with suppress(FileNotFoundError, ProcessLookupError):
-            fields = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
-            ticks += sum(map(int, fields[11:15]))
-    return ticks / os.sysconf("SC_CLK_TCK")
+def run_pgbench(volume: ReplicatedVolume, *options: str) -> float:
+    """Return the transactions per second."""
+    command = _client_command(volume, "pgbench", "-n", "-c4", f"-T{PGBENCH_SECONDS}", *options)
+    return float(re.findall(r"^tps = (\S+)", subprocess.check_output(command, text=True), re.M)[0])
+
+
+def _wait_for_database(volume: ReplicatedVolume) -> None:
+    command = _client_command(volume, "pg_isready", "-q")
+    volume.lab.cluster.until(lambda: not subprocess.call(command), "PostgreSQL accepts connections", timeout=600)
+
+
+def _client_command(volume: ReplicatedVolume, *command: str) -> list[str]:
+    return ["env", f"PGHOST={volume.shared / 'db'}", "PGUSER=postgres", *command]
+
+
+def _report(name: str, figures: SyncFigures) -> Measurement:
+    yield BenchResult(name=f"{name}_freeze_p50", value=figures.median_freeze * 1000, unit="ms")
+    yield BenchResult(name=f"{name}_freeze_max", value=figures.max_freeze * 1000, unit="ms")
+    yield BenchResult(name=f"{name}_lag_p99", value=figures.lag_p99, unit="s")
+    yield _compare(f"{name}_primary_read", figures.primary_read / 1000, "kB", "changed blocks", figures.changed / 1000)
+    yield _compare(f"{name}_replica_read", figures.replica_read / 1000, "kB", "changed blocks", figures.changed / 1000)
+    yield BenchResult(name=f"{name}_cpu_both_nodes", value=figures.cpu_share * 100, unit="%")
+    return figures
+
+
+def _compare(name: str, value: float, unit: str, peer: str, peer_value: float) -> BenchResult:
+    return BenchResult(name=name, value=value, unit=unit, peer=peer, peer_value=peer_value)

@@ -88,6 +88,8 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     - `error`: from the last replication or backup.
     - `handoff_count`: set to the placement's `close_count` once the next primary has received all data of the closed volume.
     - `restarted`: the node has a replica, and has restarted since the primary last contacted it.
+    - `slow_path`: the primary reads changed files in full, because it lacks reflinks or free space.
+    - `sync_seconds`: the real time between syncs, or 0 if it is close to the configured interval.
     - `move`: set by the primary during a move.
     """
 
@@ -101,6 +103,8 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     error: str = msgspec.field(name="Trouble", default="")
     handoff_count: int = msgspec.field(name="Handed", default=0)
     restarted: bool = False
+    slow_path: bool = False
+    sync_seconds: int = 0
     move: VolumeMoveReport | None = None
 
 

@@ -26,7 +26,7 @@ def require_filesystem(kind: str) -> None:
 
 @contextmanager
 def mounted_filesystem(directory: Path, kind: str, size: int = 320 * MIB) -> Iterator[Path]:
-    """Yield the mount point of a new "ext4" or "xfs" file system in `directory`. XFS is set up like a pool file."""
+    """Yield the mount point of a new "ext4", "btrfs" or "xfs" file system in `directory`. XFS is set up like a pool file."""
     require_filesystem(kind)
     image = directory / f"{kind}.img"
     mount_point = directory / kind
@@ -35,6 +35,11 @@ def mounted_filesystem(directory: Path, kind: str, size: int = 320 * MIB) -> Ite
         devices.format_image(image, size)
         devices.mount_image(image, mount_point)
         devices.configure_loop_device(mount_point)
+    elif kind == "btrfs":
+        image.touch()
+        os.truncate(image, size)
+        devices.run_tool("mkfs.btrfs", "-q", image)
+        devices.run_tool("mount", "-o", "loop", image, mount_point)
     else:
         devices.run_tool("mkfs.ext4", "-q", "-m", "0", "-b", "4096", image, f"{size >> 10}k")
         devices.run_tool("mount", "-o", "loop", image, mount_point)
@@ -42,7 +47,10 @@ def mounted_filesystem(directory: Path, kind: str, size: int = 320 * MIB) -> Ite
         yield mount_point
     finally:
         try:
-            devices.unmount_pool(mount_point)
+            if kind == "xfs":
+                devices.unmount_pool(mount_point)
+            else:
+                devices.run_tool("umount", mount_point)
         finally:
             if mount_point.is_mount():
                 subprocess.run(["umount", "--lazy", mount_point], check=True)

@@ -2,7 +2,8 @@
 
 Responses are JSON lines: {"ok": …} or {"error": code, "message": …}. A scan job runs one pass per line of standard input, so that
 no process has to start while containers are frozen. Each pass reports {"part": n} for every completed segment, {"free": null}
-once it no longer needs the volume, {"seen": …} with its result, and {"ok": null, "cpu": seconds}. An empty line ends the scan.
+once it no longer needs the volume, {"seen": …} with its result, and {"ok": null, "cpu": seconds}. An empty line ends the scan,
+which reports {"ok": null} once it has closed the index.
 
 After a job has succeeded, the process reads the next one from standard input.
 """
@@ -24,56 +25,63 @@ from common.fs.durable import write_file_atomically
 from worker.images.child import error_response
 from worker.runtime.syscalls import die_with_parent, syncfs
 from worker.storage.replication.applier import ReplicationStepApplier
-from worker.storage.replication.reflink import ReflinkSnapshot, supports_reflink
-from worker.storage.replication.scanner import VolumeScanner
+from worker.storage.replication.index import open_volume_index
+from worker.storage.replication.manifest import write_file_manifest
+from worker.storage.replication.replica_manifest import iter_replica_entries
+from worker.storage.replication.scan_plan import FilesystemChanges
+from worker.storage.replication.scan_session import VolumeScanSession
+from worker.storage.replication.shadows import ShadowStore
 from worker.storage.replication.steps import ReplicationSegmentWriter
-from worker.storage.replication.walk import LiveDirectoryTree, VolumeScanSource
 
 Job = dict[str, Any]
 PROGRESS_FILE = "applied"  # stored next to the segments; counts the durably applied ones
-# high priority is for work that blocks containers
-_BACKGROUND_NICENESS, _URGENT_NICENESS = (
-    10,
-    -10,
-)
+_BACKGROUND_NICENESS = 10
+_URGENT_NICENESS = -10  # for work that blocks containers
 
 
 def _scan_volume(job: Job, resources: ExitStack) -> None:
-    """Scan `folder` once for each request on standard input.
-
-    `known` is the volume's previous manifest, `others` are the replicas' manifests, and `room` is an empty scratch directory. `key` is
-    the fingerprint key. `timeless` means that file timestamps are unreliable, and `awaited` means that services are down until the job
-    finishes.
-
-    A request gives the path of the `new` manifest. During an `urgent` request, writers stay frozen until "free" is reported, so the
-    pass does not wait for earlier segments to be sent.
-    """
-    root_fd = _open_directory(job["folder"], resources)
-    segments_dir, clones_dir = Path(job["room"], "parts"), Path(job["room"], "clones")
+    """Run a pass for each request on standard input. VolumeScanJob (child_client.py) describes the job."""
+    segments_dir = Path(job["room"], "parts")
     segments_dir.mkdir()
-    clones_dir.mkdir()
-    spool = ReplicationSegmentWriter(segments_dir, lambda number: _respond({"part": number}))
-    known, others = job["known"] and Path(job["known"]), [Path(other) for other in job["others"]]
-    can_reflink = supports_reflink(clones_dir)
-    while line := sys.stdin.readline().strip():
-        command, cpu_before = json.loads(line), time.process_time()
-        new, urgent = Path(command["new"]), command["urgent"]
-        os.setpriority(os.PRIO_PROCESS, 0, _URGENT_NICENESS if urgent or job["awaited"] else _BACKGROUND_NICENESS)
-        source: VolumeScanSource = (
-            ReflinkSnapshot(root_fd, known, clones_dir) if urgent and can_reflink else LiveDirectoryTree(root_fd)
+    with open_volume_index(Path(job["index"])) as index:
+        session = VolumeScanSession(
+            _open_directory(job["folder"], resources),
+            index,
+            ReplicationSegmentWriter(segments_dir, lambda number: _respond({"part": number})),
+            ShadowStore(Path(job["shadows"]), reshares=job["reshares"]) if job["shadows"] else None,
+            job["snapshot"],
+            flushes=not (job["timeless"] or job["awaited"]),  # a flush only saves work in the next pass
         )
-        if urgent and can_reflink:
-            _respond({"free": None})
-        spool.backpressure = not urgent
-        scanner = VolumeScanner(source, known, others, spool)
-        sync = None if urgent or job["awaited"] else root_fd  # syncfs only saves work in the next pass
-        result = scanner.run(new, bytes.fromhex(job["key"]), sync_fd=sync, ignore_timestamps=job["timeless"])
-        if not (urgent and can_reflink):
-            _respond({"free": None})
-        _respond({"seen": result._asdict() | {"parts": spool.segment_count}})
-        scanner.close()
-        _respond({"ok": None, "cpu": time.process_time() - cpu_before})
-        known, others = new, [new]
+        session.set_replicas(job["bases"], job["manifests"], job["absent"])
+        while line := sys.stdin.readline().strip():
+            _run_pass(session, json.loads(line), _URGENT_NICENESS if job["awaited"] else _BACKGROUND_NICENESS)
+    _respond({"ok": None})
+
+
+def _run_pass(session: VolumeScanSession, command: Job, niceness: int) -> None:
+    """Run one pass. If it is `urgent`, writers are frozen until it reports "free", so it does not wait for the network until then."""
+
+    def release_volume() -> None:
+        _respond({"free": None})
+        os.setpriority(os.PRIO_PROCESS, 0, niceness)
+        session.segments.backpressure = True
+
+    cpu_before = time.process_time()
+    is_frozen = command["urgent"]
+    os.setpriority(os.PRIO_PROCESS, 0, _URGENT_NICENESS if is_frozen else niceness)
+    session.segments.backpressure = not is_frozen
+    changes = FilesystemChanges(*command["changes"]) if command["changes"] else None
+    result = session.run_pass(changes, release_volume, is_frozen=is_frozen)
+    _respond({"seen": result._asdict() | {"parts": session.segments.segment_count}})
+    _respond({"ok": None, "cpu": time.process_time() - cpu_before, "settled": session.settled_before})
+
+
+def _list_replica(job: Job, resources: ExitStack) -> None:
+    """Write the manifest of `folder` to the file `new`, with the fingerprint key `key`."""
+    os.setpriority(os.PRIO_PROCESS, 0, _BACKGROUND_NICENESS)
+    key = bytes.fromhex(job["key"])
+    write_file_manifest(Path(job["new"]), key, iter_replica_entries(_open_directory(job["folder"], resources), key))
+    _respond({"ok": None})
 
 
 def _apply_passes(job: Job, resources: ExitStack) -> None:
@@ -100,6 +108,7 @@ def _apply_segment(job: Job, resources: ExitStack) -> None:
 
 _JOBS: dict[str, Callable[[Job, ExitStack], None]] = {
     "survey": _scan_volume,
+    "list": _list_replica,
     "apply": _apply_passes,
     "take": _apply_segment,
 }

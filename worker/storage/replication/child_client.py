@@ -8,17 +8,32 @@ import os
 import sys
 import time
 from asyncio.subprocess import PIPE, Process
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from common.errors import ShoalError
 from worker.images.jobs import child_process_environment, parse_job_result, read_line
+from worker.storage.replication.scan_plan import FilesystemChanges
 
 SEGMENTS_DIR = "parts"
+_UNRELIABLE_MTIME_FILESYSTEMS = ("tmpfs", "ramfs")  # mmap writes never update timestamps on these
 _MAX_LINE_SIZE = 1 << 18
 HELPER_IDLE_TIMEOUT = 20.0  # seconds
+
+
+class VolumeScanJob(NamedTuple):
+    data_dir: Path
+    index: Path
+    scratch: Path  # segments are written to SEGMENTS_DIR in it
+    snapshot_id: str  # of the result
+    bases: Mapping[str, str]  # each replica's snapshot ID, by node ID
+    manifests: Mapping[str, Path]  # by snapshot ID, for those that the index lacks
+    absent_nodes: Sequence[str] = ()  # replicas that will catch up later
+    shadows: Path | None = None
+    filesystem: str = ""
+    blocks_services: bool = False
 
 
 class VolumeScanPassResult(NamedTuple):
@@ -30,6 +45,7 @@ class VolumeScanPassResult(NamedTuple):
     seconds: float
     parts: int
     cpu_seconds: float
+    settled_before: int  # ns; see VolumeFlush
 
 
 class VolumeScannerProcess:
@@ -39,15 +55,15 @@ class VolumeScannerProcess:
         self._process = process
         self._on_segment_ready = on_segment
 
-    async def start_pass(self, manifest: Path, *, urgent: bool = False) -> None:
+    async def start_pass(self, changes: FilesystemChanges | None, *, urgent: bool = False) -> None:
         """Start a pass, and return as soon as it no longer needs the volume. `urgent` means that writers are frozen until then."""
-        _send_line(self._process, json.dumps({"new": str(manifest), "urgent": urgent}))
+        _send_line(self._process, json.dumps({"changes": changes, "urgent": urgent}))
         await self._wait_for_response("free")
 
     async def finish_pass(self) -> VolumeScanPassResult:
-        """Wait until the pass's manifest is complete, and return the result."""
+        """Wait until the pass is complete, and return the result."""
         seen, done = await self._wait_for_response("seen"), await self._wait_for_response("ok")
-        return VolumeScanPassResult(**seen["seen"], cpu_seconds=done.get("cpu", 0.0))
+        return VolumeScanPassResult(**seen["seen"], cpu_seconds=done["cpu"], settled_before=done["settled"])
 
     async def _wait_for_response(self, key: str) -> dict[str, Any]:
         while True:
@@ -92,34 +108,27 @@ class ReplicationHelperPool:
 
     @asynccontextmanager
     async def start_scanner(
-        self,
-        directory: Path,
-        previous: Path | None,
-        replica_manifests: Sequence[Path],
-        scratch: Path,
-        key: bytes,
-        on_segment: Callable[[int], None],
-        *,
-        ignore_timestamps: bool,
-        blocks_services: bool = False,
+        self, scan: VolumeScanJob, on_segment: Callable[[int], None]
     ) -> AsyncIterator[VolumeScannerProcess]:
-        """Start a scanner that writes segments to SEGMENTS_DIR in the empty directory `scratch`. Raises ShoalError or NoSpace.
-
-        The block must finish every pass that it starts, or raise.
-        """
+        """Start a scanner. The block must finish every pass that it starts, or raise. Raises ShoalError or NoSpace."""
         job = {
             "do": "survey",
-            "folder": str(directory),
-            "known": previous and str(previous),
-            "others": [*map(str, replica_manifests)],
-            "room": str(scratch),
-            "key": key.hex(),
-            "timeless": ignore_timestamps,
-            "awaited": blocks_services,
+            "folder": str(scan.data_dir),
+            "index": str(scan.index),
+            "room": str(scan.scratch),
+            "snapshot": scan.snapshot_id,
+            "bases": scan.bases,
+            "manifests": {snapshot: str(path) for snapshot, path in scan.manifests.items()},
+            "absent": scan.absent_nodes,
+            "shadows": scan.shadows and str(scan.shadows),
+            "reshares": scan.filesystem == "xfs",
+            "timeless": scan.filesystem in _UNRELIABLE_MTIME_FILESYSTEMS,
+            "awaited": scan.blocks_services,
         }
         async with self._start_job(job) as process:
             yield VolumeScannerProcess(process, on_segment)
             _send_line(process, "")
+            parse_job_result(json.dumps(await _read_response(process)).encode())
 
     async def run_job(self, job: dict[str, Any]) -> None:
         """Run a job that produces a single response. Raises ShoalError or NoSpace."""

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from common.model.volume_placement import VolumeMoveReport
 from worker.storage.replication.schedule import VolumeSyncSchedule
-from worker.storage.replication.sync import VolumeSyncResult
+from worker.storage.replication.sync import VolumeSyncHistory
 
 
 @dataclass
@@ -16,7 +16,7 @@ class PrimaryVolumeState:
 
     schedule: VolumeSyncSchedule = field(default_factory=VolumeSyncSchedule)
     wakeup: asyncio.Event = field(default_factory=asyncio.Event)  # wakes the volume's sync loop
-    last_sync: VolumeSyncResult | None = None
+    history: VolumeSyncHistory = field(default_factory=VolumeSyncHistory)
     frozen_seconds: float | None = None  # total; None until a sync has run
     size: int = 0  # bytes
     error: str = ""  # of the last sync, promotion or demotion

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from datetime import datetime
 
@@ -18,6 +18,8 @@ from worker.engine.containers import ContainerManager
 from worker.engine.lifecycle.commands import run_container_command
 from worker.engine.lifecycle.execs import ExecManager
 from worker.engine.lifecycle.freezer import MAX_FREEZE_SECONDS, freeze_containers
+from worker.runtime.cgroups import Cgroup
+from worker.runtime.layout import OciBundleLayout
 from worker.volumes.local import LocalVolumeStore
 
 HOOK_TIMEOUT = 6 * 3600.0  # seconds; long enough to dump a large database
@@ -106,6 +108,11 @@ class VolumeQuiescer:
         return any(
             user.running or (user.state.started_at is not None and user.state.started_at >= since) for user in users
         )
+
+    def iter_writer_pids(self, name: str) -> Iterator[int]:
+        """Return the processes of the volume's writers. Consume the result in a thread, because that reads their cgroups."""
+        bundles = [OciBundleLayout(writer.id, writer.bundle) for writer in self.find_writers(name) if writer.is_alive]
+        return (pid for bundle in bundles for pid in Cgroup(bundle.cgroup_path()).pids())
 
     def find_host_path_writers(self, path: str) -> list[Container]:
         """Return all containers, running or not, that have a writable bind mount of the host path."""

@@ -138,15 +138,10 @@ class VolumeReplicaStore:
         if name not in self._replicas:
             await self._seed_replica(name)
         path = self._ensure_replica_dir(name)
-        scratch, manifest = path / "room", path / "list"
-        await remove_tree(scratch)
-        scratch.mkdir()
-        async with self._helpers.start_scanner(
-            path / _DATA_DIR, None, (), scratch, key, lambda segment: None, ignore_timestamps=True
-        ) as scanner:
-            await scanner.start_pass(manifest)
-            await scanner.finish_pass()
-        await remove_tree(scratch)
+        manifest = path / "list"
+        await self._helpers.run_job(
+            {"do": "list", "folder": str(path / _DATA_DIR), "new": str(manifest), "key": key.hex()}
+        )
         with manifest.open("rb") as file:
             while chunk := await asyncio.to_thread(file.read, 1 << 20):
                 yield chunk

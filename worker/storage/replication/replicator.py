@@ -42,12 +42,14 @@ from worker.storage.replication.replica_readers import VolumeReplicaReaders
 from worker.storage.replication.replica_store import ReplicaMetadata, VolumeReplicaStore
 from worker.storage.replication.roles import VolumeRoles
 from worker.storage.replication.schedule import sync_interval
+from worker.storage.replication.shadow_policy import has_space_for_shadows, remove_shadows, shadows_dir
 from worker.storage.replication.slots import hold_slot_for
 from worker.storage.replication.sync import VolumeSync, VolumeSyncResult
 from worker.volumes.epoch_record import VolumeHandover
 from worker.volumes.local import LocalVolumeStore
 
 _SIZE_POLL_INTERVAL = 600.0  # seconds
+_CACHE_POLL_INTERVAL = 10.0  # seconds
 _RETRY_DELAY = 10.0  # seconds
 _MAX_SLOT_SECONDS = 2.0  # a longer sync continues without its slot, so that it does not delay other volumes
 _ADOPTION_TIMEOUT = 60.0  # seconds for which a task waits for the managers to confirm its volume's data
@@ -149,7 +151,12 @@ class VolumeReplicator:
                 state, epoch=replica.epoch, taken_at=replica.taken_at, size=replica.size, restarted=restarted
             )
         if record is not None and not record.original_name:
-            return replace(state, epoch=record.epoch, size=self._primaries[name].size, move=self._move_report(name))
+            primary = self._primaries[name]
+            if self._has_replicas(name):
+                state = replace(
+                    state, slow_path=primary.history.is_slow_path, sync_seconds=primary.schedule.stretched_interval
+                )
+            return replace(state, epoch=record.epoch, size=primary.size, move=self._move_report(name))
         if name in self._volumes.being_restored and (placement := self._own_placement(name)):
             return replace(state, epoch=placement.epoch)  # a report of no data would trigger a failover
         return state
@@ -208,6 +215,10 @@ class VolumeReplicator:
     def _own_placement(self, name: str) -> VolumePlacement | None:
         placement = self._placements.get(name)
         return placement if placement is not None and placement.primary == self._node_id() else None
+
+    def _has_replicas(self, name: str) -> bool:
+        placement = self._own_placement(name)
+        return placement is not None and bool(placement.replicas or placement.move_target)
 
     async def begin_sync(self, name: str, lineage: str) -> ReplicaMetadata | None:
         """Prepare this node's replica for a sync of `lineage`, and return the snapshot that it holds. Raises Conflict."""
@@ -308,7 +319,7 @@ class VolumeReplicator:
             placement,
             nodes,
             lambda: self._tasks,
-            self._primaries[name].last_sync,
+            self._primaries[name].history,
             blocks_services=blocks_services,
         )
 
@@ -324,7 +335,6 @@ class VolumeReplicator:
             state.frozen_seconds = (state.frozen_seconds or 0.0) + sync.cost.frozen_seconds
 
         state.schedule.record_success(spec, started, time.monotonic(), sync.cost, is_idle=result.is_idle)
-        state.last_sync = result
         state.size = result.size
         return result
 
@@ -375,9 +385,17 @@ class VolumeReplicator:
         separately: a restarted loop still waits for the lease, or for this node's promises to expire.
         """
         await self.load()
+        try:
+            await self._run_loops()
+        finally:
+            for state in self._primaries.values():
+                state.history.tracker.close()
+
+    async def _run_loops(self) -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(run_with_restarts("replication helpers", self._helpers.run), name="replication helpers")
             group.create_task(run_with_restarts("volume sizes", self._poll_sizes), name="volume sizes")
+            group.create_task(run_with_restarts("sync caches", self._poll_caches), name="sync caches")
             await run_with_restarts("volume replication", self._run_volume_tasks)
 
     async def _run_volume_tasks(self) -> None:
@@ -450,9 +468,13 @@ class VolumeReplicator:
     async def _is_still_idle(self, name: str) -> bool:
         """Return whether a sync can be skipped, which spares an idle volume all requests, disk writes and state reports."""
         state = self._primaries[name]
-        if state.last_sync is None or time.monotonic() >= state.schedule.idle_until or not self._volume_exists(name):
+        if (
+            state.history.last_result is None
+            or time.monotonic() >= state.schedule.idle_until
+            or not self._volume_exists(name)
+        ):
             return False
-        if (signature := state.last_sync.signature) is None:
+        if (signature := state.history.last_result.signature) is None:
             return True  # the tree is too large to check without a scan
         return signature == await asyncio.to_thread(compute_tree_signature, Path(self._volumes.get(name).mountpoint))
 
@@ -505,6 +527,24 @@ class VolumeReplicator:
         elif self.roles.needs_promotion(placement):
             await self.roles.promote(placement)
             self._record_error(name, "")
+
+    async def _poll_caches(self) -> None:
+        """Stop tracking the volumes that are no longer replicated from this node, and remove shadows that only take up space."""
+        while True:
+            await asyncio.sleep(_CACHE_POLL_INTERVAL)
+            for name in {*self._primaries, *self._volumes.epoch_records()}:
+                if not self._locks[name].locked():
+                    async with self._locks[name]:
+                        await self._trim_caches(name)
+
+    async def _trim_caches(self, name: str) -> None:
+        is_replicated = self._has_replicas(name)
+        if not is_replicated:
+            self._primaries[name].history.tracker.close()
+        if name in self._volumes.names():
+            data_dir = Path(self._volumes.get(name).mountpoint)
+            if shadows_dir(data_dir).exists() and not (is_replicated and has_space_for_shadows(data_dir)):
+                await remove_shadows(data_dir)
 
     async def _poll_sizes(self) -> None:
         """Periodically measure the volumes that have no replicas. Syncs report the sizes of the others."""

@@ -1,8 +1,8 @@
-"""Scans a volume that may be changing, writes its manifest, and emits the steps that bring the replicas up to date.
+"""Scans a volume that may be changing, updates its index, and emits the steps that bring the replicas up to date.
 
 Timestamps do not reveal every change: an mmap write to a page that is already dirty leaves them untouched. The file system is
-therefore synced before a pass, and the next pass rereads every file with a later timestamp. All files are reread on file systems
-without writeback, such as tmpfs, and after the system clock has been stepped.
+therefore synced before a pass, and the next pass checks every file with a later timestamp again. Such files are called unsettled.
+All files are unsettled on file systems without writeback, such as tmpfs, and after the system clock has been stepped.
 """
 
 from __future__ import annotations
@@ -11,33 +11,28 @@ import errno
 import os
 import stat
 import time
-from collections.abc import Sequence
-from pathlib import Path
+from collections.abc import Callable, Collection, Iterator, Sequence
+from itertools import islice
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from worker.runtime.syscalls import syncfs
-from worker.storage.replication.manifest import (
-    BLOCK_SIZE,
-    FINGERPRINT_SIZE,
-    ZERO_FINGERPRINT,
-    BlockFingerprinter,
-    FileManifestEntry,
-    FileManifestReader,
-    FileManifestWriter,
+from worker.storage.replication.content import FileContentDiffer
+from worker.storage.replication.extents import ByteRange
+from worker.storage.replication.index import IndexedPath, VolumeIndex, walk_order_key
+from worker.storage.replication.manifest import FileManifestEntry
+from worker.storage.replication.shadows import ShadowStore, ShadowUpdate
+from worker.storage.replication.steps import CreatePathStep, RemovePathStep, ReplicationSegmentWriter, SetMetadataStep
+from worker.storage.replication.walk import (
+    DirectoryWalkEntry,
+    HardlinkFinder,
+    build_manifest_entry,
+    open_walked_file,
+    walk_tree,
 )
-from worker.storage.replication.steps import (
-    CreatePathStep,
-    PunchHoleStep,
-    RemovePathStep,
-    ReplicationSegmentWriter,
-    SetMetadataStep,
-    WriteFileDataStep,
-)
-from worker.storage.replication.walk import DirectoryWalkEntry, VolumeScanSource
 
-_READ_SIZE = 64 * BLOCK_SIZE
+_REMOVAL_BATCH_SIZE = 1000
 _TIMESTAMP_SLACK_NS = 10**9  # ns by which file timestamps may lag the clock
 _CLOCK_STEP_THRESHOLD_NS = 10**8  # ns of drift during a pass that count as a clock step
 _FILE_REPLACED_ERRNOS = (errno.ENOENT, errno.ELOOP, errno.ENXIO, errno.EINVAL)  # the file was removed or replaced
@@ -56,26 +51,43 @@ class VolumeScanResult(NamedTuple):
     seconds: float
 
 
+class VolumeFlush(NamedTuple):
+    """Records a sync of the file system. A file whose ctime is before `since` (in ns) cannot change without a new ctime."""
+
+    since: int
+    clock_offset: int
+
+
+def flush_volume(root_fd: int) -> VolumeFlush:
+    flush = VolumeFlush(time.time_ns() - _TIMESTAMP_SLACK_NS, _wall_clock_offset())
+    syncfs(root_fd)
+    return flush
+
+
 class VolumeScanner:
-    """Performs one pass. `previous` is the volume's previous manifest."""
+    """Performs one pass for the replicas that hold `snapshots`. Without a `flush`, every file that it reads stays unsettled."""
 
     def __init__(
         self,
-        source: VolumeScanSource,
-        previous: Path | None,
-        replica_manifests: Sequence[Path],
+        root_fd: int,
+        index: VolumeIndex,
+        snapshots: Sequence[str],
         segments: ReplicationSegmentWriter,
+        shadows: ShadowStore | None,
+        flush: VolumeFlush | None,
     ) -> None:
-        self._source = source
-        self._previous_manifest = FileManifestReader(previous)
-        self._replica_manifests = [FileManifestReader(other) for other in replica_manifests if other != previous]
-        self._replica_has_previous = previous in replica_manifests  # at least one replica matches `previous`
+        self._root_fd = root_fd
+        self._index = index
+        self._snapshots = snapshots
         self._segments = segments
-        self._since = 0
+        self._shadows = shadows
+        self._flush = flush or VolumeFlush(0, _wall_clock_offset())
+        self._content = FileContentDiffer(index, snapshots, segments)
         self._is_consistent = True
-        self._size = 0
-        self._buffer = memoryview(bytearray(_READ_SIZE))
-        self._hardlink_sources: dict[tuple[int, int], bytes] = {}  # first path, by device and inode
+        self._known_paths: Iterator[IndexedPath] = iter(())
+        self._next_known: IndexedPath | None = None
+        self._unread_shadows: list[tuple[FileManifestEntry, IndexedPath, ShadowUpdate]] = []
+        self._hardlinks = HardlinkFinder()
         self._recreated_files: set[bytes] = set()  # files whose hard links must be recreated
         # ancestors, and whether their metadata differs
         self._directory_stack: list[tuple[FileManifestEntry, bool]] = []
@@ -83,121 +95,113 @@ class VolumeScanner:
         self._last_removed_path = b""
 
     def run(
-        self, new: Path, key: bytes, *, sync_fd: int | None = None, ignore_timestamps: bool = False
+        self, only: Collection[bytes] | None, on_captured: Callable[[], None], *, is_frozen: bool
     ) -> VolumeScanResult:
-        """Scan the source and write the manifest `new`. Call `close` afterward to finalize the manifest.
+        """Scan the volume, or `only` the given paths. `on_captured` is called once later writes cannot affect the pass."""
+        started = time.monotonic()
+        steps_before = self._segments.step_count
+        self._is_consistent = only is None
+        self._known_paths = self._index.iter_paths(self._snapshots, only)
+        self._next_known = next(self._known_paths, None)
 
-        The file system of `sync_fd` is synced first. Set `ignore_timestamps` if file timestamps do not reveal all writes.
-        """
-        started, offset, steps = time.monotonic(), _wall_clock_offset(), self._segments.step_count
-        self._since = self._previous_manifest.since
-        if sync_fd is not None:
-            self._since = time.time_ns() - _TIMESTAMP_SLACK_NS
-            syncfs(sync_fd)
-        if ignore_timestamps:
-            self._since = 0
-        self._fingerprinter = BlockFingerprinter(key)
-        self._manifest_writer = FileManifestWriter(new, key)
-        for item in self._source.walk(self._mark_inconsistent):
+        for item in walk_tree(self._root_fd, self._mark_inconsistent, only):
             self._visit(item)
-        self._advance_manifests(None)
+            if not is_frozen:
+                self._read_shadows()
+        on_captured()
+
+        self._remove_paths_before(None)
+        self._read_shadows()
         self._leave_directories(None)
         self._segments.flush()
-        if abs(_wall_clock_offset() - offset) > _CLOCK_STEP_THRESHOLD_NS:
-            self._since, self._is_consistent = 0, False
-        return VolumeScanResult(
-            self._segments.step_count - steps, self._is_consistent, self._size, time.monotonic() - started
-        )
-
-    def close(self) -> None:
-        self._manifest_writer.close(self._since)
+        if abs(_wall_clock_offset() - self._flush.clock_offset) > _CLOCK_STEP_THRESHOLD_NS:
+            self._index.unsettle_all()
+            self._mark_inconsistent()
+        steps = self._segments.step_count - steps_before
+        return VolumeScanResult(steps, self._is_consistent, self._index.size, time.monotonic() - started)
 
     def _mark_inconsistent(self) -> None:
         self._is_consistent = False
 
     def _visit(self, item: DirectoryWalkEntry) -> None:
-        previous, remotes = self._advance_manifests(item.path)
+        known = self._advance_index(item.path)
         self._leave_directories(item.path)
         try:
-            entry = self._scan_entry(item, previous, remotes)
+            self._scan_entry(item, known)
         except OSError as error:
             if error.errno not in _FILE_REPLACED_ERRNOS:
                 raise
-            self._is_consistent = False
-            self._mark_parent_dirty(item.path)
-            self._segments.add(RemovePathStep(item.path))
+            self._mark_inconsistent()
+            self._hardlinks.forget(item)
+            self._remove(item.path)
+
+    def _scan_entry(self, item: DirectoryWalkEntry, known: IndexedPath) -> None:
+        first = self._hardlinks.find_source(item)
+        unchanged = _find_unchanged_entry(known, item.status, first)
+        is_directory = stat.S_ISDIR(item.status.st_mode)
+        if known.entry is not None and known.entry.is_directory and not is_directory:
+            self._forget_descendants(item.path)
+        if stat.S_ISREG(item.status.st_mode) and not first:
+            if unchanged is None or known.is_lagging:
+                self._scan_file(item, known)
             return
-        self._size += entry.size
-        self._is_consistent = self._is_consistent and entry.ctime_ns < self._since
-        self._manifest_writer.add(entry)
 
-    def _scan_entry(
-        self, item: DirectoryWalkEntry, previous: FileManifestEntry | None, remotes: Sequence[FileManifestEntry | None]
-    ) -> FileManifestEntry:
-        first = self._find_hardlink_source(item, previous)
-        entry = previous if previous is not None and self._is_unchanged(previous, first, item.status) else None
-        if (
-            entry is not None
-            and self._replica_has_previous
-            and not (self._replica_manifests or first or entry.is_directory)
-        ):
-            return entry  # fast path for unchanged files
-        is_file = entry.is_file if entry is not None else not first and _is_regular_file(item)
-        if is_file and (
-            entry is None
-            or any(
-                not remote or remote.fingerprints != entry.fingerprints or remote.hardlink_source for remote in remotes
-            )
-        ):
-            return self._diff_file(item, remotes)
-        if entry is None:
-            entry = replace(self._source.read_entry(item), hardlink_source=first)
-        if entry.is_directory:
-            self._enter_directory(entry, remotes)
+        entry = unchanged or replace(build_manifest_entry(item, item.status), hardlink_source=first)
+        if is_directory:
+            self._enter_directory(entry, known.remotes)
         else:
-            self._diff_metadata(entry, remotes)
-        return entry
+            self._diff_metadata(entry, known.remotes)
+        if unchanged is None:
+            self._discard_shadow(item.path)
+            self._record(entry)
 
-    def _is_unchanged(self, previous: FileManifestEntry, first: bytes, status: os.stat_result | None) -> bool:
-        if status is None:
-            return True
-        same = (previous.inode, previous.ctime_ns, previous.hardlink_source) == (
-            status.st_ino,
-            status.st_ctime_ns,
-            first,
-        )
-        return same and previous.ctime_ns < self._previous_manifest.since
+    # -- the index
 
-    def _find_hardlink_source(self, item: DirectoryWalkEntry, previous: FileManifestEntry | None) -> bytes:
-        """Return the path at which the walk first saw this inode, or b"" if this is the first."""
-        if item.status is None:
-            return previous.hardlink_source if previous is not None else b""
-        if item.status.st_nlink == 1 or not _is_regular_file(item):
-            return b""
-        first = self._hardlink_sources.setdefault((item.status.st_dev, item.status.st_ino), item.path)
-        return first if first != item.path else b""
+    def _record(self, entry: FileManifestEntry) -> None:
+        is_settled = entry.ctime_ns < self._flush.since
+        self._index.put_entry(entry, is_settled=is_settled)
+        if not is_settled:
+            self._mark_inconsistent()
+
+    def _advance_index(self, path: bytes) -> IndexedPath:
+        self._remove_paths_before(path)
+        known = self._next_known
+        if known is None or known.path != path:
+            return IndexedPath(path, None, [None] * len(self._snapshots))
+        self._next_known = next(self._known_paths, None)
+        return known
+
+    def _remove_paths_before(self, path: bytes | None) -> None:
+        """Remove the known paths that the walk has skipped on its way to `path`, or to its end."""
+        while (known := self._next_known) and known.path != path:
+            if path is not None and walk_order_key(known.path) > walk_order_key(path):
+                return
+            self._next_known = next(self._known_paths, None)
+            self._remove(known.path)
+
+    def _remove(self, path: bytes) -> None:
+        if self._last_removed_path and _is_beneath(path, self._last_removed_path):
+            return
+        self._last_removed_path = path
+        self._mark_parent_dirty(path)
+        self._segments.add(RemovePathStep(path))
+        self._forget_descendants(path)
+        self._forget(path)
+
+    def _forget_descendants(self, directory: bytes) -> None:
+        while paths := [*islice(self._index.iter_paths_beneath(directory), _REMOVAL_BATCH_SIZE)]:
+            for path in paths:
+                self._forget(path)
+
+    def _forget(self, path: bytes) -> None:
+        self._discard_shadow(path)
+        self._index.remove_entry(path)
+
+    def _discard_shadow(self, path: bytes) -> None:
+        if self._shadows is not None:
+            self._shadows.discard(path)
 
     # -- comparison with the replicas
-
-    def _advance_manifests(self, path: bytes | None) -> tuple[FileManifestEntry | None, list[FileManifestEntry | None]]:
-        """Return the previous entry for `path` and each replica's entry. Emit removals for the replica entries that were skipped."""
-        skipped, previous = self._previous_manifest.advance_to(path)
-        remotes = []
-        if self._replica_has_previous:
-            remotes.append(previous)
-            self._emit_removals(skipped)
-        for manifest in self._replica_manifests:
-            skipped, remote = manifest.advance_to(path)
-            remotes.append(remote)
-            self._emit_removals(skipped)
-        return previous, remotes
-
-    def _emit_removals(self, skipped: Sequence[FileManifestEntry]) -> None:
-        for entry in skipped:
-            if not self._last_removed_path or not entry.path.startswith(self._last_removed_path + b"/"):
-                self._last_removed_path = entry.path
-                self._mark_parent_dirty(entry.path)
-                self._segments.add(RemovePathStep(entry.path))
 
     def _mark_parent_dirty(self, path: bytes) -> None:
         self._dirty_directories.add(path.rpartition(b"/")[0])
@@ -207,7 +211,7 @@ class VolumeScanner:
         self._segments.add(CreatePathStep(_strip_manifest_fields(entry), recreate))
 
     def _diff_metadata(self, entry: FileManifestEntry, remotes: Sequence[FileManifestEntry | None]) -> None:
-        """Emit the steps for a link, a special file, or a regular file whose content is unchanged."""
+        """Emit the steps for a link or a special file."""
         if (
             any(remote is None or _immutable_attributes(remote) != _immutable_attributes(entry) for remote in remotes)
             or entry.hardlink_source in self._recreated_files
@@ -237,78 +241,53 @@ class VolumeScanner:
 
     # -- content
 
-    def _diff_file(self, item: DirectoryWalkEntry, remotes: Sequence[FileManifestEntry | None]) -> FileManifestEntry:
-        fd, entry = self._source.open_file(item)
+    def _scan_file(self, item: DirectoryWalkEntry, known: IndexedPath) -> None:
+        fd, entry = open_walked_file(item)
         try:
-            if any(remote is None or not remote.is_file for remote in remotes):
-                self._emit_create(
-                    entry, recreate=any(remote is not None and remote.hardlink_source for remote in remotes)
-                )
-                self._recreated_files.add(entry.path)
-            before = self._segments.step_count
-            hashes = [remote.fingerprints if remote is not None and remote.is_file else b"" for remote in remotes]
-            entry = self._diff_content(fd, entry, hashes)
-            if self._segments.step_count > before or any(
-                remote is None or remote.metadata() != entry.metadata() for remote in remotes
-            ):
-                self._segments.add(SetMetadataStep(_strip_manifest_fields(entry)))
-            return entry
+            if any(remote is None or not remote.is_file for remote in known.remotes):
+                self._emit_create(entry, recreate=any(remote and remote.hardlink_source for remote in known.remotes))
+                if item.status.st_nlink > 1:
+                    self._recreated_files.add(entry.path)
+            if known.entry is None or not known.entry.is_file or known.entry.inode != entry.inode:
+                self._discard_shadow(entry.path)
+
+            if self._shadows is not None and (update := self._shadows.update(fd, entry)):
+                self._unread_shadows.append((entry, known, update))
+            elif known.is_settled and known.entry == entry:
+                self._diff_file(fd, entry, known, changed=())
+            else:
+                self._diff_file(fd, entry, known, changed=None)
+            if os.fstat(fd).st_ctime_ns != entry.ctime_ns:
+                self._mark_inconsistent()
         finally:
             os.close(fd)
 
-    def _diff_content(self, fd: int, entry: FileManifestEntry, remotes: Sequence[bytes]) -> FileManifestEntry:
-        """Emit the blocks that differ. Return the entry with its fingerprints and the size that was actually read."""
-        all_hashes, position = bytearray(), 0
-        sparse = os.fstat(fd).st_blocks * 512 < entry.size
-        while position < entry.size:
-            hole = _hole_length(fd, position, entry.size) if sparse else 0
-            view = self._buffer[: 0 if hole else os.preadv(fd, [self._buffer], position)]
-            if not (hole or view):
-                break
-            blocks = range(0, len(view), BLOCK_SIZE)
-            hashes = (
-                ZERO_FINGERPRINT * -(-hole // BLOCK_SIZE)
-                if hole
-                else b"".join(self._fingerprinter.fingerprint(view[offset : offset + BLOCK_SIZE]) for offset in blocks)
-            )
-            start = len(all_hashes)
-            self._emit_changed_blocks(
-                entry.path,
-                position,
-                hole or len(view),
-                hashes,
-                [_slice_fingerprints(remote, start, len(hashes)) for remote in remotes],
-                view,
-            )
-            all_hashes += hashes
-            position += hole or len(view)
-            if view and len(view) < _READ_SIZE:
-                break
-        return replace(entry, fingerprints=bytes(all_hashes), size=position)
+    def _read_shadows(self) -> None:
+        while self._shadows is not None and self._unread_shadows:
+            entry, known, update = self._unread_shadows.pop()
+            with self._shadows.reading(self._root_fd, entry, update) as fd:
+                self._diff_file(fd, entry, known, update.changed)
 
-    def _emit_changed_blocks(
-        self, path: bytes, position: int, length: int, hashes: bytes, remotes: Sequence[bytes], view: memoryview
+    def _diff_file(
+        self, fd: int, entry: FileManifestEntry, known: IndexedPath, changed: Sequence[ByteRange] | None
     ) -> None:
-        """Emit the blocks that any replica lacks, merging adjacent blocks into one step."""
-        if all(remote == hashes for remote in remotes):
-            return
-        run_start, kind = 0, None
-        for index in range(0, len(hashes) + FINGERPRINT_SIZE, FINGERPRINT_SIZE):
-            digest = hashes[index : index + FINGERPRINT_SIZE]
-            differs = digest and any(remote[index : index + FINGERPRINT_SIZE] != digest for remote in remotes)
-            next_kind = None if not differs else PunchHoleStep if digest == ZERO_FINGERPRINT else WriteFileDataStep
-            if next_kind is kind:
-                continue
-            start, end = run_start // FINGERPRINT_SIZE * BLOCK_SIZE, min(index // FINGERPRINT_SIZE * BLOCK_SIZE, length)
-            if kind is PunchHoleStep:
-                self._segments.add(PunchHoleStep(path, position + start, end - start))
-            elif kind is WriteFileDataStep:
-                self._segments.add(WriteFileDataStep(path, position + start, end - start), view[start:end])
-            run_start, kind = index, next_kind
+        steps_before = self._segments.step_count
+        self._content.diff(fd, entry, changed)
+        is_current = all(
+            remote and remote.is_file and remote.metadata() == entry.metadata() for remote in known.remotes
+        )
+        if self._segments.step_count > steps_before or not is_current:
+            self._segments.add(SetMetadataStep(_strip_manifest_fields(entry)))
+        self._record(entry)
 
 
-def _is_regular_file(item: DirectoryWalkEntry) -> bool:
-    return item.status is not None and stat.S_ISREG(item.status.st_mode)
+def _find_unchanged_entry(
+    known: IndexedPath, status: os.stat_result, hardlink_source: bytes
+) -> FileManifestEntry | None:
+    entry = known.entry
+    if entry is None or not known.is_settled or entry.hardlink_source != hardlink_source:
+        return None
+    return entry if (entry.inode, entry.ctime_ns) == (status.st_ino, status.st_ctime_ns) else None
 
 
 def _wall_clock_offset() -> int:
@@ -327,19 +306,3 @@ def _immutable_attributes(entry: FileManifestEntry) -> tuple[object, ...]:
 
 def _is_beneath(path: bytes, directory: bytes) -> bool:
     return not directory or path.startswith(directory + b"/")
-
-
-def _slice_fingerprints(hashes: bytes, start: int, length: int) -> bytes:
-    """Return a slice of the fingerprints, treating blocks past the end of the file as holes."""
-    return hashes[start : start + length].ljust(length, b"\0")
-
-
-def _hole_length(fd: int, position: int, size: int) -> int:
-    """Return the length of the hole at `position`, rounded down to whole blocks unless it extends to the end of the file."""
-    try:
-        data = os.lseek(fd, position, os.SEEK_DATA)
-    except OSError as error:
-        if error.errno != errno.ENXIO:
-            raise
-        return size - position
-    return (data - position) // BLOCK_SIZE * BLOCK_SIZE

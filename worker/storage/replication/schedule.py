@@ -14,7 +14,8 @@ from common.model import VolumePlacementSpec
 SYNC_INTERVAL = 5.0  # the default
 SLOW_SYNC_INTERVAL = 60.0  # the default with hooks, and the longest interval of an idle, failing or CPU-bound volume
 _BURST_ALLOWANCE = 15.0  # cooldown that cheap syncs can save up, so that one slow freeze does not increase the lag
-_SPACING_FACTOR = 2  # syncs start at least this multiple of their duration apart
+_REPORT_THRESHOLD = 2  # the real interval is reported if it exceeds this multiple of the configured one
+_REPORT_TOLERANCE = 0.25  # and again after it has changed by this fraction
 
 # The cooldown is a multiple of each cost: a factor of 50 limits that cost to 2% of the time.
 _FREEZE_FACTOR = 50
@@ -41,12 +42,15 @@ class VolumeSyncSchedule:
     """Tracks one volume's syncs.
 
     No periodic sync starts before `cooldown_until`. Before `idle_until`, one starts only if the volume is seen to have changed.
+    `stretched_interval` is the interval that the cost of syncs enforces, or 0 if that is close to the configured one.
     """
 
     def __init__(self) -> None:
         self.cooldown_until = self.idle_until = -math.inf
         self._started = self._duration = 0.0
         self._backoff = 0.0
+        self._last_enforced_interval = 0.0
+        self.stretched_interval = 0
 
     def record_success(
         self, spec: VolumePlacementSpec, started: float, finished: float, cost: VolumeSyncCost, *, is_idle: bool
@@ -72,11 +76,21 @@ class VolumeSyncSchedule:
         cooldown = max(cooldown, cost.hook_seconds * _HOOK_FACTOR)
         self.cooldown_until = max(self.cooldown_until, started - _BURST_ALLOWANCE) + cooldown
         self._started, self._duration, self.idle_until = started, finished - started, -math.inf
+        self._update_stretched_interval(spec, max(cooldown, self._duration))
+
+    def _update_stretched_interval(self, spec: VolumePlacementSpec, enforced: float) -> None:
+        sustained = min(enforced, self._last_enforced_interval)  # ignores a single slow sync, such as the first
+        self._last_enforced_interval = enforced
+        if sustained <= _REPORT_THRESHOLD * sync_interval(spec):
+            self.stretched_interval = 0
+        elif not math.isclose(sustained, self.stretched_interval, rel_tol=_REPORT_TOLERANCE):
+            self.stretched_interval = round(sustained)
 
     def next_start(self, spec: VolumePlacementSpec, max_interval: float = math.inf) -> float:
         """Return when the next periodic sync is due. `max_interval` overrides a longer interval, but not the cooldown."""
         interval = sync_interval(spec)
         if self._backoff:  # a failure must not double a long interval
             interval = min(max(interval, self._backoff), SLOW_SYNC_INTERVAL)
-        delay = max(min(interval, max_interval), _SPACING_FACTOR * self._duration)
+        rest = min(self._duration, SYNC_INTERVAL)
+        delay = max(min(interval, max_interval), self._duration + rest)
         return max(self._started + delay, self.cooldown_until)

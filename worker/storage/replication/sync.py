@@ -3,32 +3,38 @@
 The first passes compare and send data while containers keep writing. The writers are then frozen for a final pass, which writes
 only to the local disk. The freeze is skipped if there were no concurrent writes, and no data is sent if nothing changed.
 
-    volumes/<volume>/lists/<id>    manifest of snapshot <id>, kept while any replica holds that snapshot
-    volumes/<volume>/spool/        segments waiting to be sent
+    volumes/<volume>/lists/.index    the index (index.py)
+    volumes/<volume>/shadows/        clones of the large files (shadows.py)
+    volumes/<volume>/spool/          segments waiting to be sent, and manifests that replicas sent
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
+import hashlib
 import time
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
 import aiohttp
 
+from common.aio.shielded_thread import run_in_thread_shielded
 from common.errors import ShoalError, Unavailable, leaf_exceptions
 from common.ids import random_hex_id
 from common.model import Task, VolumePlacement
 from worker.engine.lifecycle.freezer import MAX_FREEZE_SECONDS
 from worker.host.host import filesystem_type
 from worker.images.layout import remove_tree
+from worker.storage.fencing.lease import boot_id
 from worker.storage.replication.change_check import DirectoryTreeSignature, compute_tree_signature
+from worker.storage.replication.change_tracker import TRACKABLE_FILESYSTEMS, VolumeChangeTracker
 from worker.storage.replication.child_client import (
     SEGMENTS_DIR,
     ReplicationHelperPool,
+    VolumeScanJob,
     VolumeScannerProcess,
     VolumeScanPassResult,
 )
@@ -39,20 +45,22 @@ from worker.storage.replication.delivery import (
     all_replicas_failed_error,
     describe_errors,
 )
-from worker.storage.replication.manifest import FINGERPRINT_KEY_SIZE, read_file_manifest_header
+from worker.storage.replication.index import open_volume_index
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaSyncCommit
+from worker.storage.replication.scan_plan import FilesystemChanges
 from worker.storage.replication.schedule import VolumeSyncCost
+from worker.storage.replication.shadow_policy import can_use_shadows, remove_shadows, shadows_dir
 from worker.volumes.base import VolumeInfo, labels_for_replica
 
 MANIFESTS_DIR, SPOOL_DIR = "lists", "spool"
-_UNRELIABLE_MTIME_FILESYSTEMS = ("tmpfs", "ramfs")  # mmap writes never update timestamps on these
+_INDEX_FILE = ".index"  # earlier releases take any name without a dot for a manifest
 _SHORT_PASS_DURATION = 1.0  # seconds; a pass this short is followed by the final pass
 # So is a pass that used this little CPU. It was slow only because the node is busy, and another would reread the same files.
 _SHORT_PASS_CPU_SECONDS = 0.3
 _CONVERGENCE_RATIO = 0.7  # live passes continue only while each takes less than this share of the previous one
 _MAX_LIVE_PASSES = 4
-# give up if a live pass takes more than this multiple of the freeze limit, because a frozen pass would exceed the limit
+# After a freeze has timed out, no other is tried while a live pass takes more than this multiple of the freeze limit.
 _MAX_FROZEN_SPEEDUP = 2
 
 
@@ -67,11 +75,24 @@ class VolumeSyncResult(NamedTuple):
     failed: Mapping[str, Exception]
     signature: DirectoryTreeSignature | None
     is_idle: bool = False
+    snapshot_id: str = ""
+    settled_before: int = 0  # ns; see VolumeFlush
+
+
+@dataclass
+class VolumeSyncHistory:
+    """Carries what one sync of a volume has learned to the next."""
+
+    last_result: VolumeSyncResult | None = None
+    tracker: VolumeChangeTracker = field(default_factory=VolumeChangeTracker)
+    has_freeze_timed_out: bool = False
+    is_slow_path: bool = False  # there are no shadows, so changed files are read in full
 
 
 class VolumeSync:
     """Performs one sync of a volume for which this node is the primary.
-    `previous_result` is from the last sync since the daemon started. `blocks_services` means that services are down until it finishes.
+
+    `blocks_services` means that services are down until it finishes. `work_dir` is another place for the index and the spool.
     """
 
     def __init__(
@@ -83,11 +104,14 @@ class VolumeSync:
         placement: VolumePlacement,
         nodes: Sequence[VolumeReplicaClient],
         get_tasks: Callable[[], Mapping[str, Task]],
-        previous_result: VolumeSyncResult | None = None,
+        history: VolumeSyncHistory,
         *,
         blocks_services: bool = False,
+        work_dir: Path | None = None,
     ) -> None:
-        self._previous_result = previous_result
+        self._history = history
+        self._tracks_changes = not blocks_services and work_dir is None
+        self._replica_ids = {*placement.replicas, placement.move_target}
         self._blocks_services = blocks_services
         self._quiescer = quiescer
         self._helpers = helpers
@@ -99,8 +123,11 @@ class VolumeSync:
         self._get_tasks = get_tasks
         self._data_dir = Path(info.mountpoint)
         self._labels = labels_for_replica(info)
-        self._manifests_dir, self._spool_dir = self._data_dir.parent / MANIFESTS_DIR, self._data_dir.parent / SPOOL_DIR
-        self._snapshot_ids: dict[str, str] = {}  # by node ID
+        self._index_dir = (work_dir or self._data_dir.parent) / MANIFESTS_DIR
+        self._spool_dir = (work_dir or self._data_dir.parent) / SPOOL_DIR
+        self._sync_id = random_hex_id()[:16]
+        self._bases: dict[str, str] = {}  # each replica's snapshot ID, by node ID
+        self._manifests: dict[str, Path] = {}  # by snapshot ID
         self._failed: dict[str, Exception] = {}
         self._pass_boundaries: list[int] = []
         self.cost = VolumeSyncCost()
@@ -114,75 +141,111 @@ class VolumeSync:
             if any(not isinstance(cause, TRANSFER_ERRORS) for cause in causes):
                 raise
             if any(type(cause) is ShoalError for cause in causes):
-                await remove_tree(self._manifests_dir)  # a manifest may be corrupt: force a full comparison next time
+                await remove_tree(self._index_dir)  # the index may be corrupt: force a full comparison next time
             raise next(
                 (cause for cause in causes if isinstance(cause, ShoalError)), Unavailable(describe_errors(error))
             ) from None
 
     async def _sync(self) -> VolumeSyncResult:
         await remove_tree(self._spool_dir)
-        for directory in (self._manifests_dir, self._spool_dir):
-            directory.mkdir(mode=0o700, exist_ok=True)
-        now, signature = datetime.now(UTC), await asyncio.to_thread(compute_tree_signature, self._data_dir)
-        previous = find_newest_file_manifest(self._manifests_dir)
-        since, key = read_file_manifest_header(previous) if previous else (0, os.urandom(FINGERPRINT_KEY_SIZE))
-        bases = {node: base for node in self._nodes if (base := await self._get_replica_manifest(node, key))}
-        if not bases:
-            raise all_replicas_failed_error(self._failed)
-        if previous and {*bases.values()} == {previous} and self._is_unchanged(signature, since):
-            assert self._previous_result is not None
-            await self._commit([*bases], self._build_metadata(previous.name, now, self._previous_result.size))
-            return self._previous_result._replace(taken_at=now, failed=self._failed, is_idle=not self._failed)
-        sync_id = random_hex_id()[:16]
-        uploader = ReplicaSegmentUploader(sync_id, self._spool_dir / SEGMENTS_DIR, [*bases])
-        ignore_timestamps = await asyncio.to_thread(filesystem_type, self._data_dir) in _UNRELIABLE_MTIME_FILESYSTEMS
-        others = [*dict.fromkeys(bases.values())]
-        async with (
-            self._helpers.start_scanner(
-                self._data_dir,
-                previous,
-                others,
-                self._spool_dir,
-                key,
-                uploader.add,
-                ignore_timestamps=ignore_timestamps,
-                blocks_services=self._blocks_services,
-            ) as scanner,
-            uploader.uploading(),
-        ):
-            taken, result = await self._run_passes(scanner)
-        self._failed |= uploader.failed
-        os.rename(self._manifests_dir / f".pass{len(self._pass_boundaries) - 1}", self._manifests_dir / sync_id)
-        await self._commit(
-            [node for node in bases if node.id not in self._failed], self._build_metadata(sync_id, taken, result.size)
-        )
-        is_idle = not result.parts and not self._failed
-        return VolumeSyncResult(taken, result.size, self._failed, signature, is_idle)
+        self._spool_dir.mkdir(mode=0o700)
+        started = datetime.now(UTC)
+        signature = None
+        if not self._history.tracker.is_active:
+            signature = await asyncio.to_thread(compute_tree_signature, self._data_dir)
 
-    def _is_unchanged(self, signature: DirectoryTreeSignature | None, since: int) -> bool:
-        """Return whether the scan can be skipped. It cannot if there is a pre-copy hook, because the hook may write to the volume."""
-        same = (
-            self._previous_result is not None and signature is not None and signature == self._previous_result.signature
+        key, known_snapshots = await run_in_thread_shielded(self._read_index)
+        for node in self._nodes:
+            await self._query_replica(node, key, known_snapshots)
+        if not self._bases:
+            raise all_replicas_failed_error(self._failed)
+
+        previous = self._history.last_result
+        if previous is not None and self._is_unchanged(previous, signature):
+            result = previous._replace(taken_at=started, is_idle=True)
+        else:
+            result = await self._scan_and_send(await self._prepare_scan(key), signature)
+        await self._commit(self._build_metadata(result.snapshot_id, result.taken_at, result.size))
+        self._history.last_result = result._replace(failed=self._failed, is_idle=result.is_idle and not self._failed)
+        return self._history.last_result
+
+    def _read_index(self) -> tuple[bytes, set[str]]:
+        """Return the fingerprint key and the snapshots that the index knows."""
+        self._index_dir.mkdir(mode=0o700, exist_ok=True)
+        for manifest in self._index_dir.glob("[!.]*"):  # of an earlier release
+            manifest.unlink()
+        with open_volume_index(self._index_dir / _INDEX_FILE) as index:
+            return index.fingerprint_key, index.list_snapshots()
+
+    async def _prepare_scan(self, key: bytes) -> VolumeScanJob:
+        filesystem = await asyncio.to_thread(filesystem_type, self._data_dir.resolve())
+        shadows = None
+        if await asyncio.to_thread(can_use_shadows, self._data_dir, filesystem, self._spool_dir):
+            shadows = shadows_dir(self._data_dir) / hashlib.sha256(key + boot_id().encode()).hexdigest()[:16]
+        else:
+            await remove_shadows(self._data_dir)  # they would no longer match the index
+        self._history.is_slow_path = shadows is None
+        return VolumeScanJob(
+            data_dir=self._data_dir,
+            index=self._index_dir / _INDEX_FILE,
+            scratch=self._spool_dir,
+            snapshot_id=self._sync_id,
+            bases=self._bases,
+            manifests=self._manifests,
+            absent_nodes=sorted(self._replica_ids - {*self._bases}),
+            shadows=shadows,
+            filesystem=filesystem,
+            blocks_services=self._blocks_services,
         )
-        return same and signature is not None and signature.newest_ctime < since and not self._spec.pre_copy
+
+    async def _scan_and_send(self, job: VolumeScanJob, signature: DirectoryTreeSignature | None) -> VolumeSyncResult:
+        is_small = signature is not None
+        if is_small or job.filesystem not in TRACKABLE_FILESYSTEMS:
+            self._tracks_changes = False
+        uploader = ReplicaSegmentUploader(self._sync_id, self._spool_dir / SEGMENTS_DIR, self._remaining_nodes())
+        async with self._helpers.start_scanner(job, uploader.add) as scanner, uploader.uploading():
+            taken_at, last = await self._run_passes(scanner)
+        self._failed |= uploader.failed
+        return VolumeSyncResult(
+            taken_at,
+            last.size,
+            self._failed,
+            signature,
+            is_idle=not last.parts,
+            snapshot_id=self._sync_id,
+            settled_before=last.settled_before,
+        )
+
+    def _remaining_nodes(self) -> list[VolumeReplicaClient]:
+        return [node for node in self._nodes if node.id not in self._failed]
+
+    def _is_unchanged(self, previous: VolumeSyncResult, signature: DirectoryTreeSignature | None) -> bool:
+        """Return whether the scan can be skipped. It cannot if there is a pre-copy hook, because the hook may write to the volume."""
+        if (
+            signature is None
+            or self._spec.pre_copy
+            or self._manifests
+            or {*self._bases.values()} != {previous.snapshot_id}
+        ):
+            return False
+        return signature == previous.signature and signature.newest_ctime < previous.settled_before
 
     def _build_metadata(self, id: str, taken_at: datetime, size: int) -> ReplicaMetadata:
         return ReplicaMetadata(
             id=id, lineage=self._lineage, epoch=self._epoch, taken_at=taken_at, size=size, labels=dict(self._labels)
         )
 
-    async def _get_replica_manifest(self, node: VolumeReplicaClient, key: bytes) -> Path | None:
-        """Return the manifest of the node's replica, fetching it if it is not stored locally. Return None if the node fails."""
+    async def _query_replica(self, node: VolumeReplicaClient, key: bytes, known_snapshots: set[str]) -> None:
+        """Record which snapshot the node holds, and fetch its manifest if the index does not know that snapshot."""
         try:
-            self._snapshot_ids[node.id] = snapshot_id = await node.get_snapshot_id(self._lineage)
-            if snapshot_id and (cached := self._manifests_dir / snapshot_id).exists():
-                return cached
-            fetched = self._manifests_dir / f".{node.id}"
-            await node.fetch_manifest(key, fetched)
-            return fetched
+            snapshot_id = await node.get_snapshot_id(self._lineage) or random_hex_id()
+            if snapshot_id not in known_snapshots and snapshot_id not in self._manifests:
+                manifest = self._spool_dir / f".{node.id}"
+                await node.fetch_manifest(key, manifest)
+                self._manifests[snapshot_id] = manifest
+            self._bases[node.id] = snapshot_id
         except TRANSFER_ERRORS as error:
             self._failed[node.id] = error
-            return None
 
     async def _run_passes(self, scanner: VolumeScannerProcess) -> tuple[datetime, VolumeScanPassResult]:
         """Run all passes. Return the snapshot time and the result of the last pass."""
@@ -208,7 +271,7 @@ class VolumeSync:
     async def _run_frozen_pass(
         self, scanner: VolumeScannerProcess, last: VolumeScanPassResult
     ) -> tuple[datetime, VolumeScanPassResult]:
-        if last.seconds > _MAX_FROZEN_SPEEDUP * MAX_FREEZE_SECONDS:
+        if self._history.has_freeze_timed_out and last.seconds > _MAX_FROZEN_SPEEDUP * MAX_FREEZE_SECONDS:
             raise Unavailable(
                 f"volume {self._name} changes too quickly to snapshot: its containers would be paused for more than "
                 f"{MAX_FREEZE_SECONDS} seconds"
@@ -216,48 +279,43 @@ class VolumeSync:
         async with self._quiescer.quiesced(self._name) as writers:
             taken_at, started = datetime.now(UTC), time.monotonic()
             try:
-                await scanner.start_pass(self._next_manifest_path, urgent=True)
+                await scanner.start_pass(await self._take_changes(), urgent=True)
             finally:
                 self.cost.frozen_seconds = time.monotonic() - started if writers else 0.0
+                self._history.has_freeze_timed_out = self.cost.frozen_seconds > MAX_FREEZE_SECONDS - 1
         return taken_at, await self._finish_pass(scanner)
 
     async def _run_live_pass(self, scanner: VolumeScannerProcess) -> tuple[datetime, VolumeScanPassResult]:
         started = datetime.now(UTC)
-        await scanner.start_pass(self._next_manifest_path)
-        return started, await self._finish_pass(scanner)
+        is_audit = self._history.tracker.is_audit_due()
+        await scanner.start_pass(await self._take_changes(audit=is_audit))
+        result = await self._finish_pass(scanner)
+        if is_audit:  # it is rare, and must not delay the next sync
+            self.cost.cpu_seconds = 0.0
+        return started, result
+
+    async def _take_changes(self, *, audit: bool = False) -> FilesystemChanges | None:
+        if not self._tracks_changes:
+            return None
+        pids = self._quiescer.iter_writer_pids(self._name)
+        return await run_in_thread_shielded(
+            lambda: self._history.tracker.take_changes(self._data_dir, pids, audit=audit)
+        )
 
     async def _finish_pass(self, scanner: VolumeScannerProcess) -> VolumeScanPassResult:
         result = await scanner.finish_pass()
+        if self._tracks_changes:
+            self._history.tracker.confirm()
         self._pass_boundaries.append(result.parts)
         self.cost.cpu_seconds = (self.cost.cpu_seconds or 0.0) + result.cpu_seconds
         return result
 
-    @property
-    def _next_manifest_path(self) -> Path:
-        return self._manifests_dir / f".pass{len(self._pass_boundaries)}"
-
-    async def _commit(self, nodes: Sequence[VolumeReplicaClient], metadata: ReplicaMetadata) -> None:
-        """Commit the snapshot on each node and prune old manifests.
-
-        The new manifest must already be stored, because a node whose response is lost may still have committed.
-        """
-        for node in nodes:
+    async def _commit(self, metadata: ReplicaMetadata) -> None:
+        """Commit the snapshot on each node. The index knows it already, because a node whose response is lost may have committed."""
+        for node in self._remaining_nodes():
             try:
                 await node.commit(metadata.id, ReplicaSyncCommit(metadata=metadata, passes=self._pass_boundaries))
-                self._snapshot_ids[node.id] = metadata.id
             except TRANSFER_ERRORS as error:
                 self._failed[node.id] = error
-        for old in self._manifests_dir.iterdir():
-            if old.name not in (metadata.id, *self._snapshot_ids.values()):
-                old.unlink()
-        if len(self._failed) == len(self._nodes):
+        if not self._remaining_nodes():
             raise all_replicas_failed_error(self._failed)
-
-
-def find_newest_file_manifest(directory: Path) -> Path | None:
-    """Return the newest manifest. Any manifest can identify unchanged files, but the newest identifies the most."""
-    return max(
-        (path for path in directory.iterdir() if path.name[0] != "."),
-        key=lambda path: path.stat().st_mtime,
-        default=None,
-    )

@@ -1,17 +1,13 @@
-"""Walks a directory tree that may be changing. The walk never follows symlinks, does not enter mounts, and skips sockets.
-
-`LiveDirectoryTree` reads the directory itself, and `ReflinkSnapshot` (worker/storage/replication/reflink.py) reads a
-point-in-time capture of it.
-"""
+"""Walks a directory tree that may be changing. The walk never follows symlinks, does not enter mounts, and skips sockets."""
 
 from __future__ import annotations
 
 import errno
 import os
 import stat
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from worker.storage.replication.manifest import FileManifestEntry
 
@@ -22,57 +18,63 @@ _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class DirectoryWalkEntry(NamedTuple):
-    """Describes one walked path.
-    `dir_fd` refers to its parent and is valid until the walk advances. `status` is None if the path is known to be unchanged.
-    """
+    """Describes one walked path. `dir_fd` refers to its parent and is valid until the walk advances."""
 
     path: bytes
     name: bytes
     dir_fd: int
-    status: os.stat_result | None
+    status: os.stat_result
 
 
-class VolumeScanSource(Protocol):
-    def walk(self, on_change: Callable[[], None]) -> Iterator[DirectoryWalkEntry]:
-        """Yield all paths in manifest order. Call `on_change` if one is added or removed during the walk."""
+class HardlinkFinder:
+    """Recognizes the files that one walk has already seen under another path."""
 
-    def read_entry(self, entry: DirectoryWalkEntry) -> FileManifestEntry:
-        """Return the metadata of a path, without fingerprints. Raises OSError if it no longer exists."""
+    def __init__(self) -> None:
+        self._sources: dict[tuple[int, int], bytes] = {}  # by device and inode
 
-    def open_file(self, found: DirectoryWalkEntry) -> tuple[int, FileManifestEntry]:
-        """Return a descriptor for the file's content, and its metadata as of that moment."""
+    def find_source(self, item: DirectoryWalkEntry) -> bytes:
+        """Return the path at which the walk first saw this inode, or b"" if this is the first."""
+        if item.status.st_nlink == 1 or not stat.S_ISREG(item.status.st_mode):
+            return b""
+        first = self._sources.setdefault((item.status.st_dev, item.status.st_ino), item.path)
+        return first if first != item.path else b""
 
-
-class LiveDirectoryTree:
-    """Reads directly from an open directory descriptor."""
-
-    def __init__(self, root_fd: int) -> None:
-        self._root_fd = root_fd
-
-    def walk(self, on_change: Callable[[], None]) -> Iterator[DirectoryWalkEntry]:
-        return walk_tree(self._root_fd, on_change)
-
-    def read_entry(self, entry: DirectoryWalkEntry) -> FileManifestEntry:
-        assert entry.status is not None
-        return build_manifest_entry(entry, entry.status)
-
-    def open_file(self, found: DirectoryWalkEntry) -> tuple[int, FileManifestEntry]:
-        fd = os.open(found.name, READ_FLAGS, dir_fd=found.dir_fd)
-        try:
-            status = os.fstat(fd)
-            if not stat.S_ISREG(status.st_mode):
-                raise FileNotFoundError(errno.ENOENT, "no longer a regular file", found.path)
-            return fd, build_manifest_entry(found, status)
-        except BaseException:
-            os.close(fd)
-            raise
+    def forget(self, item: DirectoryWalkEntry) -> None:
+        self._sources.pop((item.status.st_dev, item.status.st_ino), None)
 
 
-def walk_tree(root_fd: int, on_change: Callable[[], None]) -> Iterator[DirectoryWalkEntry]:
-    """Walk the tree under the directory descriptor `root_fd`. See VolumeScanSource.walk."""
+def open_walked_file(item: DirectoryWalkEntry) -> tuple[int, FileManifestEntry]:
+    """Return a descriptor for a regular file's content, and its metadata as of that moment. Raises OSError."""
+    fd = os.open(item.name, READ_FLAGS, dir_fd=item.dir_fd)
+    try:
+        status = os.fstat(fd)
+        if not stat.S_ISREG(status.st_mode):
+            raise FileNotFoundError(errno.ENOENT, "no longer a regular file", item.path)
+        return fd, build_manifest_entry(item, status)
+    except BaseException:
+        os.close(fd)
+        raise
+
+
+def walk_tree(
+    root_fd: int, on_change: Callable[[], None], only: Collection[bytes] | None = None
+) -> Iterator[DirectoryWalkEntry]:
+    """Yield the paths under `root_fd` in manifest order. Call `on_change` if one is added or removed during the walk.
+
+    `only` limits the walk to these paths, and must include their ancestors.
+    """
+    selected: dict[bytes, list[bytes]] = {}
+    for selected_path in sorted(filter(None, only or ())):
+        selected.setdefault(os.path.dirname(selected_path), []).append(os.path.basename(selected_path))
+
+    def iter_names(directory: bytes, fd: int, before: os.stat_result) -> Iterator[bytes]:
+        if only is None:
+            return iter(_list_sorted(fd, before, on_change))
+        return iter(selected.get(directory, ()))
+
     status = os.fstat(root_fd)
     yield DirectoryWalkEntry(b"", b".", root_fd, status)
-    stack = [(b"", root_fd, iter(_list_sorted(root_fd, status, on_change)))]
+    stack = [(b"", root_fd, iter_names(b"", root_fd, status))]
     try:
         while stack:
             path, dir_fd, names = stack[-1]
@@ -87,9 +89,9 @@ def walk_tree(root_fd: int, on_change: Callable[[], None]) -> Iterator[Directory
             elif not stat.S_ISSOCK(child.st_mode):
                 yield DirectoryWalkEntry(path + name, name, dir_fd, child)
                 if stat.S_ISDIR(child.st_mode) and child.st_dev == status.st_dev:
-                    with suppress(OSError):  # removed or replaced since the stat
+                    with suppress(FileNotFoundError, NotADirectoryError):  # removed or replaced since the stat
                         child_fd = os.open(name, _DIRECTORY_FLAGS, dir_fd=dir_fd)
-                        stack.append((path + name + b"/", child_fd, iter(_list_sorted(child_fd, child, on_change))))
+                        stack.append((path + name + b"/", child_fd, iter_names(path + name, child_fd, child)))
     finally:
         for _, dir_fd, _ in stack[1:]:
             os.close(dir_fd)

@@ -2,101 +2,104 @@
 
 import os
 import stat
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from worker.storage.replication.applier import ReplicationStepApplier
-from worker.storage.replication.reflink import ReflinkSnapshot
-from worker.storage.replication.scanner import VolumeScanner, VolumeScanResult
-from worker.storage.replication.steps import ReplicationSegmentWriter
-from worker.storage.replication.walk import LiveDirectoryTree, VolumeScanSource
+import pytest
 
-HASH_KEY = bytes(16)
+from worker.host.host import filesystem_type
+from worker.runtime.syscalls import open_directory
+from worker.storage.replication import scan_session, scanner
+from worker.storage.replication.applier import ReplicationStepApplier
+from worker.storage.replication.change_tracker import VolumeChangeTracker
+from worker.storage.replication.index import VolumeIndex, open_volume_index
+from worker.storage.replication.manifest import write_file_manifest
+from worker.storage.replication.replica_manifest import iter_replica_entries
+from worker.storage.replication.scan_session import VolumeScanSession
+from worker.storage.replication.shadows import ShadowStore
+from worker.storage.replication.steps import ReplicationSegmentWriter
+
+CLOCK_REALTIME_COARSE = 5  # from linux/time.h
 
 
 class ReplicaPair:
-    """Holds a source directory and its replica. A run consists of several scan passes, whose steps are then applied."""
+    """Holds a source directory and its replica. A sync consists of several passes, whose steps are then applied."""
 
-    def __init__(
-        self, room: Path, *, ignore_timestamps: bool = False, after_clone: Callable[[], None] | None = None
-    ) -> None:
-        """`after_clone` is called to change the source after the last pass has cloned the files that it needs."""
-        self.after_clone = after_clone
-        self.workdir = room
-        self.ignore_timestamps = ignore_timestamps
-        self.source, self.replica = room / "source", room / "copy"
+    def __init__(self, workdir: Path, tracker: VolumeChangeTracker | None = None) -> None:
+        self.workdir = workdir
+        self.tracker = tracker
+        self.filesystem = filesystem_type(workdir)
+        self.source = workdir / "source"
+        self.replica = workdir / "copy"
         self.source.mkdir()
         self.replica.mkdir()
-        self.runs = 0
-        self.source_manifest: Path | None = None
-        self.replica_manifest = self.scan_directory(self.replica)
+        self.on_thaw: Callable[[], None] = lambda: None
+        self.snapshots: dict[str, str] = {}  # by the name of the replica's directory
+        self._sync_count = 0
 
-    def scan_directory(self, directory: Path) -> Path:
-        """Scan a directory and return the path of its listing file."""
-        self.runs += 1
-        spool = self.workdir / f"spool{self.runs}"
+    def scan_passes(self, *changes: Callable[[], object], replicas: Sequence[str] = ("copy",)) -> list[list[Path]]:
+        """Scan the source once, then again after each of `changes`, the last time as if frozen. Return each pass's segments."""
+        self._sync_count += 1
+        spool = self.workdir / f"spool{self._sync_count}"
         spool.mkdir()
-        self._run_scanner(
-            directory, None, [], ReplicationSegmentWriter(spool, lambda _: None), self.workdir / f"list{self.runs}"
-        )
-        return self.workdir / f"list{self.runs}"
+        passes: list[list[Path]] = [[]]
+        segments = ReplicationSegmentWriter(spool, lambda number: passes[-1].append(spool / str(number)))
+        segments.backpressure = False
+        shadows = None
+        if self.filesystem in ("xfs", "btrfs"):
+            shadows = ShadowStore(self.workdir / "shadows" / "1", reshares=self.filesystem == "xfs")
 
-    def _run_scanner(
-        self,
-        directory: Path,
-        previous: Path | None,
-        replica_manifests: list[Path],
-        spool: ReplicationSegmentWriter,
-        manifest: Path,
-        *,
-        cloned: bool = False,
-    ) -> VolumeScanResult:
-        root_fd = os.open(directory, os.O_RDONLY)
-        try:
-            source: VolumeScanSource = LiveDirectoryTree(root_fd)
-            if cloned and previous and self.after_clone:
-                clones = manifest.with_suffix(".clones")
-                clones.mkdir()
-                source = ReflinkSnapshot(root_fd, previous, clones)
-                self.scanned_tree = describe_tree(self.source)
-                self.after_clone()
-            scanner = VolumeScanner(source, previous, replica_manifests, spool)
-            result = scanner.run(
-                manifest,
-                HASH_KEY,
-                sync_fd=root_fd if isinstance(source, LiveDirectoryTree) else None,
-                ignore_timestamps=self.ignore_timestamps,
-            )
-            scanner.close()
-            return result
-        finally:
-            os.close(root_fd)
-
-    def scan_passes(self, *changes: object) -> list[list[Path]]:
-        """Scan the source once, then again after each of `changes`. Return the spool files of each pass."""
-        self.runs += 1
-        directory = self.workdir / f"spool{self.runs}"
-        directory.mkdir()
-        spool = ReplicationSegmentWriter(directory, lambda _: None)
-        spool.backpressure = False
-        passes, replica_manifests = [], [self.replica_manifest]
-        for number, change in enumerate((None, *changes)):
-            if callable(change):
-                change()
-            manifest, before = self.workdir / f"list{self.runs}.{number}", spool.segment_count
-            self.scanned_tree = describe_tree(self.source)
-            is_last = bool(changes) and number == len(changes)
-            self.last_result = self._run_scanner(
-                self.source, self.source_manifest, replica_manifests, spool, manifest, cloned=is_last
-            )
-            passes.append([directory / str(segment) for segment in range(before + 1, spool.segment_count + 1)])
-            self.source_manifest, replica_manifests = manifest, [manifest]
-        self.replica_manifest = replica_manifests[0]
+        with open_directory(self.source) as root_fd, open_volume_index(self.workdir / "index") as index:
+            session = VolumeScanSession(root_fd, index, segments, shadows, spool.name, self.filesystem != "tmpfs")
+            bases = {name: self.snapshots.get(name, f"{spool.name}.{name}") for name in replicas}
+            manifests = {
+                bases[name]: self._list_replica(name, index) for name in replicas if name not in self.snapshots
+            }
+            session.set_replicas(bases, manifests, {*self.snapshots} - {*replicas})
+            try:
+                self._run_pass(session, is_frozen=False)
+                for number, change in enumerate(changes, 1):
+                    change()
+                    passes.append([])
+                    self._run_pass(session, is_frozen=number == len(changes))
+            finally:
+                segments.flush()
+        self.snapshots |= dict.fromkeys(replicas, spool.name)
         return passes
+
+    def _list_replica(self, name: str, index: VolumeIndex) -> str:
+        manifest = self.workdir / f"{name}.manifest"
+        with open_directory(self.workdir / name) as fd:
+            write_file_manifest(manifest, index.fingerprint_key, iter_replica_entries(fd, index.fingerprint_key))
+        return str(manifest)
+
+    def _run_pass(self, session: VolumeScanSession, *, is_frozen: bool) -> None:
+        self.last_changes = self.tracker.take_changes(self.source, [os.getpid()]) if self.tracker else None
+        self.last_result = session.run_pass(
+            self.last_changes, self.on_thaw if is_frozen else lambda: None, is_frozen=is_frozen
+        )
+        if self.tracker:
+            self.tracker.confirm()
+
+    def sync(self) -> None:
+        self.apply(self.scan_passes())
 
     def apply(self, passes: list[list[Path]]) -> None:
         for segments in passes:
             apply_spool_files(self.replica, segments)
+
+
+def skip_timestamp_slack(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Settle files as early as possible. Otherwise a fast test would check every file in every pass, and hide missed changes."""
+
+    def flush(root_fd: int) -> scanner.VolumeFlush:
+        since = time.time_ns()
+        while time.clock_gettime_ns(CLOCK_REALTIME_COARSE) <= since:
+            time.sleep(0.001)
+        return scanner.flush_volume(root_fd)._replace(since=since)
+
+    monkeypatch.setattr(scan_session, "flush_volume", flush)
 
 
 def apply_spool_files(directory: Path, segments: list[Path]) -> None:

@@ -1,5 +1,6 @@
 """A stored replica holds either the old or the new snapshot, regardless of when a crash occurs."""
 
+import os
 import shutil
 from collections.abc import AsyncIterator, Callable
 from datetime import UTC, datetime
@@ -10,7 +11,7 @@ import pytest
 
 from common.errors import Conflict, NoSpace, ShoalError, Unavailable
 from tests.unit.worker.storage.replication.replica_pair import ReplicaPair, describe_tree
-from worker.storage.replication import replica_store, steps
+from worker.storage.replication import child, replica_store, steps
 from worker.storage.replication.child_client import ReplicationHelperPool
 from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaSyncCommit, VolumeReplicaStore
 
@@ -182,3 +183,28 @@ async def test_replica_with_unreadable_commit_record_is_rebuilt(pair: ReplicaPai
     (sync_dir := tmp_path / "copies" / "data" / "run-new").mkdir()
     (sync_dir / "commit.json").write_text("{")
     assert (await store.prepare_for_sync("data"), sync_dir.exists()) == (None, False)
+
+
+async def test_data_is_flushed_before_each_record_that_relies_on_it(
+    pair: ReplicaPair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    helpers = ReplicationHelperPool()
+    store = VolumeReplicaStore(tmp_path / "copies", helpers)
+    flushes = []
+
+    async def run_in_this_process(job: dict[str, Any]) -> None:
+        child._run_job(job)
+
+    def record_flush(fd: int) -> None:
+        data = store.data_dir("data")
+        assert os.fstat(fd).st_dev == data.stat().st_dev
+        records = sorted(path.name for path in data.parent.glob("run-*/*"))
+        flushes.append(((data / "file").read_bytes(), records, store.get("data")))
+
+    monkeypatch.setattr(helpers, "run_job", run_in_this_process)
+    monkeypatch.setattr(child, "syncfs", record_flush)
+    monkeypatch.setattr(replica_store, "syncfs", record_flush)
+    await send_snapshot(store, pair.scan_passes(), OLD)
+    (pair.source / "file").write_bytes(b"new")
+    await send_snapshot(store, pair.scan_passes(), NEW)
+    assert flushes == [(b"old", [], None), (b"old", ["1"], OLD), (b"new", ["1", "commit.json"], OLD)]

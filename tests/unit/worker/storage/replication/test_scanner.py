@@ -14,17 +14,30 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tests.unit.worker.storage.replication.replica_pair import ReplicaPair, apply_spool_files, describe_tree
-from worker.host.host import filesystem_type
+from tests.unit.worker.storage.replication.replica_pair import (
+    ReplicaPair,
+    apply_spool_files,
+    describe_tree,
+    skip_timestamp_slack,
+)
 from worker.runtime import syscalls
 from worker.storage.replication import scanner
-from worker.storage.replication.manifest import BLOCK_SIZE, FileManifestReader
-from worker.storage.replication.reflink import supports_reflink
+from worker.storage.replication.index import open_volume_index
+from worker.storage.replication.manifest import BLOCK_SIZE
 
 
 @pytest.fixture
 def pair(tmp_path: Path) -> ReplicaPair:
     return ReplicaPair(tmp_path)
+
+
+@pytest.fixture
+def disk_pair() -> Iterator[ReplicaPair]:
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
+        pair = ReplicaPair(Path(directory))
+        if pair.filesystem == "tmpfs":
+            pytest.skip("needs a file system with writeback")
+        yield pair
 
 
 def test_all_file_types_and_metadata_are_replicated(pair: ReplicaPair) -> None:
@@ -65,9 +78,11 @@ def test_symlink_in_replica_is_not_followed(pair: ReplicaPair, tmp_path: Path) -
     assert (pair.replica / "folder" / "file").read_bytes() == b"inside"
 
 
-def test_mmap_write_without_timestamp_change_is_replicated(pair: ReplicaPair, monkeypatch: pytest.MonkeyPatch) -> None:
-    (pair.source / "file").write_bytes(b"0" * BLOCK_SIZE)
-    with (pair.source / "file").open("r+b") as file, mmap.mmap(file.fileno(), BLOCK_SIZE) as memory:
+def test_mmap_write_without_timestamp_change_is_replicated(
+    disk_pair: ReplicaPair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (disk_pair.source / "file").write_bytes(b"0" * BLOCK_SIZE)
+    with (disk_pair.source / "file").open("r+b") as file, mmap.mmap(file.fileno(), BLOCK_SIZE) as memory:
         times: list[int] = []
 
         def sync(dir_fd: int) -> None:
@@ -81,19 +96,33 @@ def test_mmap_write_without_timestamp_change_is_replicated(pair: ReplicaPair, mo
             times.append(os.fstat(file.fileno()).st_ctime_ns)
 
         monkeypatch.setattr(scanner, "syncfs", sync)
-        pair.apply(pair.scan_passes(write))
+        disk_pair.apply(disk_pair.scan_passes(write))
         assert times[0] == times[1]
-        assert (pair.replica / "file").read_bytes()[0] == 2
+        assert (disk_pair.replica / "file").read_bytes()[0] == 2
 
 
-def test_clock_step_invalidates_timestamps(pair: ReplicaPair, monkeypatch: pytest.MonkeyPatch) -> None:
-    (pair.source / "file").write_bytes(b"old")
-    os.utime(pair.source / "file", ns=(0, 0))
+def test_flush_exposes_later_writes_to_a_dirty_mapped_page(
+    disk_pair: ReplicaPair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    skip_timestamp_slack(monkeypatch)
+    (disk_pair.source / "file").write_bytes(b"0" * BLOCK_SIZE)
+    with (disk_pair.source / "file").open("r+b") as file, mmap.mmap(file.fileno(), BLOCK_SIZE) as memory:
+        for value in (1, 2):
+            memory[0] = value
+            disk_pair.sync()
+            assert (disk_pair.replica / "file").read_bytes()[0] == value
+
+
+def test_clock_step_invalidates_timestamps(disk_pair: ReplicaPair, monkeypatch: pytest.MonkeyPatch) -> None:
+    (disk_pair.source / "file").write_bytes(b"old")
+    os.utime(disk_pair.source / "file", ns=(0, 0))
+    monkeypatch.setattr(scanner, "_TIMESTAMP_SLACK_NS", -(10**12))
     offsets = iter((0, -(10**12)))
     monkeypatch.setattr(scanner, "_wall_clock_offset", lambda: next(offsets, 0))
-    pair.apply(pair.scan_passes())
-    assert pair.source_manifest is not None
-    assert (FileManifestReader(pair.source_manifest).since, pair.last_result.still) == (0, False)
+    disk_pair.apply(disk_pair.scan_passes())
+    with open_volume_index(disk_pair.workdir / "index") as index:
+        assert {*index.iter_pending_paths([])} == {b"", b"file"}
+    assert not disk_pair.last_result.still
 
 
 TEMP_ROOT = "/dev/shm"
@@ -135,37 +164,45 @@ class SimulatedCrash(Exception):
 
 
 @settings(deadline=None, max_examples=50, suppress_health_check=[HealthCheck.too_slow])
-@given(st.integers(0, 2**32), st.booleans())
-def test_replica_matches_source_after_random_changes_and_crashes(seed: int, clones: bool) -> None:
-    rng = random.Random(seed)
+@given(st.integers(0, 2**32))
+def test_replicas_match_source_after_random_changes_and_crashes(seed: int) -> None:
+    with tempfile.TemporaryDirectory(dir=TEMP_ROOT) as workdir:
+        check_random_syncs(ReplicaPair(Path(workdir)), random.Random(seed), 5)
+
+
+def check_random_syncs(pair: ReplicaPair, rng: random.Random, count: int) -> None:
+    """Sync two replicas that miss syncs, are forgotten and crash, from a source that changes and whose scanner crashes."""
+    expected = []
+    (pair.workdir / "other").mkdir()
 
     def mutate_source() -> None:
         for _ in range(rng.randrange(12)):
             mutate_randomly(pair.source, rng)
 
-    with tempfile.TemporaryDirectory(dir=TEMP_ROOT) as workdir, pytest.MonkeyPatch.context() as patch:
-        if not supports_reflink(Path(workdir)):
-            patch.setattr(
-                "worker.storage.replication.reflink.reflink_file",
-                lambda file, path: path.write_bytes(read_descriptor(file)),
-            )
-        ignore_timestamps = filesystem_type(Path(workdir)) == "tmpfs"
-        pair = ReplicaPair(
-            Path(workdir), ignore_timestamps=ignore_timestamps, after_clone=mutate_source if clones else None
-        )
-        for _ in range(3):
-            mutate_source()
-            passes = pair.scan_passes(*[mutate_source] * rng.randrange(3))
+    def thaw() -> None:
+        expected.append(describe_tree(pair.source))
+        mutate_source()
+        if rng.random() < 0.2:
+            raise SimulatedCrash
+
+    pair.on_thaw = thaw
+    for _ in range(count):
+        mutate_source()
+        replicas = rng.sample(["copy", "other"], rng.randint(1, 2))
+        if rng.random() < 0.1:
+            pair.snapshots.pop(replicas[0], None)
+        expected.append(describe_tree(pair.source))
+        try:
+            passes = pair.scan_passes(*[mutate_source] * rng.randrange(3), replicas=replicas)
+        except SimulatedCrash:
+            continue
+        for name in replicas:
             for segments in passes:
                 for _ in range(rng.randrange(3)):
                     with suppress(SimulatedCrash):
-                        apply_until_killed(pair.replica, segments, rng)
-                apply_spool_files(pair.replica, segments)
-            assert describe_tree(pair.replica) == pair.scanned_tree
-
-
-def read_descriptor(file: int) -> bytes:
-    return os.pread(file, os.fstat(file).st_size, 0)
+                        apply_until_killed(pair.workdir / name, segments, rng)
+                apply_spool_files(pair.workdir / name, segments)
+            assert describe_tree(pair.workdir / name) == expected[-1]
 
 
 def apply_until_killed(directory: Path, segments: list[Path], rng: random.Random) -> None:

@@ -66,3 +66,18 @@ def test_idle_volume_is_rescanned_according_to_its_cost(cpu_seconds: float | Non
 def test_interval_below_a_second_is_rejected() -> None:
     with pytest.raises(ValueError, match=r"shoal\.every: 500ms is too short"):
         every("500ms")
+
+
+def test_long_first_sync_does_not_delay_the_next() -> None:
+    schedule = VolumeSyncSchedule()
+    schedule.record_success(DEFAULT, 0, 720, VolumeSyncCost(cpu_seconds=100), is_idle=False)
+    assert (schedule.next_start(DEFAULT), schedule.stretched_interval) == (725, 0)
+
+
+def test_stretched_interval_is_reported_while_syncs_stay_expensive() -> None:
+    schedule = VolumeSyncSchedule()
+    reported = []
+    for frozen_seconds in (1, 1, 0.9, 2, 2, 0.05):
+        schedule.record_success(DEFAULT, 0, 3, VolumeSyncCost(frozen_seconds), is_idle=False)
+        reported.append(schedule.stretched_interval)
+    assert reported == [0, 50, 50, 50, 100, 0]

@@ -10,7 +10,7 @@ from common.errors import ShoalError
 from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 from worker.storage.replication import child_client
-from worker.storage.replication.child_client import ReplicationHelperPool
+from worker.storage.replication.child_client import ReplicationHelperPool, VolumeScanJob
 
 
 async def test_child_process_is_reaped_when_the_task_is_cancelled_during_cleanup() -> None:
@@ -32,8 +32,10 @@ async def test_process_is_reused_until_a_job_fails_or_it_is_idle(
     helpers, data = ReplicationHelperPool(), tmp_path / "data"
     data.mkdir()
     async with background_tasks(helpers.run()):
-        async with helpers.start_scanner(data, None, (), tmp_path, bytes(16), print, ignore_timestamps=True) as scanner:
-            await scanner.start_pass(tmp_path / "manifest")
+        async with helpers.start_scanner(
+            VolumeScanJob(data, tmp_path / "index", tmp_path, "new", {}, {}), print
+        ) as scanner:
+            await scanner.start_pass(None)
             await scanner.finish_pass()
         (first,) = helpers._idle_since
         await helpers.run_job({"do": "apply", "folder": str(data), "parts": str(tmp_path), "passes": []})

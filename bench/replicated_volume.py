@@ -1,0 +1,163 @@
+"""Runs one service with a volume on a chosen file system, and observes the volume's syncs from outside."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import statistics
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from datetime import datetime
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+
+from examples.lab.host import Host
+from tests.databases.bank_cluster import HOST_MOUNTS
+from tests.harness.api import request_raw
+from tests.harness.lab import ClusterLab, lab
+
+DISK = "/var/tmp"
+_VOLUMES_DIR = "var/lib/shoal/volumes"
+_SAMPLE_INTERVAL = 0.1  # seconds
+_MKFS_OPTIONS = {"xfs": ("-m", "reflink=1,rmapbt=0"), "btrfs": (), "ext4": ()}
+
+
+class SyncFigures(NamedTuple):
+    """Summarizes a period. Times are in seconds, and sizes in bytes; reads and changes are per sync."""
+
+    median_freeze: float
+    max_freeze: float
+    lag_p99: float
+    primary_read: float
+    replica_read: float
+    changed: float  # what the replica received
+    cpu_share: float  # of one core, for both nodes
+    peak_memory: int  # of the daemon and its helpers, on the node that used more
+
+
+@contextmanager
+def deploy_volume(filesystem: str, program: str) -> Iterator[ReplicatedVolume]:
+    """Run a shell script with the volume at /data, at first without a replica."""
+    with TemporaryDirectory(dir=DISK, prefix="shoal-lag-") as directory, lab(1, 2, new=True) as testbed:
+        volume = ReplicatedVolume(testbed, Path(directory, "shared"))
+        for host in (volume.primary, volume.replica):
+            _mount_volumes(host, filesystem, f"{directory}/{host.name}.img")
+        volume.shared.mkdir(mode=0o755)
+        (volume.shared / "program").write_text(program)
+        testbed.managers[0].docker("node", "update", "--availability", "pause", volume.replica.name)
+        volume.set_copies(0)
+        testbed.managers[0].docker("node", "update", "--availability", "active", volume.replica.name)
+        yield volume
+
+
+def _mount_volumes(host: Host, filesystem: str, image: str) -> None:
+    """Put the host's volumes on a loop device like that of a pool file, but sparse."""
+    host.stop()
+    host.run("truncate", "--size", "32G", image)
+    host.run(f"mkfs.{filesystem}", "-q", *_MKFS_OPTIONS[filesystem], image)
+    host.run("mount", "-o", "loop", image, f"/{_VOLUMES_DIR}")
+    host.run("losetup", "--direct-io=on", host.run("findmnt", "-no", "SOURCE", f"/{_VOLUMES_DIR}").strip())
+    host.start()
+
+
+class ReplicatedVolume:
+    """`shared` is a directory that the service has at /shared."""
+
+    def __init__(self, testbed: ClusterLab, shared: Path) -> None:
+        self.lab = testbed
+        self.shared = shared
+        self.primary = testbed.host("worker1")
+        self.replica = testbed.host("worker2")
+        self.data_dir = self.primary.root / _VOLUMES_DIR / "lag_data/_data"
+        self.replica_dir = self.replica.root / _VOLUMES_DIR / ".copies/lag_data/data"
+
+    def set_copies(self, count: int) -> None:
+        service = {
+            "image": "busybox",
+            "command": ["sh", "/shared/program"],
+            "restart": "always",
+            "stop_grace_period": "10m",
+            "volumes": ["data:/data", f"{self.shared}:/shared", *(f"{path}:{path}:ro" for path in HOST_MOUNTS)],
+            "deploy": {"placement": {"constraints": ["node.role==worker"]}},
+        }
+        volumes = {"data": {"x-shoal": {"copies": count}}}
+        file = self.shared / "compose.json"
+        file.write_text(json.dumps({"name": "lag", "services": {"app": service}, "volumes": volumes}))
+        self.lab.managers[0].shoal("up", "-d", "-f", str(file), timeout=3600)
+        if count:
+            self.wait_for_replica()
+        else:
+            shadows = self.data_dir.with_name("shadows")
+            self.lab.cluster.until(lambda: not shadows.exists(), "the shadows are removed", timeout=600)
+
+    def wait_for_replica(self) -> None:
+        since = time.time()
+        self.lab.cluster.until(lambda: self._snapshot_time() > since, "the replica is current", timeout=3600)
+
+    def observe(self, seconds: float) -> SyncFigures:
+        """Observe whole syncs for at least `seconds`. The volume must be changing."""
+        self.wait_for_replica()
+        started = time.monotonic()
+        before = self._read_counters()
+        lags = []
+        freezes = []
+        while time.monotonic() < started + seconds:
+            paused = self._paused_seconds()
+            snapshot_time = self._snapshot_time()
+            while self._snapshot_time() == snapshot_time:
+                lags.append(time.time() - snapshot_time)
+                assert lags[-1] < 3600, "replication has stopped"
+                time.sleep(_SAMPLE_INTERVAL)
+            time.sleep(2 * _SAMPLE_INTERVAL)  # the primary updates its metric after the replica's response
+            freezes.append(self._paused_seconds() - paused)
+
+        primary_read, replica_read, received, cpu = (
+            new - old for new, old in zip(self._read_counters(), before, strict=True)
+        )
+        return SyncFigures(
+            median_freeze=statistics.median(freezes),
+            max_freeze=max(freezes),
+            lag_p99=statistics.quantiles(lags, n=100)[98],
+            primary_read=primary_read / len(freezes),
+            replica_read=replica_read / len(freezes),
+            changed=received / len(freezes),
+            cpu_share=cpu / (time.monotonic() - started),
+            peak_memory=max(_sum_field(host, "status", "VmHWM") << 10 for host in (self.primary, self.replica)),
+        )
+
+    def _read_counters(self) -> tuple[float, ...]:
+        received = re.findall(r"\beth0: *(\d+)", self.replica.run("cat", "/proc/net/dev"))[0]
+        cpu = _cpu_seconds(self.primary) + _cpu_seconds(self.replica)
+        return _sum_field(self.primary, "io", "rchar"), _sum_field(self.replica, "io", "rchar"), int(received), cpu
+
+    def _snapshot_time(self) -> float:
+        try:
+            metadata = self.replica_dir.with_name("copy.json").read_bytes()
+        except FileNotFoundError:
+            return 0.0
+        return datetime.fromisoformat(json.loads(metadata)["taken"]).timestamp()
+
+    def _paused_seconds(self) -> float:
+        metrics = request_raw(Path(self.primary.url.removeprefix("unix://")), "/metrics")[1].decode()
+        return sum(map(float, re.findall(r"^shoal_volume_paused_seconds_total{.+} (\S+)", metrics, re.M)))
+
+
+def _read_process_files(host: Host, name: str) -> Iterator[str]:
+    """Yield a /proc file of each process outside containers. Counters include the children that have exited."""
+    for process in host.group.direct_processes():
+        with suppress(FileNotFoundError, ProcessLookupError):
+            yield Path(f"/proc/{process.pid}/{name}").read_text()
+
+
+def _sum_field(host: Host, name: str, field: str) -> int:
+    return sum(map(int, re.findall(rf"^{field}:\s+(\d+)", "".join(_read_process_files(host, name)), re.M)))
+
+
+def _cpu_seconds(host: Host) -> float:
+    ticks = (
+        int(field) for text in _read_process_files(host, "stat") for field in text.rpartition(")")[2].split()[11:15]
+    )
+    return sum(ticks) / os.sysconf("SC_CLK_TCK")
