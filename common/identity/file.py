@@ -45,8 +45,8 @@ class NodeIdentityFile:
             return self._create()
         except (msgspec.DecodeError, OSError) as error:
             raise Unavailable(
-                f"cannot read the node identity from {self.path} ({error}): restore the file from a backup, or move "
-                "it aside to start as a new single-node cluster"
+                f"cannot read the node identity from {self.path} ({error}): check its permissions and its disk, or restore it "
+                "from a backup. Keep the file: it holds the key to this node's cluster state"
             ) from None
 
     def save(self, identity: NodeIdentity) -> None:

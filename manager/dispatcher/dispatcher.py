@@ -327,7 +327,7 @@ class Dispatcher:
             )
         ):
             raise Conflict(
-                f"duplicate node ID {session.node_id}: run `swarm leave --force` on one of the two machines, then rejoin it",
+                f"duplicate node ID {session.node_id}: run `swarm leave --force` on the clone, which keeps its volumes, then rejoin it",
                 ("node", session.node_id),
             )
 

@@ -210,7 +210,7 @@ def _check_driver_options(view: StoreView, desired: DesiredService, existing: Se
             raise VolumeMismatch(
                 f"services.{desired.key}.volumes",
                 f"volume {name} already exists on {', '.join(conflicts)} with different driver_opts, which cannot be changed: choose "
-                f"another name, or delete the volume and its data first (`shoal down`, `docker volume rm {name}`)",
+                "another name and copy any data to that volume, or restore the previous options",
             )
 
 

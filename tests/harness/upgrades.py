@@ -62,11 +62,22 @@ def run_upgrade(client: Sequence[str], *arguments: str, kill_at: str = "") -> tu
 
 def build_previous_wheel(directory: Path) -> Path:
     source = directory / "source"
+    _extract_previous_release(source)
+    pip = ["env", "--unset=SSL_CERT_FILE", sys.executable, "-m", "pip"]
+    run(*pip, "wheel", "--quiet", "--no-deps", "--wheel-dir", str(directory), str(source), timeout=600)
+    return next(directory.glob("shoal-*.whl"))
+
+
+def write_previous_client(laptop: Laptop) -> list[str]:
+    """Return the command that runs the previous release's client."""
+    source = laptop.directory.with_name("previous-client")
+    _extract_previous_release(source)
+    return laptop.command(f"PYTHONPATH={source}", sys.executable, "-m", "shoal")
+
+
+def _extract_previous_release(source: Path) -> None:
     source.mkdir()
     git = ["git", "-c", f"safe.directory={REPO}", "-C", str(REPO)]
     paths = [*_PACKAGES, "packaging", "pyproject.toml", "README.md", "LICENSE"]
     archive = subprocess.run([*git, "archive", PREVIOUS_RELEASE, *paths], capture_output=True, check=True).stdout
     subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
-    pip = ["env", "--unset=SSL_CERT_FILE", sys.executable, "-m", "pip"]
-    run(*pip, "wheel", "--quiet", "--no-deps", "--wheel-dir", str(directory), str(source), timeout=600)
-    return next(directory.glob("shoal-*.whl"))

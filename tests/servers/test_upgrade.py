@@ -14,7 +14,13 @@ from tests.harness.images import busybox_archive
 from tests.harness.lab import call_host_api
 from tests.harness.load import load
 from tests.harness.servers import Servers, bare_servers
-from tests.harness.upgrades import MANUAL_INSTALL_SCRIPT, build_previous_wheel, run_upgrade, write_newer_client
+from tests.harness.upgrades import (
+    MANUAL_INSTALL_SCRIPT,
+    build_previous_wheel,
+    run_upgrade,
+    write_newer_client,
+    write_previous_client,
+)
 from tests.harness.wait import until
 
 pytestmark = pytest.mark.slow
@@ -66,6 +72,7 @@ def undisturbed_service(servers: Servers) -> Iterator[None]:
         load(servers.lab, 80, concurrency=1, request=routed_request) as routed,
     ):
         yield
+    print(f"{direct.count} direct and {routed.count} routed requests")  # noqa: T201
     assert (direct.failures, routed.failures) == ({}, {})
     assert min(direct.count, routed.count) > 100
     assert list_tasks() == before
@@ -99,6 +106,33 @@ def install_previous_release(servers: Servers, wheel: Path) -> None:
     for index, host in enumerate(others):
         token = first.docker("swarm", "join-token", "--quiet", "manager" if index < 2 else "worker").strip()
         host.docker("swarm", "join", "--token", token, "--advertise-addr", host.ip, first.ip)
+
+
+def test_three_managers_of_the_previous_release_upgrade_under_load_without_a_failed_request() -> None:
+    with bare_servers(3) as servers:
+        create = [*write_previous_client(servers.laptop), "cluster", "create", *map(servers.address, servers.hosts)]
+        subprocess.run(create, stdin=subprocess.DEVNULL, check=True)
+        [previous] = {running_installation(host) for host in servers.hosts}
+        with undisturbed_service(servers):
+            code, output = run_upgrade(servers.laptop.shoal_command())
+            assert (code, output.count("upgraded")) == (0, 3)
+        [current] = {running_installation(host) for host in servers.hosts}
+        assert current != previous
+        assert not call_host_api(servers.hosts[0], "/swarm").get("DataPathEncryption")
+
+
+def test_lease_of_a_killed_client_expires() -> None:
+    with bare_servers(1) as servers:
+        [host] = servers.hosts
+        servers.laptop.shoal("cluster", "create", servers.address(host))
+        normal = call_host_api(host, "/swarm")["Spec"]
+        run_upgrade(write_newer_client(servers.laptop), kill_at="stays healthy")
+        until(
+            lambda: call_host_api(host, "/swarm")["Spec"] == normal,
+            "the heartbeat period is restored",
+            timeout=90,
+            every=1,
+        )
 
 
 def test_manually_installed_previous_release_is_reverted_resumed_and_upgraded(tmp_path: Path) -> None:
@@ -140,8 +174,7 @@ def test_single_autolocked_manager_is_upgraded_and_recovers_from_an_interrupted_
         with undisturbed_service(servers):
             broken = write_newer_client(laptop, broken_on=host.name)
             run_upgrade(broken, kill_at="waiting: ")
-            assert "list the hosts" in run_upgrade(broken)[1]
-            assert "was reverted" in run_upgrade(broken, servers.address(host))[1]
+            assert "was reverted" in run_upgrade(broken)[1]
             until(lambda: laptop.try_shoal("node", "ls").returncode == 0, "the manager is back", every=0.5)
 
             laptop.shoal("swarm", "update", "--autolock")

@@ -6,13 +6,14 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from msgspec.structs import replace
 
-from common.model import Cluster, Node, NodeStatus, RegistryBlob, RegistryConfig, RegistryContent
+from common.model import Cluster, Node, NodeSpec, NodeStatus, RegistryBlob, RegistryConfig, RegistryContent
 from common.protocol.registry_api import StoredBlobsReport
 from manager.loops.base import Requeue
 from manager.loops.blob_replication import BlobReplicationLoop
 from manager.loops.driver import build_next_batch
 from manager.loops.workqueue import ReconcileQueue
 from manager.registry.mutations import record_fetched_blobs
+from manager.state.node_data import describe_data_lost_with_node
 from manager.store.base import DeleteObject, PutObject
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store
@@ -49,6 +50,12 @@ class ReplicationWorld:
 
     async def add_node(self, id: str) -> None:
         await self.store.commit([PutObject(Node(id=id, status=NodeStatus(state="ready")))])
+
+    async def set_availability(self, id: str, availability: str) -> None:
+        events = self.store.watch()
+        node = self.store.view().get(Node, id)
+        await self.store.commit([PutObject(replace(node, spec=NodeSpec(availability=availability)))])
+        self._queue.observe(await anext(events))
 
     async def reconcile(self) -> None:
         """Run the replication loop, then let the ready nodes fetch or delete blobs accordingly."""
@@ -152,3 +159,19 @@ async def test_blobs_of_down_node_are_rereplicated_only_after_timeout() -> None:
             assert isinstance(change.object, RegistryContent)
             assert {"n0", "n1"} < set(change.object.assigned_nodes)
             assert len(change.object.assigned_nodes) == 3
+
+
+async def test_blobs_leave_drained_nodes_as_soon_as_another_node_is_active() -> None:
+    async with open_store(InMemoryConsensusLog(), lambda: datetime(2024, 1, 1, tzinfo=UTC)) as store:
+        world = ReplicationWorld(store, seed=0, copies=1)
+        await world.set_up()
+        for number in range(5):
+            await world.set_availability(f"n{number}", "drain")
+        await world.heal()
+        [warning] = describe_data_lost_with_node(store.view(), store.view().get(Node, "n0"))
+        assert "registry images of app" in warning
+
+        await world.set_availability("n4", "active")
+        await world.heal()
+        assert all(holders == {"n4"} for holders in world.holders.values())
+        assert not describe_data_lost_with_node(store.view(), store.view().get(Node, "n0"))

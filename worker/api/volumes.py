@@ -93,7 +93,7 @@ class _VolumeEndpoints:
     async def update(self, request: web.Request) -> web.Response:
         self._volumes.get(request.match_info["name"])
         raise Unsupported(
-            "only cluster volumes can be updated, and they are not supported: remove and recreate the volume"
+            "only cluster volumes can be updated, and they are not supported: create another volume and copy the data to it"
         )
 
     async def remove(self, request: web.Request) -> web.Response:

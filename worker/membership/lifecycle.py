@@ -140,8 +140,8 @@ class SwarmLifecycle:
         counts = {kind: await self._count_objects(kind) for kind in ("services", "networks", "configs", "secrets")}
         if summary := " and ".join(f"{count} {kind}" for kind, count in counts.items() if count):
             raise Conflict(
-                f"this node has {summary} of its own, which {operation} would delete: remove them first (for example "
-                'with "docker service rm"), or discard them with "docker swarm leave --force"'
+                f"this node has {summary} of its own, which {operation} would delete: use another machine, or save "
+                'them with "shoal cluster backup" before you reset this node with "docker swarm leave --force"'
             )
 
     async def _count_objects(self, kind: str) -> int:
@@ -215,8 +215,8 @@ class SwarmLifecycle:
             await self._wait_for_standalone_cluster()
         elif not self._membership.runs_manager or await self._count_objects("nodes") > 1:
             raise Conflict(
-                "cannot recover on a node that shares a cluster with other nodes: run `shoal swarm leave --force` on "
-                "each of them, recover on one, and then join the others to it"
+                "cannot recover on a node that shares a cluster with other nodes: recover on a new machine. If this cluster "
+                "only lost its quorum, run `shoal swarm init --force-new-cluster` on a manager"
             )
         else:
             listen = listen or identity.listen

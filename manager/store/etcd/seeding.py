@@ -23,7 +23,7 @@ async def reserve_etcd_prefix(client: EtcdClient, prefix: str, token: str) -> No
     existing = await client.range(keys.all, prefix_end(keys.all), limit=1)
     response = await client.txn([compare_create_revision(keys.pointer, 0)], [pointer]) if not existing.kvs else None
     if response is None or not (response.succeeded or await _read_origin_token(client, keys) == token):
-        raise Conflict(f"etcd prefix {prefix} is already in use: choose another prefix, or delete its keys")
+        raise Conflict(f"etcd prefix {prefix} is already in use, possibly by another cluster: choose another prefix")
 
 
 async def release_etcd_prefix(client: EtcdClient, prefix: str, token: str) -> None:

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Protocol
 
 from common.errors import ShoalError
+from manager.store.raft.damage import DAMAGED_STATE_HINT
 
 _MAGIC = b"SHK1"
 _HEADER = struct.Struct("<4s8s16sI")  # magic, key ID, salt, CRC-32 of the preceding fields
@@ -102,7 +103,7 @@ class RaftLogKeyring:
         _, file_key_id, salt, _ = _HEADER.unpack_from(start)
         if file_key_id not in self._keys:
             raise ShoalError(
-                f"{path} is encrypted with a key that this manager does not have: restore the key, or remove this manager and rejoin it"
+                f"{path} is encrypted with a key that this manager does not have: restore the key, or {DAMAGED_STATE_HINT}"
             )
         return AesFileCipher(self._keys[file_key_id], salt)
 

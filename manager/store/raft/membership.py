@@ -199,9 +199,7 @@ class RaftMembership:
         if id not in config.voters:
             return True
         if not remaining:
-            raise Conflict(
-                f"cannot remove {id}, the last manager: run `swarm leave --force` to delete the cluster", ("node", id)
-            )
+            raise Conflict(f"cannot remove {id}, the last manager: promote another node first", ("node", id))
         alive = [voter for voter in remaining if self._contacts.is_reachable(voter)]
         if len(alive) <= len(remaining) // 2 and self._contacts.is_warmed_up():
             raise Conflict(

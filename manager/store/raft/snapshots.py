@@ -22,6 +22,7 @@ import msgspec
 from common.errors import NoSpace, ShoalError
 from common.fs.durable import fsync_directory, translate_disk_full
 from manager.store.raft.core import RaftSnapshot
+from manager.store.raft.damage import DAMAGED_STATE_HINT
 from manager.store.raft.encryption import CIPHER_HEADER_SIZE, DecryptionError, FileCipher, RaftLogKeyring
 
 CHUNK_SIZE = 1 << 20  # bytes of data per frame
@@ -170,4 +171,4 @@ def _read_legacy_format(body: bytes, crc: int, path: Path) -> Iterator[bytes]:
 
 
 def _corruption_error(path: Path) -> ShoalError:
-    return ShoalError(f"snapshot {path} is corrupt: restore it, or remove this manager and rejoin it")
+    return ShoalError(f"snapshot {path} is corrupt: {DAMAGED_STATE_HINT}")

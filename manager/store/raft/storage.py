@@ -24,6 +24,7 @@ from manager.store.raft.core import (
     RaftSnapshot,
 )
 from manager.store.raft.core.types import encode_config
+from manager.store.raft.damage import DAMAGED_STATE_HINT
 from manager.store.raft.encryption import RaftLogKeyring
 from manager.store.raft.snapshots import RaftSnapshotFiles
 from manager.store.raft.wal import Wal, WalRecord
@@ -171,7 +172,7 @@ def _replay(entries: list[RaftEntry], record: WalRecord, directory: Path) -> Non
     first = record.entries[0].index
     keep = first - entries[0].index if entries else 0
     if keep > len(entries):
-        raise ShoalError(f"Raft entries before {first} are missing from {directory}: remove this manager and rejoin it")
+        raise ShoalError(f"Raft entries before {first} are missing from {directory}: {DAMAGED_STATE_HINT}")
     del entries[max(keep, 0) :]
     entries.extend(record.entries)
 
@@ -182,7 +183,5 @@ def _is_log_superseded(snapshot: RaftSnapshot, entries: list[RaftEntry], directo
         return False
     offset = snapshot.index - entries[0].index
     if offset < -1:
-        raise ShoalError(
-            f"Raft entries after {snapshot.index} are missing from {directory}: remove this manager and rejoin it"
-        )
+        raise ShoalError(f"Raft entries after {snapshot.index} are missing from {directory}: {DAMAGED_STATE_HINT}")
     return offset >= len(entries) or (offset >= 0 and entries[offset].term != snapshot.term)

@@ -22,6 +22,7 @@ import msgspec
 from common.errors import NoSpace, ShoalError
 from common.fs.durable import fsync_directory, translate_disk_full, write_all
 from manager.store.raft.core import HardState, RaftEntry
+from manager.store.raft.damage import DAMAGED_STATE_HINT
 from manager.store.raft.encryption import CIPHER_HEADER_SIZE, DecryptionError, FileCipher, NullCipher, RaftLogKeyring
 
 SEGMENT_SIZE = 16 << 20  # bytes, after which a new segment starts
@@ -156,9 +157,7 @@ class Wal:
     def _check_contiguous(self, segments: list[Path]) -> None:
         numbers = [int(path.stem, 16) for path in segments]
         if numbers and numbers != list(range(numbers[0], numbers[0] + len(numbers))):
-            raise ShoalError(
-                f"a write-ahead log segment is missing from {self._directory}: restore it, or remove this manager and rejoin it"
-            )
+            raise ShoalError(f"a write-ahead log segment is missing from {self._directory}: {DAMAGED_STATE_HINT}")
 
     def _track_last_index(self, record: WalRecord) -> None:
         if record.entries:
@@ -195,9 +194,7 @@ def _crc(length: int, payload: bytes | memoryview) -> int:
 
 
 def _corruption_error(path: Path, offset: int) -> ShoalError:
-    return ShoalError(
-        f"write-ahead log {path} is corrupt at byte {offset}: restore it, or remove this manager and rejoin it"
-    )
+    return ShoalError(f"write-ahead log {path} is corrupt at byte {offset}: {DAMAGED_STATE_HINT}")
 
 
 def _pack(record: WalRecord, cipher: FileCipher, offset: int) -> bytes:

@@ -111,7 +111,7 @@ def check_certificates(context: NodeCheckContext) -> Iterator[DoctorFinding]:
         yield from certificate_expiry_findings("this node", node_cert, now, step)
     local_ca_file = context.settings.root / "web" / LOCAL_CA_FILE
     if local_ca := load_server_certificate(str(local_ca_file)):
-        step = f"delete {local_ca_file}, restart shoald, and run `shoal trust` again"
+        step = f"rename {local_ca_file}, restart shoald, and run `shoal trust` again"
         yield from certificate_expiry_findings("this node's local CA", local_ca, now, step)
     for flag, certificate in context.server_certificates.items():
         yield from certificate_expiry_findings(

@@ -187,8 +187,8 @@ class BackupOperations:
         except NotFound as error:
             if target.initialized:
                 raise NotFound(
-                    f"{error.message}. The repository existed before: check that its disk is mounted, or run `shoal "
-                    f"volume target rm {target.name}` to start over. Save the target's key first"
+                    f"{error.message}. The repository existed before: check that its disk is mounted, or add a target "
+                    "with another name. Keep this one, because it holds the key to the earlier backups"
                 ) from None
             self.targets.save(keyed)  # before init: a repository is unreadable if its key is lost
             await self._restic(keyed).run("init")

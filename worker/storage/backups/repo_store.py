@@ -212,6 +212,6 @@ def _commit_upload(temp: Path, repository: Path, file: str) -> None:
     except FileExistsError:
         if path.read_bytes() != temp.read_bytes():
             raise Forbidden(
-                f"a different repository already exists at {repository}: remove that directory, or choose another target name"
+                f"a different repository already exists at {repository}: choose another target name, or move that directory elsewhere"
             ) from None
     fsync_directory(path.parent)

@@ -140,7 +140,9 @@ async def sync_backup_repositories(remotes: Sequence[BackupRepoClient]) -> froze
         except REPO_ERRORS as error:
             failed[remote] = error
     if len({listing[CONFIG] for listing in listings.values() if CONFIG in listing}) > 1:
-        raise Unavailable("the target's nodes hold different repositories: remove the directory of the unwanted one")
+        raise Unavailable(
+            "the target's nodes hold different repositories: move the directory of the unwanted one elsewhere"
+        )
     for remote, listing in listings.items():
         try:
             for kind in (CONFIG, *_SYNCED_FILE_TYPES):

@@ -98,7 +98,7 @@ class ClusterRecovery:
         ):
             return True
         raise Conflict(
-            f"volume {name} already exists on this node: remove it with `shoal volume rm {name}`, or keep it with "
+            f"volume {name} already exists on this node: recover on another machine, or keep it with "
             f"--exclude-volume {name}",
             ("volume", name),
         )
