@@ -172,9 +172,10 @@ def test_recovery_undoes_a_mistake_and_the_loss_of_all_members(postgres):
     postgres.wait_for_commits()
     before_mistake = postgres.acknowledged()
     target = postgres.query("SELECT now()")
+    tomorrow = postgres.query("SELECT now() + interval '1 day'")
 
-    with pytest.raises(LabError, match="recovery ended before configured recovery target"):
-        postgres.compose("exec", "-T", "pg", "recover-to", "2999-01-01 00:00:00+00")
+    with pytest.raises(LabError, match="failed; the database is unchanged"):
+        postgres.compose("exec", "-T", "pg", "recover-to", tomorrow)
     postgres.check_recovery()
 
     postgres.query("DROP TABLE ledger")
