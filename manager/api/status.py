@@ -30,6 +30,7 @@ from manager.state.lookup import node_name, summarize_names
 from manager.state.pin_findings import data_location_findings
 from manager.state.problems import TASKS
 from manager.state.rehearsal import is_rehearsal
+from manager.state.replication_speed import slow_sync_findings
 from manager.state.revision_outcome import assess_revision
 from manager.state.volumes import find_volume_placement, mounted_volume_names
 from manager.store.base import StoreView
@@ -234,6 +235,7 @@ def _volume_json(view: StoreView, placement: VolumePlacement) -> Json:
 def _volume_findings(view: StoreView, placement: VolumePlacement) -> Iterator[DoctorFinding]:
     yield from loss_findings(view, placement)
     yield from replica_findings(view, placement)
+    yield from slow_sync_findings(view, placement)
 
     schedule = placement.spec.backup
     if schedule is None or not schedule.every or is_rehearsal(view):

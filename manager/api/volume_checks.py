@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import timedelta
 
+from common.clock import is_in_future
 from common.model import Service, VolumePlacement
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding
 from manager.scheduling.scheduler.replicas import has_current_replica, replica_shortage_reason, replication_lag
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
 from manager.state.lookup import node_name, summarize_names
 from manager.state.pin_findings import data_location_findings
+from manager.state.replication_speed import slow_sync_findings
 from manager.state.volume_losses import describe_volume_loss, suggest_loss_remedy
 from manager.state.volumes import (
     find_stranded_volumes,
@@ -50,6 +52,7 @@ def check_replicas(view: StoreView) -> Iterator[DoctorFinding]:
     """Report volumes whose replicas are too few or stale."""
     for placement in view.all(VolumePlacement):
         yield from replica_findings(view, placement)
+        yield from slow_sync_findings(view, placement)
 
 
 def replica_findings(view: StoreView, placement: VolumePlacement) -> Iterator[DoctorFinding]:
@@ -71,6 +74,8 @@ def _describe_shortfall(view: StoreView, placement: VolumePlacement) -> str:
     )
     if current < copies and not is_in_initial_sync:
         return f"{current or 'none'} of {copies} replicas"
+    if any(is_in_future(state.taken_at, view.now) for state in placement.states.values()):
+        return "a replica whose time lies in the future, so its lag is unknown (check the primary's clock)"
     lag = replication_lag(view, placement)
     allowed_lag = MAX_DUMP_LAG if placement.spec.pre_copy else MAX_REPLICATION_LAG
     if lag is None or lag <= allowed_lag + timedelta(seconds=placement.spec.every // 10**9):

@@ -113,7 +113,10 @@ async def test_container_is_thawed_when_freeze_times_out(
     request.addfinalizer(lambda: shoald.remove_containers("still"))
     is_frozen = container_cgroup(shoald, id).is_freeze_requested
     container = cast(
-        Container, SimpleNamespace(id=id, name="still", suspended=False, bundle=shoald.state / "containers" / id)
+        Container,
+        SimpleNamespace(
+            id=id, name="still", suspended=False, frozen_until=0.0, bundle=shoald.state / "containers" / id
+        ),
     )
 
     async def run_while_frozen(action: Callable[[], Awaitable[object]]) -> None:

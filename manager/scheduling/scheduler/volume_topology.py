@@ -10,7 +10,8 @@ from common.specs.volume_labels import parse_placement_spec, volume_placement_la
 from common.specs.volume_placement import has_volume_affinity
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.lookup import node_name
-from manager.state.volumes import services_pinned_to_volume
+from manager.state.replication_speed import slow_sync_findings
+from manager.state.volumes import find_volume_placement, services_pinned_to_volume, volumes_for_mount_source
 from manager.store.base import StoreView
 
 ADD_MANAGERS_HINT = "use `shoal node promote` to reach 3 managers"
@@ -23,13 +24,22 @@ def find_sole_manager(view: StoreView) -> Node | None:
 
 
 def replication_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
-    """Yield a warning for each replicated volume of the service that would lack replicas or could not fail over."""
+    """Yield a warning for each replicated volume of the service that would lack replicas, could not fail over or syncs slowly."""
     container = spec.task_template.container_spec
     mounts = [mount for mount in (container.mounts if container else ()) if has_volume_affinity(spec.mode, mount)]
     for mount in mounts:
         volume = _parse_mount_settings(mount)
         if volume.copies and (problem := _describe_topology_problem(view, spec, volume)):
             yield f"volume {volume.name} has `copies: {volume.copies}`, but {problem}"
+        if volume.copies:
+            yield from _slow_sync_warnings(view, mount)
+
+
+def _slow_sync_warnings(view: StoreView, mount: Mount) -> Iterator[str]:
+    for name in sorted(volumes_for_mount_source(view, mount.source)):
+        if placement := find_volume_placement(view, name):
+            for finding in slow_sync_findings(view, placement):
+                yield f"{finding.text}. To reduce the lag, {finding.next}"
 
 
 def _parse_mount_settings(mount: Mount) -> VolumePlacementSpec:

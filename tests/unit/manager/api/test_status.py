@@ -27,6 +27,7 @@ from manager.api import web
 from manager.api.cluster_checks import service_findings
 from manager.api.status import PATH
 from manager.api.summaries import summarize_service
+from manager.api.volume_checks import check_replicas
 from manager.controllers.notifications.alert_rules import service_alerts
 from manager.store.base import PutObject
 from manager.web_dns import HostnameChecker
@@ -178,6 +179,37 @@ async def test_volume_shows_lag_and_overdue_backup(manager: Api) -> None:
     assert volume["LagSeconds"] >= 7
     assert (volume["Replicas"], datetime.fromisoformat(volume["LastBackupAt"])) == (1, now - timedelta(hours=3))
     assert "backups" in [problem["Check"] for problem in status["Problems"]]
+
+
+async def test_status_and_deploy_report_a_slow_volume_with_its_remedy(manager: Api) -> None:
+    states = {NODE: VolumeState(epoch=1, slow_path=True, sync_seconds=47)}
+    spec = VolumePlacementSpec(name="shop_data", copies=1)
+    await manager.store.commit([PutObject(VolumePlacement(id="v", spec=spec, primary=NODE, states=states))])
+    mount = {
+        "Type": "volume",
+        "Source": "shop_data",
+        "Target": "/data",
+        "VolumeOptions": {"Labels": {"shoal.copies": "1"}},
+    }
+    template = {"ContainerSpec": {"Image": "busybox", "Mounts": [mount]}}
+    created = await manager.post(
+        "/services/create", {"Name": "shop_db", "Labels": {STACK_LABEL: "shop"}, "TaskTemplate": template}
+    )
+
+    status = await manager.get(PATH, stack="shop")
+    for report in (str(created["Warnings"]), str(status["Problems"])):
+        assert "syncs only every 47s" in report
+        assert "--volume-pool" in report
+
+
+async def test_replica_from_the_future_does_not_count_as_current(manager: Api) -> None:
+    taken_at = manager.store.view().now + timedelta(days=20)
+    states = {NODE: VolumeState(epoch=1), "other": VolumeState(epoch=1, taken_at=taken_at)}
+    spec = VolumePlacementSpec(name="data", copies=1)
+    await manager.store.commit(
+        [PutObject(VolumePlacement(id="v", spec=spec, primary=NODE, replicas=["other"], states=states))]
+    )
+    assert "its lag is unknown" in next(check_replicas(manager.store.view())).text
 
 
 async def test_deploy_role_sees_only_its_stack_and_view_role_sees_the_cluster(manager: Api) -> None:
