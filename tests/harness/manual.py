@@ -34,7 +34,6 @@ _CODE_BLOCK = re.compile(r"^( *)```(\w+)(?: (\w+))?\n(.*?)^\1```$", re.MULTILINE
 _RESTART_DAEMON = "systemctl restart shoald\n"  # lab hosts have no init system
 _SKIPPED_COMMANDS = (
     "pipx ",  # needs a package index; tests/distributions installs the wheel
-    "rm -r /var/lib/shoal",  # the host's disk is mounted there
 )
 _PROLOGUE = f"""\
 exec 2>&1

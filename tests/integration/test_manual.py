@@ -84,9 +84,11 @@ def test_install_guide_sets_up_and_uninstalls() -> None:
         with Reader(hosts, "docs/guides/install.md") as reader:
             assert "Server Version" in reader.run_through("shoal info")
             assert "shoal:" in host.run("cat", "/etc/group")
-            host.docker("run", "-d", "redis")
+            host.docker("run", "-d", "--init", "redis")
+            host.stop()  # as systemd would
         assert "shoal:" not in host.run("cat", "/etc/group")
-        assert host.docker("ps", "-aq") == ""
+        assert "conmon" not in host.run("ps", "-eo", "args")
+        assert host.run("nft", "list", "tables") == ""
 
 
 def test_deploy_guide_runs_the_migration_and_rotates_the_secret(machine: ClusterLab) -> None:

@@ -45,7 +45,9 @@ def load_config() -> FirewallConfig | None:
     except FileNotFoundError:
         return None
     except (KeyError, TypeError, ValueError) as error:
-        raise FirewallError(f"{CONFIG_FILE} is invalid ({error}): delete it, then run `{SETUP_COMMAND}`") from None
+        raise FirewallError(
+            f"{CONFIG_FILE} is invalid ({error}): correct or rename it, then run `{SETUP_COMMAND}`"
+        ) from None
     return config
 
 

@@ -86,7 +86,7 @@ class ClusterRecovery:
             mode = "without" if request.rehearse else "with"
             raise Conflict(
                 f"the cluster was already recovered on this node {mode} --rehearse, which cannot be changed: use another "
-                "machine, or discard this copy with `shoal swarm leave --force` and remove its volumes"
+                "machine"
             )
 
     def _is_restored(self, name: str, source: VolumeSource, journal: RecoveryJournal) -> bool:
