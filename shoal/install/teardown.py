@@ -114,11 +114,14 @@ def _remove_networks(settings: DaemonSettings) -> None:
 
 
 def _remove_mounts(settings: DaemonSettings) -> None:
-    """Leave disks that the administrator mounted on the root directory or on one of its direct subdirectories."""
+    """Leave the administrator's mounts: those in fstab, on the root directory, or on one of its direct subdirectories."""
     root = settings.root.resolve()
     state = settings.state.resolve()
+    in_fstab = run_tool(
+        "findmnt", "--fstab", "--noheadings", "--list", "--output", "TARGET", ok_codes=(0, 1)
+    ).splitlines()
     for point in reversed(_list_mount_points()):
-        is_own = state in point.parents or root in point.parent.parents
+        is_own = (state in point.parents or root in point.parent.parents) and str(point) not in in_fstab
         if is_own and point in _list_mount_points():  # an earlier unmount may have propagated
             run_tool("umount", "--lazy", point)
 

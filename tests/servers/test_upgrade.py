@@ -174,7 +174,7 @@ def test_single_autolocked_manager_is_upgraded_and_recovers_from_an_interrupted_
         with undisturbed_service(servers):
             broken = write_newer_client(laptop, broken_on=host.name)
             run_upgrade(broken, kill_at="waiting: ")
-            assert "was reverted" in run_upgrade(broken)[1]
+            assert "was reverted" in run_upgrade(broken, "--timeout=5s")[1]
             until(lambda: laptop.try_shoal("node", "ls").returncode == 0, "the manager is back", every=0.5)
 
             laptop.shoal("swarm", "update", "--autolock")

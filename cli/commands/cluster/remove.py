@@ -132,11 +132,11 @@ def remove(
 
 
 def _list_nodes(session: CliSession, inspection: HostInspection, uninstall: bool) -> list[ClusterNode]:
-    """Return the cluster's nodes. Hosts that are in no cluster can be uninstalled without one."""
+    """Return the cluster's nodes. Hosts that are standalone or broken can be uninstalled without a manager."""
     try:
         return list_nodes(require_cluster_manager(session))
     except CliError:
-        if uninstall and not any(facts.is_in_cluster for facts in inspection.facts):
+        if uninstall and not any(facts.daemon and facts.is_in_cluster for facts in inspection.facts):
             return []
         raise
 

@@ -18,7 +18,7 @@ from cli.provision.repair_plan import RepairRequest
 from cli.provision.saved_context import record_logins
 from cli.provision.survey import inspect_hosts
 from cli.provision.upgrade.lease import UpgradeLeaseHolder
-from cli.provision.upgrade.rollout import UpgradeRollout, revert_stranded_hosts
+from cli.provision.upgrade.rollout import UpgradeRollout, recover_stranded_hosts
 from cli.provision.upgrade.survey import NoManagerError, UpgradeSurvey, list_recorded_hosts, survey_upgrade
 from cli.session import CliSession
 
@@ -73,9 +73,10 @@ def upgrade(
     try:
         survey = plan(inspection)
     except NoManagerError as error:
-        if error.stranded_hosts and not dry_run:
-            revert_stranded_hosts(error.stranded_hosts)
-        raise
+        if dry_run or not error.stranded_hosts:
+            raise
+        recover_stranded_hosts(error.stranded_hosts, seconds)
+        survey = plan(inspect_hosts(destinations))
     _show_plan(survey)
     if dry_run:
         return

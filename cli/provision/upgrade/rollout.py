@@ -6,11 +6,12 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import NoReturn
 
 from cli.api.errors import ApiError, CliError, ConnectError
+from cli.flags import grammar
 from cli.provision.bundle import ReleaseBundle
-from cli.provision.progress import RESUME_HINT, HostProgress, Report
+from cli.provision.progress import RESUME_HINT, HostProgress, Report, wait_until
+from cli.provision.upgrade.cluster import UpgradingCluster
 from cli.provision.upgrade.lease import UpgradeLeaseHolder
 from cli.provision.upgrade.node import NodeHost
 from cli.provision.upgrade.plan import NodeUpgrade, find_quorum_problem
@@ -21,8 +22,16 @@ _POLL_INTERVAL = 1.0  # seconds
 _RESTART_ALLOWANCE = 180.0  # seconds that systemd may take to stop the daemon twice
 
 
-def revert_stranded_hosts(hosts: Sequence[NodeHost]) -> NoReturn:
-    """Revert the hosts of an interrupted upgrade that has left the cluster without a working manager. Raises CliError."""
+def recover_stranded_hosts(hosts: Sequence[NodeHost], timeout: float) -> None:
+    """Wait for hosts whose unfinished upgrade has left the cluster without a leader. If none appears, revert them and raise CliError.
+
+    The lease is unreadable without a manager, so only waiting distinguishes a broken release from another client's restart.
+    """
+    grammar.echo(f"Waiting up to {timeout:.0f}s for a manager that an unfinished upgrade restarted", err=True)
+    with suppress(CliError):
+        wait_until(UpgradingCluster([host.daemon for host in hosts]).has_leader, "a leader", lambda _: None, timeout)
+        return
+
     with HostProgress(host.name for host in hosts) as progress:
         progress.run_on_each({host.name: host for host in hosts}, NodeHost.revert_release)
     raise CliError(
