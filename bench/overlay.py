@@ -79,7 +79,7 @@ def measure_encrypted(cluster: Cluster[Host]) -> Iterator[BenchResult]:
     """Turn on the encryption of a two-node cluster, and compare its throughput with that of manual tunnels."""
     one, two = cluster.machines
     client, server = _deploy_pair(cluster, "app", "client", "server")
-    one.shoal("swarm", "update", "--data-path-encryption=on")
+    one.shoal("swarm", "update", "--data-path-encryption=on", timeout=120 * cluster.pace)
     _set_up_wireguard(one, two)
     _set_up_vxlan({one: "10.201.0.1", two: "10.201.0.2"}, "hwg")
     paths = (

@@ -17,6 +17,7 @@ from examples.lab.vms import image
 from tests.harness.images import busybox_archive
 
 _MEMORY = 512  # MiB
+_LOAD_TIMEOUT = 600  # seconds
 
 
 def main() -> Iterator[BenchResult]:
@@ -28,7 +29,7 @@ def main() -> Iterator[BenchResult]:
         for host in lab.hosts:
             host.run("modprobe", "wireguard")
             host.run("sh", "-ec", "base64 -d >/usr/bin/wg; chmod +x /usr/bin/wg", stdin=wg_program)
-        lab.load(busybox_archive())
+            host.docker("load", "--quiet", "-i", str(busybox_archive()), timeout=_LOAD_TIMEOUT)
         cluster = Cluster(lab.hosts, pace=20)
         cluster.form()
         cluster.managers[0].docker("swarm", "update", "--dispatcher-heartbeat", "120s")  # emulated CPUs are slow

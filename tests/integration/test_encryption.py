@@ -253,6 +253,7 @@ def test_plaintext_vxlan_frames_are_dropped(lab: ClusterLab) -> None:
 
         def count_delivered_frames(*hosts_without_rules: Host) -> int:
             with capture_frames(worker1, PLAINTEXT, tunnel) as capture:
+                worker1.run("nft", "flush chain inet shoal vxlan_input")  # the sender filter would drop them too
                 for host in hosts_without_rules:
                     host.run("nft", "add table inet shoal_wg; delete table inet shoal_wg")
                 worker2.run("python3", "-c", FORGE_FRAME_SCRIPT, vni, address)
