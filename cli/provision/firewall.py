@@ -93,11 +93,6 @@ def opt_out(host: RemoteHost, facts: HostFacts) -> None:
     call_on_host(host, facts, "opt_out")
 
 
-def allow_port(host: RemoteHost, facts: HostFacts, port: Port) -> None:
-    """Open one more port, if Shoal manages rules on the host."""
-    call_on_host(host, facts, "refresh", [str(port)])
-
-
 def remove_rules(host: RemoteHost, facts: HostFacts) -> None:
     """Remove everything that Shoal added to the firewall. This needs no working installation."""
     if facts.probe_python:

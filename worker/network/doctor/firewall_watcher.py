@@ -105,6 +105,9 @@ class HostFirewallWatcher:
             self._next_sync = time.monotonic() + _RETRY_INTERVAL
 
     async def _sync(self, inputs: _SyncInputs) -> None:
+        has_legacy_rules = _LEGACY_TABLES.exists() and "filter" in _LEGACY_TABLES.read_text()
+        self._next_sync = time.monotonic() + (_RETRY_INTERVAL if has_legacy_rules else SCAN_PERIOD)
+
         # Docker changes the bridge sysctls when it starts. After a flush, isolation must be restored before forwarding is allowed.
         if self._synced and inputs.chains != self._synced.chains:
             await self._threads.run(partial(enable_ip_forwarding, ipv6=False))
@@ -115,22 +118,20 @@ class HostFirewallWatcher:
         if commands:
             log.info("updated the host's firewall", commands=commands)
             self._next_sync = 0.0  # the firewall may have been reloading meanwhile
-        elif _LEGACY_TABLES.exists() and "filter" in _LEGACY_TABLES.read_text():
-            self._next_sync = time.monotonic() + _RETRY_INTERVAL
-        else:
-            self._next_sync = time.monotonic() + SCAN_PERIOD
 
     async def _collect_inputs(self, ruleset: HostRuleset) -> _SyncInputs:
+        bridges = [network.options.interface for network in list_routed_networks(self._catalog)]
+        patterns = await asyncio.to_thread(select_bridge_patterns, bridges)
+
         udp_ports = [self._settings.wireguard_port, *sorted(self._firewall.tunnel_ports)]
         listening = self._firewall.listening_ports
         if listening is not None and self._api_port:
             listening = listening | {self._api_port}
-        bridges = [network.options.interface for network in list_routed_networks(self._catalog)]
         return _SyncInputs(
             chains=[chain for chain in ruleset.chains if chain.hook or chain.name.startswith(CHAIN_PREFIX)],
             ports=[f"{self._settings.peers_port}/tcp", *(f"{port}/udp" for port in udp_ports)],
             service_ports=None if listening is None else [f"{port}/tcp" for port in sorted(listening)],
-            bridges=await asyncio.to_thread(select_bridge_patterns, bridges),
+            bridges=patterns,
         )
 
 
