@@ -59,6 +59,7 @@ class NetworkSurvey:
         results = self._probe(compatible) if self.new_ports else []
         chosen = address_choice.choose_addresses(compatible, current, results)
         findings = [*self._list_errors(chosen, results), *self._list_warnings(chosen)]
+        findings += self._warn_about_ipv4_networks(current)
         return AddressPlan(chosen, findings, _find_change(current, chosen))
 
     def _list_candidates(self, facts: HostFacts, selector: str, current: str) -> list[str]:
@@ -130,6 +131,17 @@ class NetworkSurvey:
             run_over_ssh(destination, ["python3", "--version"])
             return {str(destination): Prober(destination, "python3")}
         return {}
+
+    def _warn_about_ipv4_networks(self, current: Mapping[str, str]) -> Iterator[Finding]:
+        if not current or any(map(addresses.is_ipv6, current.values())):
+            return
+        for facts in self.hosts:
+            if facts.name in self.new_ports and addresses.depends_on_ipv6(facts):
+                text = (
+                    "has no public IPv4 address, but the cluster was set up with IPv4: its published ports and its containers' "
+                    "outbound connections need networks that were created with --ipv6"
+                )
+                yield Finding(facts.name, text, WARNING)
 
     def _list_warnings(self, chosen: Mapping[str, str]) -> Iterator[Finding]:
         for facts in self.hosts:

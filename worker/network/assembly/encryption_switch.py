@@ -1,7 +1,7 @@
 """Turns the encryption of an overlay network on or off while its containers keep running.
 
 The tunnel is replaced, and every interface gets the new MTU. The network's record is saved last, so the next daemon repeats a
-switch that a crash interrupted.
+switch that a crash interrupted. The same steps adapt the MTU when the node moves to another interface or IP version.
 """
 
 from __future__ import annotations
@@ -32,8 +32,13 @@ class EncryptionSwitch:
     async def sync(self, assigned: Network) -> None:
         """Switch the network if its encryption differs from the assigned one. Call this again after a failure."""
         network = self.catalog.get(assigned.id)
-        if network is None or not self.local_node().data_path:  # the MTU depends on that address
+        data_path = self.local_node().data_path
+        if network is None or not data_path:  # the MTU depends on that address
             return
+
+        if network.cluster and network.data_path not in ("", data_path):
+            self._unfinished.add(network.id)
+        network.data_path = data_path
         if network.encrypted == assigned.encrypted and network.id not in self._unfinished:
             return
 

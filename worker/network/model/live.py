@@ -47,7 +47,7 @@ class LiveNetwork:
     * `endpoints` is keyed by container ID.
     * `index` is the interface index of the bridge or the macvlan parent, or 0 until the network is set up. `lock` guards setup
       and teardown.
-    * `mtu` applies to all of the network's interfaces.
+    * `mtu` applies to all of the network's interfaces. It depends on the node's address, which was last seen as `data_path`.
     * `node_addresses` are this node's addresses on the bridge, apart from the gateways, or None while they are unknown.
     * `removing` hides the network from lookups during removal. Its subnets stay reserved until removal completes.
     """
@@ -62,6 +62,7 @@ class LiveNetwork:
         self.container_names: dict[str, str] = {}
         self.index = 0
         self.mtu = self.options.mtu
+        self.data_path = ""
         self.node_addresses: tuple[Interface, ...] | None = None
         self.removing = False
         self.lock = asyncio.Lock()
