@@ -20,7 +20,7 @@ from worker.storage.replication.reflink import supports_reflink
 from worker.volumes.pool import creation, devices, mounting
 from worker.volumes.pool.layout import VolumePoolLayout
 from worker.volumes.pool.mounting import mount_volume_pool
-from worker.volumes.pool.resizing import resize_pool_file
+from worker.volumes.pool.resizing import allocate_outside_ballast, resize_pool_file
 from worker.volumes.pool.space import free_bytes, measure_filesystem, measure_pool_space
 
 
@@ -62,8 +62,10 @@ def allocate(file: Path, size: int) -> None:
     devices.allocate_range(file, file.stat().st_size, size)
 
 
-def has_holes(file: Path) -> bool:
-    return file.stat().st_blocks * 512 < file.stat().st_size
+def has_writable_holes(layout: VolumePoolLayout) -> bool:
+    allocated = layout.image.stat().st_blocks
+    allocate_outside_ballast(layout.image, layout.ballast_dir)
+    return layout.image.stat().st_blocks > allocated
 
 
 def test_volumes_move_into_the_pool_and_older_releases_are_locked_out(layout: VolumePoolLayout) -> None:
@@ -116,7 +118,7 @@ def test_migration_is_refused_while_another_namespace_mounts_a_volume(layout: Vo
 def test_pool_grows_returns_its_space_and_grows_again(layout: VolumePoolLayout) -> None:
     before = describe_tree(data_dir(layout))
     create_pool(layout)
-    assert layout.image.stat().st_size < 700 * MIB
+    assert layout.image.stat().st_blocks * 512 < 700 * MIB
     assert free_bytes(measure_filesystem(data_dir(layout))) > 1500 * MIB
 
     large = layout.mount_point / "large"
@@ -124,7 +126,7 @@ def test_pool_grows_returns_its_space_and_grows_again(layout: VolumePoolLayout) 
         for _ in range(count):
             allocate(large, 100 * MIB)
             resize_pool_file(layout)
-        assert not has_holes(layout.image)
+        assert not has_writable_holes(layout)
         assert measure_pool_space(layout).host_free > 140 * MIB
 
         os.truncate(large, 0)
@@ -140,13 +142,31 @@ def test_pool_grows_returns_its_space_and_grows_again(layout: VolumePoolLayout) 
 def test_trimmed_pool_accepts_writes_while_the_root_file_system_is_full(layout: VolumePoolLayout) -> None:
     create_pool(layout)
     subprocess.run(["fstrim", layout.mount_point], capture_output=True, check=False)
-    assert not has_holes(layout.image)
+    assert not has_writable_holes(layout)
 
     fill_filesystem(layout.root / "logs")
     content = os.urandom(20 * MIB)
     (data_dir(layout) / "new").write_bytes(content)
     remount(layout)
     assert (data_dir(layout) / "new").read_bytes() == content
+
+
+def test_deleted_ballast_is_replaced(layout: VolumePoolLayout) -> None:
+    create_pool(layout)
+    devices.run_tool("rm", "-r", layout.ballast_dir)
+    remount(layout)
+    resize_pool_file(layout)
+    assert not has_writable_holes(layout)
+    assert measure_pool_space(layout).host_free > 1000 * MIB
+
+
+def test_pool_extends_to_an_enlarged_disk_when_it_is_mounted(layout: VolumePoolLayout) -> None:
+    devices.format_image(layout.image, 400 * MIB)
+    devices.allocate_range(layout.image, 0, 400 * MIB)
+    mount_volume_pool(layout)
+    resize_pool_file(layout)
+    assert free_bytes(measure_filesystem(layout.mount_point)) > 1400 * MIB
+    assert not has_writable_holes(layout)
 
 
 def test_damaged_pool_is_an_error_instead_of_empty_volumes(layout: VolumePoolLayout) -> None:

@@ -123,7 +123,8 @@ class MetricsEndpoint:
             "Free space on the file system that holds the root directory, in bytes",
             disk.f_bavail * disk.f_frsize,
         )
-        volume_disk = measure_filesystem(self.settings.root / "volumes")
+        volumes_dir = self.settings.root / "volumes"
+        volume_disk = measure_filesystem(volumes_dir) if volumes_dir.is_mount() else disk
         page.add_gauge(
             "volume_disk_bytes",
             "Size of the file system that holds the volumes, in bytes",

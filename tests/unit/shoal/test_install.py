@@ -297,7 +297,7 @@ def new_ext4_server(machine: FakeMachine, monkeypatch: pytest.MonkeyPatch) -> Fa
     machine.add_commands("setpriv", script="echo no XFS >&2; exit 1")
     monkeypatch.setattr(volume_pool, "filesystem_type", lambda _: "ext4")
     monkeypatch.setattr(volume_pool, "suits_pool_file", lambda *_: True)
-    monkeypatch.setattr("worker.volumes.pool.creation._measure_spare_space", lambda _: 1 << 30)
+    monkeypatch.setattr("worker.volumes.pool.creation.plan_pool_size", lambda *_: 1 << 30)
     return machine
 
 

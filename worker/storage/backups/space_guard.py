@@ -53,6 +53,7 @@ def watch_free_space(guards: Sequence[BackupSpaceGuard], interrupt: Callable[[],
     """Poll the guards while the block runs. If one fails, call `interrupt`, and raise its error when the block ends."""
     loop = asyncio.get_running_loop()
     failure: Exception | None = None
+    timer: asyncio.Handle
 
     def poll() -> None:
         nonlocal failure, timer

@@ -21,10 +21,12 @@ from worker.images.overlay import mounts_below, read_mount_table
 from worker.runtime.syscalls import open_directory, syncfs
 from worker.volumes.base import REPLICATION_CACHE_DIRS
 from worker.volumes.pool import devices
-from worker.volumes.pool.layout import VolumePoolLayout
+from worker.volumes.pool.layout import BALLAST_DIR, VolumePoolLayout
+from worker.volumes.pool.resizing import add_ballast, allocate_outside_ballast
 from worker.volumes.pool.space import VolumePoolSpace, free_bytes
 
 MIN_POOL_SIZE = 320 << 20  # bytes; mkfs.xfs rejects less than 300 MiB
+_METADATA_SHARE = 0.01  # of its size, which XFS reserves
 _COPY_OVERHEAD = 1.15  # for XFS's inodes and reserves
 
 
@@ -40,7 +42,9 @@ def plan_pool_size(layout: VolumePoolLayout, disk: Path | None) -> int:
 
     needed = int(_measure_volumes(layout) * _COPY_OVERHEAD) + MIN_POOL_SIZE
     if disk is None:
-        available = _measure_spare_space(layout)
+        space = _measure_host(layout)
+        needed += int(space.image_size * _METADATA_SHARE)
+        available = space.host_spare
         size = max(needed, available // 3)
     else:
         available = size = devices.measure_disk_size(disk)
@@ -90,9 +94,14 @@ def discard_unfinished_pool(layout: VolumePoolLayout) -> None:
 
 def _create_pool_file(layout: VolumePoolLayout, size: int) -> None:
     layout.new_uuid_file.unlink(missing_ok=True)
-    devices.format_image(layout.new_image, size)
+    space = _measure_host(layout)
+    devices.format_image(layout.new_image, space.image_size)
     devices.mount_image(layout.new_image, layout.new_mount_point)
     devices.configure_loop_device(layout.new_mount_point)
+
+    ballast_dir = layout.new_mount_point / BALLAST_DIR
+    add_ballast(layout.new_image, ballast_dir, (space.image_size - size) // space.step, space.step)
+    allocate_outside_ballast(layout.new_image, ballast_dir)
 
 
 def _create_pool_disk(layout: VolumePoolLayout, disk: Path) -> None:
@@ -134,10 +143,10 @@ def _measure_volumes(layout: VolumePoolLayout) -> int:
     return int(output.split()[0])
 
 
-def _measure_spare_space(layout: VolumePoolLayout) -> int:
+def _measure_host(layout: VolumePoolLayout) -> VolumePoolSpace:
     host = os.statvfs(next(path for path in (layout.root, *layout.root.parents) if path.exists()))
     unfinished = layout.new_image.stat().st_blocks * 512 if layout.new_image.exists() else 0
-    return VolumePoolSpace(host.f_blocks * host.f_frsize, free_bytes(host) + unfinished, pool_free=0).host_spare
+    return VolumePoolSpace(host.f_blocks * host.f_frsize, free_bytes(host) + unfinished)
 
 
 def _require_unused_volumes(layout: VolumePoolLayout) -> None:
@@ -159,7 +168,7 @@ def _find_bind_mounted_children(directory: Path) -> set[str]:
     parent = max(reversed(parents), key=lambda mount: len(mount.point))
     source = parent.root / directory.relative_to(parent.point)
 
-    names = set()
+    names: set[str] = set()
     seen_namespaces = set()
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):  # the process has exited

@@ -42,11 +42,11 @@ def allocate_range(image: Path, offset: int, length: int) -> None:
 
 
 def format_image(image: Path, size: int) -> None:
+    """Create a sparse file with an XFS file system."""
     image.touch(mode=0o600, exist_ok=False)
     os.truncate(image, size)
     # With larger sectors, direct I/O that works on the host's disk could fail in the pool.
     run_tool("mkfs.xfs", "-q", "-K", "-m", "reflink=1,rmapbt=0", "-s", "size=512", image)
-    allocate_range(image, 0, size)
 
 
 def format_disk(disk: Path, uuid: str) -> None:

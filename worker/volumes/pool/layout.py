@@ -5,7 +5,7 @@ volume-pool.uuid    the UUID of the pool's file system on a spare disk
 volume-pool.*.new   either of these, until the pool holds all volumes
 volumes.new/        where the new pool is mounted while the volumes are copied
 volumes.migrated/   the original volumes; renaming them to this commits the new pool
-volumes/.ballast/   files that occupy the parts of a pool file that were returned to the root file system
+volumes/.ballast/   files that occupy the parts of a pool file that have no disk space (resizing.py)
 """
 
 from __future__ import annotations

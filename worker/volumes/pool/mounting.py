@@ -11,6 +11,7 @@ from common.errors import ShoalError, Unavailable
 from common.fs.durable import fsync_directory
 from worker.volumes.pool import devices
 from worker.volumes.pool.layout import VolumePoolLayout
+from worker.volumes.pool.space import measure_pool_space
 
 DISK_WAIT_TIMEOUT = 30.0  # seconds; long enough that systemd's start limit never stops the retries
 _DISK_POLL_INTERVAL = 1.0  # seconds
@@ -57,11 +58,29 @@ def _adopt_committed_pool(layout: VolumePoolLayout) -> None:
 def _mount_pool_file(layout: VolumePoolLayout) -> None:
     if not layout.mount_point.is_mount():
         devices.mount_image(layout.image, layout.mount_point)
+        _extend_to_enlarged_disk(layout)
     _require_mounted_from(layout.mount_point, devices.find_loop_devices(layout.image))
     try:
         devices.configure_loop_device(layout.mount_point)
     except OSError as error:
         log.warning("failed to disable discards for the volume pool: do not run fstrim on it", error=str(error))
+
+
+def _extend_to_enlarged_disk(layout: VolumePoolLayout) -> None:
+    """Extend the file system while nothing uses it, and remount it, so that its log never has to be replayed across the growth."""
+    space = measure_pool_space(layout)
+    length = layout.image.stat().st_size
+    extension = min(space.image_size - length, space.host_spare) >> 20 << 20
+    if extension < space.step:
+        return
+    try:
+        devices.allocate_range(layout.image, length, extension)
+        devices.run_tool("losetup", "--set-capacity", devices.find_mounted_device(layout.mount_point))
+        devices.run_tool("xfs_growfs", "-d", layout.mount_point)
+    except (ShoalError, OSError) as error:
+        log.warning("failed to extend the volume pool to its enlarged disk", error=str(error))
+    devices.unmount_pool(layout.mount_point)
+    devices.mount_image(layout.image, layout.mount_point)
 
 
 def _mount_pool_disk(layout: VolumePoolLayout) -> None:

@@ -1,6 +1,6 @@
 """Decides how a pool file and the root file system share the free space of their disk. All sizes are in bytes.
 
-The pool holds a third of the free space in advance, so no writer can outrun its growth, and it keeps working while the daemon is down.
+The pool holds a third of the free space in advance, so that it absorbs bursts and keeps working while the daemon is down.
 """
 
 from __future__ import annotations
@@ -16,21 +16,32 @@ _HOST_RESERVE_CAP = 0.075  # of the disk
 _MIN_HEADROOM = 2 << 30
 _MIN_HEADROOM_CAP = 0.1  # of the disk
 _STEPS_PER_HEADROOM = 8
+_MAX_IMAGE_SIZE = 15 << 40  # ext4's limit is 16 TiB
 _INODE_SIZE = 512
 
 
 class VolumePoolSpace(NamedTuple):
-    """Holds the size and the free space of the root file system, and the free space inside the pool."""
+    """Holds the size and the free space of the root file system, the free space inside the pool, and the holes of its file."""
 
     host_size: int
     host_free: int
-    pool_free: int
+    pool_free: int = 0
+    unallocated: int = _MAX_IMAGE_SIZE
 
     @property
     def host_spare(self) -> int:
-        """The space by which the pool can still grow."""
+        """The space that the root file system can give to the pool."""
         reserve = min(_HOST_RESERVE, int(self.host_size * _HOST_RESERVE_CAP))
         return max(self.host_free - reserve, 0)
+
+    @property
+    def growth_limit(self) -> int:
+        return min(self.host_spare, self.unallocated) // self.step * self.step
+
+    @property
+    def image_size(self) -> int:
+        """The length of a pool file, including its holes."""
+        return min(self.host_size, _MAX_IMAGE_SIZE) >> 20 << 20
 
     @property
     def headroom(self) -> int:
@@ -49,7 +60,7 @@ class VolumePoolSpace(NamedTuple):
     def steps_to_grow(self) -> int:
         if self.pool_free >= self.headroom * 3 // 4:
             return 0
-        return min(self.headroom - self.pool_free, self.host_spare) // self.step
+        return min(self.headroom - self.pool_free, self.growth_limit) // self.step
 
     def steps_to_return(self) -> int:
         if self.pool_free <= 2 * self.headroom:
@@ -61,7 +72,11 @@ def measure_pool_space(layout: VolumePoolLayout) -> VolumePoolSpace:
     """Measure both file systems. A pool that is not mounted has no free space."""
     host = os.statvfs(layout.root)
     pool_free = free_bytes(os.statvfs(layout.mount_point)) if layout.mount_point.is_mount() else 0
-    return VolumePoolSpace(host.f_blocks * host.f_frsize, free_bytes(host), pool_free)
+    unallocated = 0
+    if layout.image.exists():
+        image = layout.image.stat()
+        unallocated = max(image.st_size - image.st_blocks * 512, 0)
+    return VolumePoolSpace(host.f_blocks * host.f_frsize, free_bytes(host), pool_free, unallocated)
 
 
 def measure_filesystem(path: Path) -> os.statvfs_result:
@@ -71,12 +86,10 @@ def measure_filesystem(path: Path) -> os.statvfs_result:
     if layout is None:
         return disk
 
-    space = measure_pool_space(layout)
-    growth = space.host_spare // space.step * space.step
+    growth = measure_pool_space(layout).growth_limit
     blocks = growth // disk.f_frsize
     inodes = growth // _INODE_SIZE
-    total_blocks = min(disk.f_blocks + blocks, space.host_size // disk.f_frsize)
-    block_counts = (total_blocks, disk.f_bfree + blocks, disk.f_bavail + blocks)
+    block_counts = (disk.f_blocks, disk.f_bfree + blocks, disk.f_bavail + blocks)
     inode_counts = (disk.f_files + inodes, disk.f_ffree + inodes, disk.f_favail + inodes)
     return os.statvfs_result((disk.f_bsize, disk.f_frsize, *block_counts, *inode_counts, disk.f_flag, disk.f_namemax))
 
