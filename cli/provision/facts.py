@@ -49,6 +49,10 @@ class HostFacts:
     has_venv: bool
     crun_version: str
     free_bytes: int
+    data_filesystem: str = ""  # of /var/lib/shoal
+    data_free_bytes: int = 0
+    has_volumes: bool = False
+    has_volume_pool: bool = False
     used_ports: frozenset[Port]
     interface_addresses: tuple[tuple[str, str], ...]  # interface and address
     server_address: str = ""  # see RemoteHost
@@ -123,6 +127,10 @@ def parse_facts(name: str, output: str) -> HostFacts:
         has_venv=bool(first("venv")),
         crun_version=first("crun"),
         free_bytes=int(first("free_kib") or 0) * 1024,
+        data_filesystem=first("data_filesystem"),
+        data_free_bytes=int(first("data_free_kib") or 0) * 1024,
+        has_volumes=bool(first("volumes")),
+        has_volume_pool=bool(first("volume_pool")),
         used_ports=frozenset(Port(int(number, 16), protocol) for protocol, number in pairs("port")),
         interface_addresses=tuple(pairs("address")),
         can_use_socket="shoal" in first("groups").split(),

@@ -38,6 +38,7 @@ class ClusterFormation:
         self._plans = {plan.facts.name: plan for plan in survey.plans}
         self._is_encrypted = survey.cluster.is_encrypted
         self._address_change = survey.address_change
+        self._volume_pool = survey.volume_pool
         self._bundle = bundle
         self._manager = manager
         self._progress = progress
@@ -106,7 +107,7 @@ class ClusterFormation:
         if Step.STAGE in plan.steps:
             install.stage_release(host, self._bundle, report)
         if Step.ACTIVATE in plan.steps:
-            install.activate_release(host, self._bundle.name, report)
+            install.activate_release(host, self._bundle.name, self._volume_pool, report)
         install.grant_socket_access(host, plan.facts, report)
         install.wait_for_daemon(host, report)
         report("Shoal is running")

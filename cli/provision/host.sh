@@ -51,7 +51,34 @@ facts() {
     list_ports tcp 0A
     list_ports udp 07
     echo "groups=$(id -Gn "$login_user")"
+    volume_facts
     shoal_facts
+}
+
+volume_facts() {
+    for directory in "$DATA" /var/lib; do
+        [ ! -d "$directory" ] || break
+    done
+    df -PTk "$directory" | sed 1d | while read -r _ filesystem _ _ free _; do
+        echo "data_filesystem=$filesystem"
+        echo "data_free_kib=$free"
+    done
+    [ ! -e "$DATA/volumes" ] || echo "volumes=yes"
+    for file in "$DATA/volume-pool.img" "$DATA/volume-pool.uuid"; do
+        [ ! -e "$file" ] || echo "volume_pool=yes"
+    done
+}
+
+# Prints why a disk cannot become the volume pool, or nothing. `shoald setup` checks again before it formats the disk.
+check_pool_disk() {
+    unfinished=$(cat "$DATA/volume-pool.uuid.new" 2>/dev/null)
+    if [ ! -b "$1" ]; then
+        echo "is not a block device"
+    elif [ -n "$unfinished" ] && [ "$(blkid --probe --output value --match-tag UUID "$1")" = "$unfinished" ]; then
+        return 0
+    elif [ -n "$(wipefs --no-act "$1")" ] || [ "$(head -c 16M "$1" | tr -d '\0' | wc -c)" != 0 ]; then
+        echo "contains data"
+    fi
 }
 
 # Prints the local ports of a protocol's sockets that are in the given state, in hexadecimal.
@@ -166,11 +193,11 @@ stage() {
     rm -f "$release.zip"
 }
 
-# Starts a staged release. The link `current` changes last, so it proves that the setup has finished.
+# Starts a staged release, optionally with a volume pool. The link `current` changes last, so it proves that the setup has finished.
 activate() {
     prepare_apt
     report "installing packages and starting shoald"
-    "$BASE/releases/$1/bin/shoald" setup --yes
+    "$BASE/releases/$1/bin/shoald" setup --yes ${2:+"--volume-pool=$2"}
     mkdir -p /usr/local/bin
     replace_link "$BASE/current/bin/shoal" /usr/local/bin/shoal
     replace_link "$BASE/current/bin/shoald" /usr/local/bin/shoald

@@ -38,9 +38,9 @@ def stage_release(host: RemoteHost, bundle: ReleaseBundle, report: Report) -> No
         raise CliError(f"{error.message}\n  {remedy}") from None
 
 
-def activate_release(host: RemoteHost, name: str, report: Report) -> None:
+def activate_release(host: RemoteHost, name: str, volume_pool: str, report: Report) -> None:
     """Set the host up with a staged release, and restart shoald. This does not wait for the daemon to respond."""
-    host.run_step("activate", name, report=report)
+    host.run_step("activate", name, volume_pool, report=report)
 
 
 def grant_socket_access(host: RemoteHost, facts: HostFacts, report: Report) -> None:

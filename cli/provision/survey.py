@@ -22,6 +22,8 @@ from cli.provision.progress import map_concurrently
 from cli.provision.remote import RemoteHost, log_in
 from cli.provision.replacement import check_replacements, find_former_nodes
 from cli.provision.versions import check_downgrade
+from cli.provision.volume_pool import check_volume_pools
+from common.volume_pool import AUTO
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -35,6 +37,7 @@ class JoinRequest:
     manager: DaemonClient | None = None
     manager_login: SshDestination | None = None  # if `manager` is reached over SSH
     manages_firewalls: bool = True
+    volume_pool: str = AUTO
     manager_count: int | None = None
     encryption: bool | None = None  # by default, a new cluster is encrypted and an existing one is unchanged
     address_selectors: Mapping[str, str] = field(default_factory=dict)  # by host name; see addresses.list_candidates
@@ -49,6 +52,7 @@ class Survey:
     firewalls: Mapping[str, FirewallPlan]  # for the hosts that need a change
     has_provisional_addresses: bool  # the network checks must be repeated after the firewall changes
     address_change: AddressChange | None = None
+    volume_pool: str = AUTO
 
 
 class HostInspection(NamedTuple):
@@ -115,9 +119,10 @@ def survey_hosts(
         steps = plan.plan_steps(facts, cluster, request.release, is_manager=is_manager, is_first_node=is_first_node)
         plans.append(HostPlan(facts, is_manager, chosen[facts.name], tuple(steps), former.get(facts.name)))
     findings += _check_downgrades(request, plans)
+    findings += check_volume_pools(hosts, plans, request.volume_pool)
     raise_errors(findings, outcome)
     warnings = [*findings, *network_findings, *plan.check_cluster(plans, cluster, request.release)]
-    return Survey(hosts, plans, warnings, cluster, firewalls, is_provisional, address_change=address_change)
+    return Survey(hosts, plans, warnings, cluster, firewalls, is_provisional, address_change, request.volume_pool)
 
 
 def _check_downgrades(request: JoinRequest, plans: Sequence[HostPlan]) -> Iterator[Finding]:

@@ -31,7 +31,9 @@ from cli.provision.prompt import confirm_plan, print_warnings, show_plan
 from cli.provision.repair import repair_nodes
 from cli.provision.repair_plan import RepairRequest
 from cli.provision.survey import HostInspection, JoinRequest, Survey, inspect_hosts, survey_hosts
+from cli.provision.volume_pool import describe_volume_pools
 from cli.session import CliSession
+from common.volume_pool import AUTO, VOLUME_POOL_HELP, parse_volume_pool
 
 HOSTS_USAGE = "[USER@]HOST[:PORT]..."
 hosts_argument = grammar.argument("hosts", nargs=-1, required=True, metavar=HOSTS_USAGE)
@@ -60,6 +62,7 @@ _join_options = option_group(
         "--managers", type=UINT, help="Total number of managers in the cluster (default: 3 if there are enough hosts)"
     ),
     grammar.option("--no-firewall", is_flag=True, help="Do not add rules to the hosts' firewalls"),
+    grammar.option("--volume-pool", default=AUTO, metavar="POOL", help=VOLUME_POOL_HELP),
     wheels_option,
     downgrade_option,
     plan_options,
@@ -83,6 +86,7 @@ def create(
     selectors: Sequence[str],
     managers: int | None,
     no_firewall: bool,
+    volume_pool: str,
     wheels: str,
     allow_downgrade: bool,
     dry_run: bool,
@@ -95,7 +99,7 @@ def create(
     """
     bundle = build_bundle(wheels)
     request = replace(
-        _build_request(hosts, selectors, managers, bundle, allow_downgrade),
+        _build_request(hosts, selectors, managers, bundle, allow_downgrade, volume_pool),
         cluster_name=name,
         manages_firewalls=not no_firewall,
     )
@@ -129,6 +133,7 @@ def add(
     selectors: Sequence[str],
     managers: int | None,
     no_firewall: bool,
+    volume_pool: str,
     wheels: str,
     allow_downgrade: bool,
     dry_run: bool,
@@ -140,7 +145,7 @@ def add(
     A node whose installation is broken is repaired, and a host that was reinstalled replaces its former node.
     """
     bundle = build_bundle(wheels)
-    request = _build_request(hosts, selectors, managers, bundle, allow_downgrade)
+    request = _build_request(hosts, selectors, managers, bundle, allow_downgrade, volume_pool)
     request = replace(request, manages_firewalls=not no_firewall)
     inspection = _inspect(request)
     if repair_nodes(inspection, bundle, RepairRequest(bundle.name, allow_downgrade), session, dry_run=dry_run, yes=yes):
@@ -179,17 +184,24 @@ def parse_hosts(hosts: Sequence[str]) -> list[SshDestination]:
 
 
 def _build_request(
-    hosts: Sequence[str], selectors: Sequence[str], managers: int | None, bundle: ReleaseBundle, allow_downgrade: bool
+    hosts: Sequence[str],
+    selectors: Sequence[str],
+    managers: int | None,
+    bundle: ReleaseBundle,
+    allow_downgrade: bool,
+    volume_pool: str,
 ) -> JoinRequest:
     destinations = parse_hosts(hosts)
     with grammar.as_usage_error():
         by_host = parse_address_selectors(selectors, destinations)
+        parse_volume_pool(volume_pool)
     return JoinRequest(
         destinations=destinations,
         release=bundle.name,
         allow_downgrade=allow_downgrade,
         manager_count=managers,
         address_selectors=by_host,
+        volume_pool=volume_pool,
     )
 
 
@@ -240,5 +252,7 @@ def _show_plan(survey: Survey) -> None:
     show_plan(rows, survey.warnings)
     if survey.firewalls:
         print(*map(escape_control_chars, describe_firewall_plans(survey.firewalls)), sep="\n", end="\n\n", flush=True)
+    if pools := describe_volume_pools(survey.plans, survey.volume_pool):
+        print(f"{pools}\n", flush=True)
     if survey.address_change:
         print(f"{survey.address_change}\n", flush=True)
