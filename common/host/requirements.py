@@ -64,7 +64,6 @@ REQUIREMENTS = (
     HostRequirement("haproxy", "HTTP and HTTPS routing to services", "haproxy", "haproxy"),
     HostRequirement("git", "builds and deployments from git repositories", "git", "git-core"),
     HostRequirement("restic", "volume backups", "restic", "restic"),
-    HostRequirement("rsync", "volume backups", "rsync", "rsync"),
 )
 # Python omits these if it was compiled against an old C library, as portable builds are.
 _PYTHON_FEATURES = ((os, "memfd_create"), (os, "pidfd_open"), (signal, "pidfd_send_signal"), (fcntl, "F_ADD_SEALS"))

@@ -34,6 +34,7 @@ from worker.peers.server import PeerRoute
 from worker.storage.replication.change_check import compute_tree_signature
 from worker.storage.replication.child_client import ReplicationHelperPool
 from worker.storage.replication.delivery import VolumeReplicaClient, describe_errors
+from worker.storage.replication.memory_workspace import MemoryWorkspaces
 from worker.storage.replication.move_readiness import move_phase_after_sync
 from worker.storage.replication.primary_state import PrimaryVolumeState
 from worker.storage.replication.quiesce import VolumeQuiescer
@@ -86,6 +87,7 @@ class VolumeReplicator:
         self._peers = peers
         self._node_id = node_id
         self._wait_for_lease = wait_for_lease
+        self._workspaces = MemoryWorkspaces(volumes.memory_dir)
         self._helpers = ReplicationHelperPool()
         self._replica_store = VolumeReplicaStore(volumes.replicas_dir, self._helpers, self._find_seed_data)
         self.replica_readers = VolumeReplicaReaders(self._replica_store)
@@ -122,6 +124,8 @@ class VolumeReplicator:
             {name: placement.epoch for name, placement in own.items()},
             {name for name, placement in own.items() if placement.lineage},
         )
+        if self._runs_periodic_syncs:  # otherwise the last syncs before a shutdown may be using them
+            self._workspaces.retain({name for name, placement in own.items() if placement.move_target})
         self.replica_readers.interrupt_unless(
             lambda name: (placement := self._replica_placement(name)) is not None and not placement.closed
         )
@@ -305,8 +309,17 @@ class VolumeReplicator:
         """Run one sync as soon as it is this volume's turn. A sync that `blocks_services` does not queue behind other volumes."""
         slot = nullcontext() if blocks_services else hold_slot_for(self._sync_slots, _MAX_SLOT_SECONDS)
         async with self._locks[placement.spec.name], slot, self._peers.keep_open():
+            if placement.move_target or blocks_services:
+                await self._use_memory_if_disk_is_short(placement.spec.name)
             sync = self._create_sync(placement, node_ids, blocks_services=blocks_services)
             return await self._run_and_record(sync, placement.spec)
+
+    async def _use_memory_if_disk_is_short(self, name: str) -> None:
+        state = self._primaries[name]
+        volume_dir = Path(self._volumes.get(name).mountpoint).parent
+        if self._workspaces.is_needed(name, volume_dir, state.size):
+            state.history.tracker.close()  # its changes apply to the index on the disk
+            await self._workspaces.create(name, volume_dir, state.size)
 
     def _create_sync(self, placement: VolumePlacement, node_ids: Sequence[str], *, blocks_services: bool) -> VolumeSync:
         name = placement.spec.name
@@ -321,6 +334,7 @@ class VolumeReplicator:
             lambda: self._tasks,
             self._primaries[name].history,
             blocks_services=blocks_services,
+            work_dir=self._workspaces.find(name),
         )
 
     async def _run_and_record(self, sync: VolumeSync, spec: VolumePlacementSpec) -> VolumeSyncResult:
@@ -332,6 +346,7 @@ class VolumeReplicator:
             state.schedule.record_failure(spec, started, time.monotonic(), sync.cost)
             raise
         finally:
+            state.failed_replicas = sync.failed
             state.frozen_seconds = (state.frozen_seconds or 0.0) + sync.cost.frozen_seconds
 
         state.schedule.record_success(spec, started, time.monotonic(), sync.cost, is_idle=result.is_idle)
@@ -384,6 +399,7 @@ class VolumeReplicator:
         The replica store is loaded only once, because loading discards syncs in progress. Restarts do not affect fencing, which runs
         separately: a restarted loop still waits for the lease, or for this node's promises to expire.
         """
+        self._workspaces.remove_leftovers()
         await self.load()
         try:
             await self._run_loops()

@@ -128,7 +128,7 @@ class VolumeSync:
         self._sync_id = random_hex_id()[:16]
         self._bases: dict[str, str] = {}  # each replica's snapshot ID, by node ID
         self._manifests: dict[str, Path] = {}  # by snapshot ID
-        self._failed: dict[str, Exception] = {}
+        self.failed: dict[str, Exception] = {}
         self._pass_boundaries: list[int] = []
         self.cost = VolumeSyncCost()
 
@@ -158,7 +158,7 @@ class VolumeSync:
         for node in self._nodes:
             await self._query_replica(node, key, known_snapshots)
         if not self._bases:
-            raise all_replicas_failed_error(self._failed)
+            raise all_replicas_failed_error(self.failed)
 
         previous = self._history.last_result
         if previous is not None and self._is_unchanged(previous, signature):
@@ -166,7 +166,7 @@ class VolumeSync:
         else:
             result = await self._scan_and_send(await self._prepare_scan(key), signature)
         await self._commit(self._build_metadata(result.snapshot_id, result.taken_at, result.size))
-        self._history.last_result = result._replace(failed=self._failed, is_idle=result.is_idle and not self._failed)
+        self._history.last_result = result._replace(failed=self.failed, is_idle=result.is_idle and not self.failed)
         return self._history.last_result
 
     def _read_index(self) -> tuple[bytes, set[str]]:
@@ -203,13 +203,15 @@ class VolumeSync:
         if is_small or job.filesystem not in TRACKABLE_FILESYSTEMS:
             self._tracks_changes = False
         uploader = ReplicaSegmentUploader(self._sync_id, self._spool_dir / SEGMENTS_DIR, self._remaining_nodes())
-        async with self._helpers.start_scanner(job, uploader.add) as scanner, uploader.uploading():
-            taken_at, last = await self._run_passes(scanner)
-        self._failed |= uploader.failed
+        try:
+            async with self._helpers.start_scanner(job, uploader.add) as scanner, uploader.uploading():
+                taken_at, last = await self._run_passes(scanner)
+        finally:
+            self.failed |= uploader.failed
         return VolumeSyncResult(
             taken_at,
             last.size,
-            self._failed,
+            self.failed,
             signature,
             is_idle=not last.parts,
             snapshot_id=self._sync_id,
@@ -217,7 +219,7 @@ class VolumeSync:
         )
 
     def _remaining_nodes(self) -> list[VolumeReplicaClient]:
-        return [node for node in self._nodes if node.id not in self._failed]
+        return [node for node in self._nodes if node.id not in self.failed]
 
     def _is_unchanged(self, previous: VolumeSyncResult, signature: DirectoryTreeSignature | None) -> bool:
         """Return whether the scan can be skipped. It cannot if there is a pre-copy hook, because the hook may write to the volume."""
@@ -245,7 +247,7 @@ class VolumeSync:
                 self._manifests[snapshot_id] = manifest
             self._bases[node.id] = snapshot_id
         except TRANSFER_ERRORS as error:
-            self._failed[node.id] = error
+            self.failed[node.id] = error
 
     async def _run_passes(self, scanner: VolumeScannerProcess) -> tuple[datetime, VolumeScanPassResult]:
         """Run all passes. Return the snapshot time and the result of the last pass."""
@@ -316,6 +318,6 @@ class VolumeSync:
             try:
                 await node.commit(metadata.id, ReplicaSyncCommit(metadata=metadata, passes=self._pass_boundaries))
             except TRANSFER_ERRORS as error:
-                self._failed[node.id] = error
+                self.failed[node.id] = error
         if not self._remaining_nodes():
-            raise all_replicas_failed_error(self._failed)
+            raise all_replicas_failed_error(self.failed)

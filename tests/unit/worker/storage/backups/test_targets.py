@@ -30,10 +30,10 @@ def test_named_target_inherits_key_of_known_repository(tmp_path: Path) -> None:
         targets.find("disk")
 
 
-def test_missing_restic_and_rsync_are_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_restic_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(Unavailable, match="volume backups require restic and rsync on this node: install"):
-        require_backup_tools("restic", "rsync")
+    with pytest.raises(Unavailable, match="volume backups require restic on this node: install"):
+        require_backup_tools("restic")
 
 
 @pytest.mark.parametrize("location", ["./here/b", "/volumes/b", "s3:", "-x:y"])
