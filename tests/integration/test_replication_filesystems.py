@@ -251,8 +251,36 @@ def test_concurrent_writer_always_reads_what_it_wrote(pair: ReplicaPair, file: P
                 page[:] = expected[offset : offset + PAGE] = os.urandom(PAGE)
                 os.pwrite(opened.fileno(), page, offset)
 
+    sync_while_running(pair, write_and_verify, stop)
+    assert (pair.replica / "directory/file").read_bytes() == file.read_bytes() == expected
+
+
+def test_concurrent_mmap_user_always_reads_what_it_wrote(pair: ReplicaPair, file: Path) -> None:
+    expected = bytearray(file.read_bytes())
+    stop = threading.Event()
+
+    def write_and_verify() -> None:
+        with file.open("r+b") as opened, mmap.mmap(opened.fileno(), 0) as memory:
+            while not stop.is_set():
+                offset = random.randrange(100) * 10 * PAGE
+                assert memory[offset : offset + PAGE] == expected[offset : offset + PAGE]
+                action = random.randrange(100)
+                if action == 0:
+                    memory[offset : offset + 8] = expected[offset : offset + 8] = os.urandom(8)
+                elif action < 5:
+                    expected[offset : offset + 8] = os.urandom(8)
+                    os.pwrite(opened.fileno(), expected[offset : offset + 8], offset)
+                elif action < 20:  # provokes readahead
+                    memory.madvise(mmap.MADV_DONTNEED)
+                    os.posix_fadvise(opened.fileno(), offset, MIB, os.POSIX_FADV_DONTNEED)
+
+    sync_while_running(pair, write_and_verify, stop)
+    assert (pair.replica / "directory/file").read_bytes() == file.read_bytes() == expected
+
+
+def sync_while_running(pair: ReplicaPair, write: Callable[[], None], stop: threading.Event) -> None:
     with ThreadPoolExecutor() as executor:
-        writer = executor.submit(write_and_verify)
+        writer = executor.submit(write)
         try:
             for _ in range(2 * SEEDS):
                 pair.sync()
@@ -260,4 +288,3 @@ def test_concurrent_writer_always_reads_what_it_wrote(pair: ReplicaPair, file: P
             stop.set()
         writer.result()
     pair.sync()
-    assert (pair.replica / "directory/file").read_bytes() == file.read_bytes() == expected

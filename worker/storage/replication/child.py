@@ -26,6 +26,7 @@ from worker.images.child import error_response
 from worker.runtime.syscalls import die_with_parent, syncfs
 from worker.storage.replication.applier import ReplicationStepApplier
 from worker.storage.replication.index import open_volume_index
+from worker.storage.replication.legacy_scan import export_manifest
 from worker.storage.replication.manifest import write_file_manifest
 from worker.storage.replication.replica_manifest import iter_replica_entries
 from worker.storage.replication.scan_plan import FilesystemChanges
@@ -41,13 +42,11 @@ _URGENT_NICENESS = -10  # for work that blocks containers
 
 def _scan_volume(job: Job, resources: ExitStack) -> None:
     """Run a pass for each request on standard input. VolumeScanJob (child_client.py) describes the job."""
-    segments_dir = Path(job["room"], "parts")
-    segments_dir.mkdir()
     with open_volume_index(Path(job["index"])) as index:
         session = VolumeScanSession(
             _open_directory(job["folder"], resources),
             index,
-            ReplicationSegmentWriter(segments_dir, lambda number: _respond({"part": number})),
+            _create_segment_writer(job),
             ShadowStore(Path(job["shadows"]), reshares=job["reshares"]) if job["shadows"] else None,
             job["snapshot"],
             flushes=not (job["timeless"] or job["awaited"]),  # a flush only saves work in the next pass
@@ -56,6 +55,23 @@ def _scan_volume(job: Job, resources: ExitStack) -> None:
         while line := sys.stdin.readline().strip():
             _run_pass(session, json.loads(line), _URGENT_NICENESS if job["awaited"] else _BACKGROUND_NICENESS)
     _respond({"ok": None})
+
+
+def _scan_for_earlier_release(job: Job, resources: ExitStack) -> None:
+    """Scan `folder` for the replicas with the manifests `others`. See legacy_scan.py."""
+    root_fd = _open_directory(job["folder"], resources)
+    index = resources.enter_context(open_volume_index(Path(job["room"], "index"), bytes.fromhex(job["key"])))
+    session = VolumeScanSession(root_fd, index, _create_segment_writer(job), None, "new", flushes=not job["timeless"])
+    manifests = {path: path for path in job["others"]}
+    session.set_replicas(manifests, manifests, ())
+    while line := sys.stdin.readline().strip():
+        _run_pass(session, json.loads(line), _BACKGROUND_NICENESS)
+
+
+def _create_segment_writer(job: Job) -> ReplicationSegmentWriter:
+    directory = Path(job["room"], "parts")
+    directory.mkdir()
+    return ReplicationSegmentWriter(directory, lambda number: _respond({"part": number}))
 
 
 def _run_pass(session: VolumeScanSession, command: Job, niceness: int) -> None:
@@ -70,8 +86,10 @@ def _run_pass(session: VolumeScanSession, command: Job, niceness: int) -> None:
     is_frozen = command["urgent"]
     os.setpriority(os.PRIO_PROCESS, 0, _URGENT_NICENESS if is_frozen else niceness)
     session.segments.backpressure = not is_frozen
-    changes = FilesystemChanges(*command["changes"]) if command["changes"] else None
+    changes = FilesystemChanges(*command["changes"]) if command.get("changes") else None
     result = session.run_pass(changes, release_volume, is_frozen=is_frozen)
+    if "new" in command:  # from an earlier release
+        export_manifest(session.index, Path(command["new"]))
     _respond({"seen": result._asdict() | {"parts": session.segments.segment_count}})
     _respond({"ok": None, "cpu": time.process_time() - cpu_before, "settled": session.settled_before})
 
@@ -107,7 +125,8 @@ def _apply_segment(job: Job, resources: ExitStack) -> None:
 
 
 _JOBS: dict[str, Callable[[Job, ExitStack], None]] = {
-    "survey": _scan_volume,
+    "scan": _scan_volume,
+    "survey": _scan_for_earlier_release,
     "list": _list_replica,
     "apply": _apply_passes,
     "take": _apply_segment,

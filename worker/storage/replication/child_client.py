@@ -10,6 +10,7 @@ import time
 from asyncio.subprocess import PIPE, Process
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -23,7 +24,8 @@ _MAX_LINE_SIZE = 1 << 18
 HELPER_IDLE_TIMEOUT = 20.0  # seconds
 
 
-class VolumeScanJob(NamedTuple):
+@dataclass(frozen=True)
+class VolumeScanJob:
     data_dir: Path
     index: Path
     scratch: Path  # segments are written to SEGMENTS_DIR in it
@@ -112,7 +114,7 @@ class ReplicationHelperPool:
     ) -> AsyncIterator[VolumeScannerProcess]:
         """Start a scanner. The block must finish every pass that it starts, or raise. Raises ShoalError or NoSpace."""
         job = {
-            "do": "survey",
+            "do": "scan",
             "folder": str(scan.data_dir),
             "index": str(scan.index),
             "room": str(scan.scratch),

@@ -69,11 +69,11 @@ def _path_of(key: bytes) -> bytes:
 
 
 @contextmanager
-def open_volume_index(path: Path) -> Iterator[VolumeIndex]:
+def open_volume_index(path: Path, new_key: bytes = b"") -> Iterator[VolumeIndex]:
     """Open or create an index. Uncommitted changes are discarded on exit. Raises NoSpace, or ShoalError if it is corrupt."""
     try:
         with closing(sqlite3.connect(path)) as database:
-            yield VolumeIndex(database)
+            yield VolumeIndex(database, new_key or os.urandom(FINGERPRINT_KEY_SIZE))
     except sqlite3.Error as error:
         if error.sqlite_errorcode == sqlite3.SQLITE_FULL:
             raise NoSpace("not enough disk space for volume replication: free some space") from None
@@ -83,13 +83,13 @@ def open_volume_index(path: Path) -> Iterator[VolumeIndex]:
 class VolumeIndex:
     """Reads and updates an open index. `size` is the total size of the volume's files, in bytes."""
 
-    def __init__(self, database: sqlite3.Connection) -> None:
+    def __init__(self, database: sqlite3.Connection, new_key: bytes) -> None:
         self._database = database
         self._execute = database.execute
         database.executescript(_SCHEMA)
         row = self._execute("SELECT * FROM volume").fetchone()
         if row is None:
-            row = (os.urandom(FINGERPRINT_KEY_SIZE), 0)
+            row = (new_key, 0)
             self._execute("INSERT INTO volume VALUES (?, ?)", row)
         database.commit()
         self.fingerprint_key: bytes = row[0]

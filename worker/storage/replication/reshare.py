@@ -12,7 +12,8 @@ import ctypes
 import fcntl
 import os
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from mmap import ACCESS_COPY, PAGESIZE, mmap
 
 from worker.storage.replication.extents import ByteRange
@@ -28,17 +29,16 @@ def reshare_ranges(live_fd: int, shadow_fd: int, ranges: Sequence[ByteRange]) ->
     os.fdatasync(shadow_fd)  # the copy must be as durable as the block that it replaces
     os.posix_fadvise(live_fd, 0, 0, os.POSIX_FADV_RANDOM)
     for start, end in ranges:
-        if _isolate_in_page_cache(live_fd, start, end):
-            _deduplicate(shadow_fd, live_fd, start, end)
-        else:
+        if not _try_move_back(live_fd, shadow_fd, start, end):
             _deduplicate(live_fd, shadow_fd, start, end)
 
 
-def _isolate_in_page_cache(fd: int, start: int, end: int) -> bool:
-    """Cache the range in folios that do not extend beyond it, and return whether that succeeded.
+def _try_move_back(live_fd: int, shadow_fd: int, start: int, end: int) -> bool:
+    """Move a range of the live file to the shadow's blocks, unless a folio in the page cache may extend beyond the range.
 
-    Deduplication drops its range from the page cache. If that is part of a larger folio, the kernel zeroes the part first, and an
-    application that uses the folio through mmap or sendfile could see the zeros.
+    Deduplication drops its range from the cache. If that is part of a larger folio, the kernel zeroes the part first, and an
+    application that uses the folio through mmap or sendfile could see the zeros. The first and last page are therefore pinned until
+    the end, so that readahead cannot replace them. If their outer neighbors are not cached, their folios lie within the range.
     """
     if start % PAGESIZE or end % PAGESIZE:
         return False
@@ -46,14 +46,27 @@ def _isolate_in_page_cache(fd: int, start: int, end: int) -> bool:
     high = end + PAGESIZE
     for alignment in _EVICTION_ALIGNMENTS:
         offset = low - low % alignment
-        os.posix_fadvise(fd, offset, high + -high % alignment - offset, os.POSIX_FADV_DONTNEED)
-        os.pread(fd, end - start, start)
-        cached = _find_cached_pages(fd, low, high)
-        if not cached:
-            return False
-        if not cached[-1] and (start == 0 or not cached[0]):
-            return True
+        os.posix_fadvise(live_fd, offset, high + -high % alignment - offset, os.POSIX_FADV_DONTNEED)
+        os.posix_fadvise(live_fd, start, end - start, os.POSIX_FADV_WILLNEED)
+        with _pin_pages(live_fd, start, end - PAGESIZE):
+            cached = _find_cached_pages(live_fd, low, high)
+            if cached and not cached[-1] and (start == 0 or not cached[0]):
+                _deduplicate(shadow_fd, live_fd, start, end)
+                return True
     return False
+
+
+@contextmanager
+def _pin_pages(fd: int, *offsets: int) -> Iterator[None]:
+    """Keep two pages in the cache. A pipe holds references to them, and the kernel does not evict a referenced page."""
+    read_fd, write_fd = os.pipe()
+    try:
+        for offset in offsets:
+            os.splice(fd, write_fd, 1, offset_src=offset)
+        yield
+    finally:
+        os.close(read_fd)
+        os.close(write_fd)
 
 
 def _find_cached_pages(fd: int, start: int, end: int) -> list[bool]:

@@ -83,7 +83,10 @@ class ReplicaPair:
             self.tracker.confirm()
 
     def sync(self) -> None:
-        self.apply(self.scan_passes())
+        (segments,) = self.scan_passes()
+        self.apply([segments])
+        for segment in segments:
+            segment.unlink()
 
     def apply(self, passes: list[list[Path]]) -> None:
         for segments in passes:
