@@ -119,6 +119,7 @@ test-windows:
 	$(PY) -m pytest -q tests/windows
 
 test-servers: setup
+	packaging/firewalls
 	$(PYTEST) tests/servers
 
 test-projects:

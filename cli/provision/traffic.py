@@ -27,7 +27,10 @@ from common.host.firewall.config import SETUP_COMMAND
 
 _CONVERGENCE_TIMEOUT = 30  # seconds for routes, names and WireGuard sessions to be set up
 _HOST_TIMEOUT = 8  # seconds
-_REMEDY = f"run `{SETUP_COMMAND}` on the host if it has a firewall, and `shoal doctor` for details"
+_REMEDY = (
+    f"run `{SETUP_COMMAND}` on each host that has a firewall. Rules of your own must allow forwarding, and VXLAN "
+    "in any state, because it is untracked"
+)
 
 
 class Target(NamedTuple):

@@ -38,7 +38,9 @@ def plan_rules() -> Iterator[SetupStep]:
         ports.append(f"{_VXLAN_PORT}/udp")
     is_enabled, commands = sync.preview_enable(ports)
     if commands or not is_enabled:
-        summary = f"allow container traffic and {', '.join(ports)} in any current or future firewall"
+        summary = (
+            f"allow container traffic, VXLAN between nodes, and {', '.join(ports)} in any current or future firewall"
+        )
         yield SetupStep(_describe(summary, commands), partial(sync.enable, ports))
 
 

@@ -25,7 +25,7 @@ def wait_for_traffic(servers: Servers) -> None:
         until(
             lambda host=host: servers.responding_nodes(host.ip) == names,
             f"{host.name} routes to all tasks",
-            timeout=120,
+            timeout=60,
         )
         until(lambda host=host: can_connect_out(host), f"containers on {host.name} connect out")
 
@@ -47,6 +47,7 @@ def test_rules_cover_later_nodes_and_networks_reloads_and_reboots(names: tuple[s
         assert "cannot reach" not in output
 
         servers.deploy_web_service()
+        laptop.shoal("service", "update", "--detach", "--restart-condition=any", "shop_web")
         for host in servers.hosts:
             assert "traffic-test" not in host.docker("images") + host.docker("network", "ls") + host.docker("ps", "-a")
             host.docker("load", "--input", str(busybox_archive()))
@@ -63,7 +64,7 @@ def test_rules_cover_later_nodes_and_networks_reloads_and_reboots(names: tuple[s
             servers.boot(host)
             firewall.boot(host)
         wait_for_traffic(servers)
-        assert "firewall" not in laptop.shoal("up", "--wait")
+        assert "firewall" not in laptop.try_shoal("status").stdout
 
 
 def test_block_is_reported_by_create_up_and_doctor_and_their_advice_removes_it() -> None:

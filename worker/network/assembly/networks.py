@@ -231,6 +231,8 @@ class LocalNetworkManager:
             self._attachments.restore(record.id, {endpoint.network_id for endpoint in record.endpoints} - assigned)
         self._publisher.restore_forwards(self._sandboxes.port_forwards())
         await self._rule_checks.rebuild()
+        if not any(self._sandboxes.all()):  # as after a reboot; running containers must not wait for their daemon
+            await self.firewall_watcher.restore_at_boot()
         self._anti_spoofing.rebuild(
             [e for record in self._sandboxes.all() for e in self._sandboxes.anti_spoofing_endpoints(record)]
         )

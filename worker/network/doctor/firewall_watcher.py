@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -30,6 +31,7 @@ from worker.network.model.catalog import NetworkCatalog
 
 POLL_INTERVAL = 1.0  # seconds
 _RETRY_INTERVAL = 10.0  # seconds; also the period with iptables-legacy, whose changes cannot be observed
+_BOOT_TIMEOUT = 10.0  # seconds
 _MAX_CPU_SHARE = 0.02  # slows polling down if the ruleset is large and keeps changing
 _LEGACY_TABLES = Path("/proc/net/ip_tables_names")
 
@@ -71,6 +73,13 @@ class HostFirewallWatcher:
 
     def describe(self, node: NodeDescription) -> NodeDescription:
         return replace(node, blocking_firewall_chain=self._blocking_chain)
+
+    async def restore_at_boot(self) -> None:
+        """Restore the rules before the first container connects out. `run` retries and logs a failure."""
+        if not self._settings.instance_suffix:
+            with suppress(OSError):  # includes the timeout
+                async with asyncio.timeout(_BOOT_TIMEOUT):
+                    await asyncio.to_thread(sync.refresh, ())
 
     async def run(self) -> None:
         previous = None
