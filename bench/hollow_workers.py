@@ -126,6 +126,9 @@ class HollowNetworks:
 
     async def sync_encryption(self, network: Network) -> None: ...
 
+    def data_path_sources(self, advertised: str) -> list[str]:
+        return []
+
     async def set_peers(self, peers: Sequence[Peer]) -> None:
         self._progress.peers += len(peers) - self._peer_count
         self._peer_count = len(peers)

@@ -74,6 +74,9 @@ class FakeNetworks:
 
     async def sync_encryption(self, network: Any) -> None: ...
 
+    def data_path_sources(self, advertised: str) -> list[str]:
+        return []
+
     async def set_peers(self, peers: list[Any]) -> None: ...
 
     async def set_endpoints(self, endpoints: list[Any]) -> None:

@@ -56,6 +56,9 @@ class FakeNetworks:
 
     async def sync_encryption(self, network: Network) -> None: ...
 
+    def data_path_sources(self, advertised: str) -> list[str]:
+        return []
+
     async def set_peers(self, peers: list[wire.Peer]) -> None: ...
 
     async def set_endpoints(self, endpoints: list[wire.ServiceEndpoint]) -> None:

@@ -144,6 +144,9 @@ class ClusterNetworks(Protocol):
     def attached_containers(self) -> Sequence[str]:
         """Return the IDs of standalone containers that have, or are requesting, an attachment to a cluster network."""
 
+    def data_path_sources(self, advertised: str) -> Sequence[str]:
+        """Return the addresses other than the advertised one from which this node's VXLAN packets may come."""
+
     async def set_peers(self, peers: Sequence[Peer]) -> None:
         """Sync the kernel's forwarding entries to the full set of peers, which also includes this node's own addresses."""
 

@@ -407,7 +407,6 @@ class LocalNetworkManager:
         await self._encryption.sync(network)
 
     def data_path_sources(self, advertised: str) -> Sequence[str]:
-        """Return the addresses other than the advertised one from which this node's VXLAN packets may come."""
         detected = detect_source_addresses(advertised, self._catalog) if advertised else []
         return [*self._settings.data_path_sources, *detected]
 

@@ -60,6 +60,9 @@ class FakeClusterNetworks:
 
     async def sync_encryption(self, network: Network) -> None: ...
 
+    def data_path_sources(self, advertised: str) -> list[str]:
+        return []
+
     async def set_peers(self, peers: list[Peer]) -> None: ...
 
     async def set_endpoints(self, endpoints: list[ServiceEndpoint]) -> None:
