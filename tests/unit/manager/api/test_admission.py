@@ -27,7 +27,19 @@ MANAGER = Path(manager_package.__file__).parent
 USERS = "/shoal/v1/cluster/users"
 WWW = "www.example.com"
 # Variables that hold other kinds of objects. A write to the spec of any other variable counts as one to a service.
-OTHER_KINDS = {"certificate", "cluster", "file", "local", "node", "placement", "resolved", "secret", "task", "user"}
+OTHER_KINDS = {
+    "certificate",
+    "cluster",
+    "file",
+    "ingress",
+    "local",
+    "node",
+    "placement",
+    "resolved",
+    "secret",
+    "task",
+    "user",
+}
 MODULES_WITHOUT_SERVICES = {"api/secrets_configs.py", "stacks/networks.py", "stacks/secrets_configs.py"}
 SPEC_WRITERS = {
     "validation/admission.py": "the pipeline",

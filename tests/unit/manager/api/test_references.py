@@ -229,7 +229,7 @@ async def test_node_removal_names_the_abandoned_data_and_records_the_loss(manage
     await manager.store.commit([PutObject(placement), PutObject(cache)])
     preview = await manager.get(f"{NODE_DATA_PATH}/w1")
     assert [text.split()[1] for text in preview["Warnings"]] == ["data", "plain", "shop_db"]
-    assert await manager.call("DELETE", "/nodes/w1") == (200, preview)
+    assert await manager.call("DELETE", "/nodes/w1") == (200, {"Warnings": preview["Warnings"]})
     losses = {p.spec.name: [loss.cause for loss in p.losses] for p in manager.store.view().all(VolumePlacement)}
     assert losses == {"data": ["node w1 was removed"], "cache": []}
 
