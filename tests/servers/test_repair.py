@@ -18,9 +18,7 @@ from tests.harness.wait import until
 pytestmark = pytest.mark.slow
 # After a distribution upgrade, the packages are in the directory of a Python version that no longer exists.
 REPLACE_PYTHON = "cd /opt/shoal/current/lib; mv python3* python3.0"
-EXT4_DATA_DIRECTORY = (
-    "mkfs.ext4 -q /tmp/data.img 8g; mkdir -p /var/lib/shoal; mount -o loop /tmp/data.img /var/lib/shoal"
-)
+EXT4_DATA_DIRECTORY = "mkfs.ext4 -q /tmp/data.img 8g; umount /var/lib/shoal; mount -o loop /tmp/data.img /var/lib/shoal"
 
 
 def wait_for_three_managers(servers: Servers) -> None:

@@ -31,6 +31,7 @@ class FakeMachine:
         monkeypatch.setenv("SHOAL_ROOT", str(self.root))
         monkeypatch.setattr(steps, "UNIT_FILE", self.unit)
         monkeypatch.setattr(steps, "SYSCTL_FILE", folder / "etc/sysctl.d/10-shoal.conf")
+        monkeypatch.setattr(steps, "NEEDRESTART_FILE", folder / "etc/needrestart/conf.d/shoal.conf")
         monkeypatch.setattr(firewall_config, "CONFIG_FILE", folder / "etc/shoal/firewall.json")
         monkeypatch.setattr(docker_shim, "SHIM_FILE", folder / "local/docker")
         monkeypatch.setattr(kernel_limits, "SYSCTL_DIR", folder / "sys")
