@@ -214,7 +214,7 @@ def filesystem_type(path: Path) -> str:
     for line in _read_lines("/proc/self/mountinfo"):
         fields = line.split()
         point, kind = fields[4], fields[fields.index("-") + 1]
-        if path.is_relative_to(point) and len(point) > length:
+        if path.is_relative_to(point) and len(point) >= length:  # a later mount hides an earlier one
             fs_type, length = kind, len(point)
     return fs_type
 
