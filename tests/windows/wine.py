@@ -3,7 +3,6 @@
 import shutil
 import subprocess
 import sys
-import tempfile
 import tomllib
 from pathlib import Path
 
@@ -16,7 +15,7 @@ from tests.harness.servers import Laptop
 _CACHE = REPO / ".venv/windows"
 _PYTHON_DIR = _CACHE / "python"
 _WHEELS = _CACHE / "wheels"
-_PYTHON_VERSION = "3.12"
+_PYTHON_VERSION = "3.11"  # later versions call WMI functions that Wine 8 lacks
 _COMMAND_TIMEOUT = 600  # seconds
 _TOOLS = ["colorama", "paramiko"]  # pip evaluates markers for Linux, so it would not download colorama
 _MAKE_SSH_SCRIPT = (
@@ -52,8 +51,10 @@ class WindowsLaptop:
         _download_wheels()
         shutil.rmtree(self.project, ignore_errors=True)
         self.project.mkdir(parents=True)
-        self._run(["wineserver", "--persistent"])
-        self._run(["wine", "winecfg", "-v", "win10"])
+        # This starts Wine's background processes, which would otherwise hold a later command's pipes open.
+        boot = self._on_laptop(["sh", "-ec", "wineserver --persistent; wine winecfg -v win10"])
+        subprocess.run(boot, stdin=subprocess.DEVNULL, timeout=_COMMAND_TIMEOUT, check=True)
+        _link_random_library()
 
         python = ["wine", str(_PYTHON_DIR / "python.exe")]
         options = ["--isolated", "--no-compile", "--no-index", f"--find-links={windows_path(_WHEELS)}"]
@@ -75,16 +76,12 @@ class WindowsLaptop:
         return self._laptop.command("unshare", "--mount-proc", "env", f"--chdir={self.project}", *settings, *command)
 
     def _run(self, command: list[str], stdin: bytes = b"") -> bytes:
-        # Wine's background processes would hold pipes open.
-        with tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as errors:
-            timeout = _COMMAND_TIMEOUT * load_factor()
-            result = subprocess.run(
-                self._on_laptop(command), input=stdin, stdout=output, stderr=errors, timeout=timeout, check=False
-            )
-            output.seek(0)
-            errors.seek(0)
-            assert result.returncode == 0, (output.read()[-4000:] + errors.read()).decode(errors="replace")
-            return output.read()
+        timeout = _COMMAND_TIMEOUT * load_factor()
+        result = subprocess.run(
+            self._on_laptop(command), input=stdin, capture_output=True, timeout=timeout, check=False
+        )
+        assert result.returncode == 0, (result.stdout[-4000:] + result.stderr).decode(errors="replace")
+        return result.stdout
 
 
 def _download_python() -> None:
@@ -97,6 +94,15 @@ def _download_python() -> None:
         packages = unix_library / f"python{_PYTHON_VERSION}/site-packages"
         shutil.copytree(packages, _PYTHON_DIR / "Lib/site-packages", dirs_exist_ok=True)
         shutil.rmtree(unix_library)
+
+
+def _link_random_library() -> None:
+    """Provide ProcessPrng, which `cryptography` imports and Wine 8 lacks, as an alias of RtlGenRandom."""
+    library = _CACHE / "prefix/drive_c/windows/system32/bcryptprimitives.dll"
+    if not library.exists():
+        exports = _CACHE / "exports.def"
+        exports.write_text("EXPORTS\nProcessPrng = advapi32.SystemFunction036\n")
+        subprocess.run(["ld", "-m", "i386pep", "--shared", "--entry=0", "-o", library, exports], check=True)
 
 
 def _download_wheels() -> None:
