@@ -56,7 +56,7 @@ PasswordAuthentication no
 KbdInteractiveAuthentication no
 UsePAM no
 StrictModes no
-KexAlgorithms curve25519-sha256
+KexAlgorithms curve25519-sha256,curve25519-sha256@libssh.org
 """
 # Lab hosts share these directories with this machine. The kernel is shared too, so `shoald setup` must not raise its limits.
 _BARE_HOST_SCRIPT = r"""
