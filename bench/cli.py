@@ -1,4 +1,7 @@
-"""Measures common CLI commands and a full container run, compared with Docker's client against the same daemon."""
+"""Measures common CLI commands and a full container run, compared with Docker's client against the same daemon.
+
+`ps` is also compared with the floor for a Python client: a process that only imports click, json and http.client.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +24,13 @@ def main() -> Iterator[BenchResult]:
         clients = [str(Path(sys.executable).with_name("shoal")), *(["docker"] if shutil.which("docker") else [])]
         for name, words in COMMANDS.items():
             yield _compare_clients(name, [[client, "-H", ours.url, *words] for client in clients])
+        yield _compare_with_imports([clients[0], "-H", ours.url, "ps"])
+
+
+def _compare_with_imports(command: list[str]) -> BenchResult:
+    imports = [sys.executable, "-c", "import click, json, http.client"]
+    own, floor = interleaved_medians(ROUNDS, lambda: _time_command(command), lambda: _time_command(imports))
+    return BenchResult(name="ps_floor_ms", value=own, unit="ms", peer="imports only", peer_value=floor)
 
 
 def _compare_clients(name: str, commands: list[list[str]]) -> BenchResult:

@@ -2,37 +2,35 @@
 
 from __future__ import annotations
 
-import sys
+import importlib
+from typing import NamedTuple
+
+import click
 
 from common.notation.renamed import REGISTRY_COMMANDS
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from cli.flags.grammar import CliCommand
 
-
-class CommandEntry:
+class CommandEntry(NamedTuple):
     """Describes a command or a command group.
 
     `target` is "module:attribute", or a nested table for a group. `section` is the heading in the help, or "" for a hidden alias.
-    A group's `options` names the declaration of the options that go before its commands. That function returns the new session.
+    If a group has options of its own, `options` is the "module:attribute" of the click group that declares them.
     """
 
-    def __init__(
-        self, target: str | dict[str, CommandEntry], summary: str, section: str = "Commands", options: str = ""
-    ) -> None:
-        self.target, self.summary, self.section, self.options = target, summary, section, options
+    target: str | dict[str, CommandEntry]
+    summary: str
+    section: str = "Commands"
+    options: str = ""
 
     def in_section(self, section: str) -> CommandEntry:
-        return CommandEntry(self.target, self.summary, section, self.options)
+        return self._replace(section=section)
 
 
-def load_command(entry: CommandEntry) -> CliCommand:
-    """Import and return an entry's command, or the options of a group that has some."""
+def load_command(entry: CommandEntry) -> click.Command:
+    """Import and return an entry's command, or a group that has options."""
     module, _, attribute = (entry.target if isinstance(entry.target, str) else entry.options).partition(":")
-    __import__(module)
-    command: CliCommand = getattr(sys.modules[module], attribute)
-    command.summary = entry.summary
+    command: click.Command = getattr(importlib.import_module(module), attribute)
+    command.short_help = entry.summary
     return command
 
 
@@ -410,4 +408,12 @@ ROOT = {
     ),
     "who-uses": CommandEntry(f"{_S}.uses:who_uses", "Show what uses a secret, config, network, volume, image or port"),
     "completion": CommandEntry("cli.commands.completion:completion", "Generate a shell completion script"),
+    "help": CommandEntry("cli.commands.help:show_help", "Show the help of a command, or list all commands"),
+}
+
+# The sections of `shoal --help`, in the order in which a new user needs them.
+FIRST_COMMANDS = {
+    "Run a compose project": ("up", "status", "logs", "exec", "plan", "rollback", "down", "compose"),
+    "Move it to servers": ("cluster", "context", "node"),
+    "Keep it running": ("web", "volume", "doctor", "dashboard"),
 }

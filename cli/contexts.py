@@ -15,14 +15,12 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
+from collections.abc import Mapping
+from typing import Any
 
 from cli.api.errors import CliError
 from common.fs.textfiles import decode_text
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from typing import Any
 
 DEFAULT_CONTEXT = "default"
 
@@ -165,8 +163,6 @@ def remove_context(name: str) -> None:
     load_own_context(name)
     os.unlink(_context_path(name))
     if os.path.isdir(_tls_dir(name)):
-        import shutil
-
         shutil.rmtree(_tls_dir(name))
 
 

@@ -6,12 +6,13 @@ import base64
 import json
 import os
 import re
+import subprocess
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypeVar
 
 from cli.api.errors import CliError
 from cli.contexts import docker_config_dir
-from cli.flags import grammar
+from cli.escape import echo
 from common.fs.textfiles import read_text
 
 DOCKER_HUB_SERVER = "https://index.docker.io/v1/"
@@ -64,7 +65,7 @@ class CredentialStore:
         failed = {*failures}
         auths = {server: _call_recording_failure(failed, self.get, server) for server in sorted(servers)}
         for failure in sorted(failed):
-            grammar.echo(f"WARNING: {failure}", err=True)
+            echo(f"WARNING: {failure}", err=True)
         return {server: auth for server, auth in auths.items() if auth}
 
     def save(self, server: str, auth: RegistryAuth) -> str:
@@ -155,8 +156,6 @@ def _call_recording_failure(failures: set[str], function: Callable[..., T], *arg
 
 def _run_helper(helper: str, verb: str, text: str) -> str:
     """Run a credential helper and return its output, or "" if it has no credentials."""
-    import subprocess
-
     program = f"docker-credential-{helper}"
     try:
         result = subprocess.run([program, verb], input=text, capture_output=True, text=True, check=False)

@@ -6,13 +6,14 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.escape import escape_control_chars
-from cli.flags import grammar
 from cli.show.prompt import confirm, is_interactive
 
-yes_option = grammar.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation if data would be lost")
+yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation if data would be lost")
 
 
 def run_with_data_loss_check(client: DaemonClient, preview_path: str, action: Callable[[], Any], *, yes: bool) -> None:

@@ -7,14 +7,12 @@ unix:///run/shoal/shoal.sock.
 from __future__ import annotations
 
 import os
+from collections.abc import Callable, Mapping
 
 from cli import contexts
 from cli.api.address import Endpoint, TlsConfig
 from cli.api.errors import CliError
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+from cli.context_pin import load_pinned_context
 
 DEFAULT_HOST = "unix:///run/shoal/shoal.sock"
 TLS_PORT, PLAIN_PORT = 2376, 2375
@@ -146,7 +144,6 @@ def context_address_parser(name: str, env: Mapping[str, str] = os.environ) -> Ca
 
 
 def _context_endpoint(name: str, env: Mapping[str, str]) -> Endpoint:
-    from cli.context_pin import load_pinned_context
     from cli.manager_selection import select_manager
 
     parse = context_address_parser(name, env)

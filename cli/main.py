@@ -4,34 +4,38 @@ from __future__ import annotations
 
 import os
 import sys
+from types import TracebackType
 
-from cli import catalog
-from cli.api.errors import EXIT_INTERRUPTED, CliError
+import click
+
+from cli import catalog, suggest
+from cli.api.errors import EXIT_DAEMON, EXIT_INTERRUPTED, CliError
 from cli.endpoint import ConnectionOptions
 from cli.escape import escape_controls_keep_newlines
-from cli.flags import fast_parser
-from cli.flags.grammar import CliCommand, CommandContext, UsageError, command, current_invocation, option
+from cli.flags.command import RootCommandGroup
 from cli.session import CliSession
+from common.masking import mask_credentials
 from common.version import VERSION
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from types import TracebackType
-    from typing import Any
 
-
-@command(interspersed=False)
-@option("--config", metavar="DIRECTORY", help="Location of client config files (default ~/.shoal)")
-@option("-c", "--context", default="", help="Context to use (see `shoal context ls`)")
-@option("-D", "--debug", is_flag=True, help="Show the traceback of an internal error")
-@option("-H", "--host", default="", help="Daemon to connect to: unix:///path, tcp://address:port or ssh://user@host")
-@option("--tls", is_flag=True, help="Use TLS; implied by --tlsverify")
-@option("--tlscacert", default="", metavar="FILE", help="Trust certificates signed by this CA only")
-@option("--tlscert", default="", metavar="FILE", help="Path to the TLS client certificate")
-@option("--tlskey", default="", metavar="FILE", help="Path to the TLS client key")
-@option("--tlsverify", is_flag=True, help="Use TLS and verify the daemon")
-@option("-v", "--version", is_flag=True, help="Show the version")
-def options(
+@click.group(
+    cls=RootCommandGroup,
+    table=catalog.ROOT,
+    context_settings={"max_content_width": 120},
+)
+@click.option("--config", metavar="DIRECTORY", help="Location of client config files (default ~/.shoal)")
+@click.option("-c", "--context", default="", help="Context to use (see `shoal context ls`)")
+@click.option("-D", "--debug", is_flag=True, help="Show the traceback of an internal error")
+@click.option(
+    "-H", "--host", default="", help="Daemon to connect to: unix:///path, tcp://address:port or ssh://user@host"
+)
+@click.option("--tls", is_flag=True, help="Use TLS; implied by --tlsverify")
+@click.option("--tlscacert", default="", metavar="FILE", help="Trust certificates signed by this CA only")
+@click.option("--tlscert", default="", metavar="FILE", help="Path to the TLS client certificate")
+@click.option("--tlskey", default="", metavar="FILE", help="Path to the TLS client key")
+@click.option("--tlsverify", is_flag=True, help="Use TLS and verify the daemon")
+@click.version_option(VERSION, "-v", "--version", message="Shoal version %(version)s", help="Show the version")
+def shoal(
     config: str | None,
     context: str,
     debug: bool,
@@ -41,12 +45,12 @@ def options(
     tlscert: str,
     tlskey: str,
     tlsverify: bool,
-    version: bool,
-) -> CliSession:
+) -> None:
     """Run containers on one machine or across a cluster."""
     if config:
         os.environ["SHOAL_CONFIG"] = config
-    return CliSession(ConnectionOptions(host, context, tls, tlsverify, tlscacert, tlscert, tlskey), debug)
+    connection_options = ConnectionOptions(host, context, tls, tlsverify, tlscacert, tlscert, tlskey)
+    click.get_current_context().find_root().obj = CliSession(connection_options, debug)
 
 
 def main() -> int:
@@ -54,7 +58,7 @@ def main() -> int:
     if "_SHOAL_COMPLETE" in os.environ:
         from cli.commands.completion import run_shell_completion
 
-        return run_shell_completion(options)
+        return run_shell_completion(shoal)
     if sys.platform == "win32":
         from cli.terminal.windows_console import enable_terminal_output
 
@@ -70,8 +74,8 @@ def run_command_line(args: list[str]) -> int:
     try:
         code = _dispatch(args)
         sys.stdout.flush()
-    except UsageError as error:
-        return _report_error(f"{error.message}\nRun '{current_invocation().path} --help' for more information", 1)
+    except click.UsageError as error:
+        return _report_usage_error(error, args)
     except CliError as error:
         return _report_error(error.message, error.exit_code)
     except KeyboardInterrupt:
@@ -83,54 +87,30 @@ def run_command_line(args: list[str]) -> int:
 
 def _dispatch(args: list[str]) -> int:
     try:
-        context = _parse_args(args)
-    except fast_parser.FallbackToClick:
-        from cli import click_parser
-
-        return click_parser.run_with_click(click_parser.create_root_group(options), args)
-    if context is None:
-        print(f"Shoal version {VERSION}")
-    else:
-        context.command.run(context)
+        with shoal.make_context("shoal", args) as ctx:
+            shoal.invoke(ctx)
+    except click.exceptions.Exit as early_exit:
+        return early_exit.exit_code
+    except click.exceptions.NoArgsIsHelpError as no_command:
+        print(no_command.message)
     return 0
 
 
-def _parse_args(args: list[str]) -> CommandContext | None:
-    """Parse the command line with the fast parser. Return None for --version. Raises FallbackToClick."""
-    params, rest = _parse_leading_options(options, args)
-    if params["version"]:
-        return None
-    table, path, session = catalog.ROOT, "shoal", options.function(**params)
-    while rest:
-        name = rest.pop(0)
-        entry = table.get(name)
-        if entry is None:
-            break
-        path = f"{path} {name}"
-        if isinstance(entry.target, str):
-            return fast_parser.parse_command(catalog.load_command(entry), rest, session, path)
-        if entry.options:
-            group = catalog.load_command(entry)
-            params, rest = _parse_leading_options(group, rest)
-            session = group.function(session, **params)
-        table = entry.target
-    raise fast_parser.FallbackToClick
+def _report_usage_error(error: click.UsageError, args: list[str]) -> int:
+    """Print the error and return Docker's exit code for it, which is 125 for a bad option."""
+    message = error.format_message()
+    if isinstance(error, click.NoSuchOption) and error.ctx:
+        message = suggest.unknown_option_message(error.ctx, error.option_name, args)
+    path = error.ctx.command_path if error.ctx else "shoal"
 
-
-def _parse_leading_options(declared: CliCommand, args: list[str]) -> tuple[dict[str, Any], list[str]]:
-    """Return the values of the options that precede a command name, and the remaining arguments. Raises FallbackToClick."""
-    values, rest = fast_parser.split_options_and_arguments(declared, args)
-    context = CommandContext(declared, {}, None, "shoal")
-    fast_parser.fill_params(declared, values, context)
-    return context.params, rest
+    has_bad_value = isinstance(error, click.BadParameter) and isinstance(error.param, click.Option)
+    is_bad_option = has_bad_value or isinstance(error, (click.NoSuchOption, click.BadOptionUsage))
+    return _report_error(f"{message}\nRun '{path} --help' for more information", EXIT_DAEMON if is_bad_option else 1)
 
 
 def _report_error(message: str, code: int) -> int:
     message = message.replace("may require 'docker login'", "may require 'shoal login'")  # the API uses Docker's words
-    if "@" in message:
-        from common.masking import mask_credentials  # imported lazily to keep startup fast
-
-        message = mask_credentials(message)
+    message = mask_credentials(message)
     if message:
         sys.stdout.flush()
         print(escape_controls_keep_newlines(message), file=sys.stderr)

@@ -21,8 +21,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.browser import open_browser
 from cli.endpoint import ConnectionOptions, parse_daemon_address
-from cli.escape import escape_control_chars
-from cli.flags.grammar import echo
+from cli.escape import echo, escape_control_chars
 from common.fs.textfiles import read_text
 from common.identity.csr import generate_key_and_csr
 

@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 import os
+from typing import Any
 
 from cli.api.address import Endpoint
 from cli.api.client import DaemonClient
 from cli.endpoint import ConnectionOptions, resolve_daemon_endpoint, selected_context_name
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
 
 class CliSession:
-    """Holds the global options and a lazily created API client. Commands receive it through `@grammar.pass_session`."""
+    """Holds the global options and a lazily created API client. Commands receive it through `@click.pass_obj`."""
 
     def __init__(self, connection_options: ConnectionOptions, debug: bool = False) -> None:
         self.connection_options = connection_options

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
+import click
+
 from cli.catalog import ROOT, CommandEntry, load_command
-from cli.flags.grammar import CliCommand
 from common.notation.renamed import REGISTRY_COMMANDS, flag_renames
 from common.text.suggest import closest_match
 
@@ -14,6 +15,7 @@ _COMMAND_ALIASES = {"list": "ls", "remove": "rm", "delete": "rm"}
 _ALTERNATIVE_COMMANDS = {
     "shoal compose events": ["shoal events"],
     "shoal compose push": ["shoal compose build"],
+    "shoal deploy": ["shoal up"],
     "shoal ls": ["shoal ps", "shoal service ls", "shoal images"],
     "shoal service restart": ["shoal service update --force SERVICE"],
     "shoal service start": ["shoal service scale SERVICE=1"],
@@ -65,10 +67,19 @@ def closest_option(name: str, options: Collection[str]) -> str:
     return synonyms.get(closest, closest)
 
 
-def extra_arguments_message(path: str, declared: CliCommand, args: Sequence[str]) -> str:
-    if any(not parameter.names for parameter in declared.parameters):
-        return f"too many arguments: {' '.join(args)}. Usage: {path} {declared.usage}"
-    filtered = any("--filter" in parameter.names for parameter in declared.parameters)
+def unknown_option_message(ctx: click.Context, name: str, args: Sequence[str]) -> str:
+    if isinstance(ctx.command, click.Group) and (owner := command_for_misplaced_option(name, args)):
+        return f"{name} is an option of `shoal {owner}`: put it after the command name"
+    options = [option for parameter in ctx.command.get_params(ctx) for option in parameter.opts]
+    closest = closest_option(name, options)
+    return f"{ctx.command_path} has no option {name}" + (f". Did you mean {closest}?" if closest else "")
+
+
+def extra_arguments_message(ctx: click.Context, usage: str, args: Sequence[str]) -> str:
+    path = ctx.command_path
+    if any(isinstance(parameter, click.Argument) for parameter in ctx.command.params):
+        return f"too many arguments: {' '.join(args)}. Usage: {path} {usage}"
+    filtered = any("--filter" in parameter.opts for parameter in ctx.command.params)
     return f"`{path}` accepts no arguments: " + (f"use --filter name={args[0]}" if filtered else f"remove {args[0]!r}")
 
 
@@ -77,4 +88,4 @@ def command_for_misplaced_option(name: str, args: Sequence[str]) -> str:
     word = next((word for word in args if word in ROOT), "")
     if not word or isinstance(ROOT[word].target, dict):
         return ""
-    return word if any(name in parameter.names for parameter in load_command(ROOT[word]).parameters) else ""
+    return word if any(name in parameter.opts for parameter in load_command(ROOT[word]).params) else ""

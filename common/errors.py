@@ -18,10 +18,10 @@ Messages are shown to users and state what failed, on which object, and what to 
 
 from __future__ import annotations
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # avoids these imports at CLI startup
-    from collections.abc import Iterator
-    from typing import ClassVar
+from collections.abc import Iterator
+from typing import ClassVar
+
+from common.masking import mask_credentials
 
 
 class ShoalError(Exception):
@@ -32,8 +32,6 @@ class ShoalError(Exception):
 
     def __init__(self, message: str, *objects: tuple[str, str]) -> None:
         if "://" in message:
-            from common.masking import mask_credentials  # imported lazily for CLI startup time
-
             message = mask_credentials(message)
         self.message = message
         super().__init__(self.message)

@@ -13,9 +13,8 @@ import click  # noqa: E402  # the repository root must be on sys.path first
 import msgspec  # noqa: E402
 
 from cli.catalog import ROOT, CommandEntry, load_command  # noqa: E402
-from cli.click_parser import ClickCommand  # noqa: E402
-from cli.flags.grammar import CliCommand  # noqa: E402
-from cli.main import options  # noqa: E402
+from cli.flags.command import ShoalCommand  # noqa: E402
+from cli.main import shoal  # noqa: E402
 from common.auth import route_policy  # noqa: E402
 from common.auth.caller import DEPLOY, METRICS, VIEW  # noqa: E402
 from common.auth.role_permissions import KIND_PERMISSIONS, NO_ACCESS  # noqa: E402
@@ -101,7 +100,7 @@ def pages() -> dict[str, str]:
                 COMMANDS_INTRO,
                 *_format_command_index(),
                 GLOBAL_FLAGS_INTRO,
-                _format_flag_table(ClickCommand("shoal", options)),
+                _format_flag_table(shoal),
                 "\n",
             )
         )
@@ -172,7 +171,7 @@ def _format_commands(table: Mapping[str, CommandEntry], path: tuple[str, ...]) -
         else:
             yield f"## {' '.join((*path, name))}\n\n{entry.summary}.\n"
             if entry.options:
-                flags = _format_flag_table(ClickCommand(name, load_command(entry)))
+                flags = _format_flag_table(load_command(entry))
                 yield f"These flags go before the command:\n\n{flags}"
             yield from _format_commands(entry.target, (*path, name))
 
@@ -188,23 +187,24 @@ def _find_shortcut(entry: CommandEntry) -> str:
     return next((name for name, other in ROOT.items() if other.target == entry.target), "")
 
 
-def _format_command(command: CliCommand, path: tuple[str, ...], shortcut: str) -> str:
+def _format_command(command: click.Command, path: tuple[str, ...], shortcut: str) -> str:
+    assert isinstance(command, ShoalCommand)
     shortcut_note = f" Short: `shoal {shortcut}`." if shortcut else ""
     usage = f"{' '.join(path)} [OPTIONS] {command.usage}".rstrip()
-    details = " ".join((command.function.__doc__ or "").split())
+    details = " ".join((command.help or "").split())
     parts = [
         f"### {' '.join(path)}\n",
-        f"{command.summary}.{shortcut_note}{f' {details}' if details else ''}\n",
+        f"{command.short_help}.{shortcut_note}{f' {details}' if details else ''}\n",
         f"    {usage}\n",
     ]
-    if flags := _format_flag_table(ClickCommand(path[-1], command)):
+    if flags := _format_flag_table(command):
         parts.append(flags)
     if command.examples:
         parts.append("".join(f"    {example}\n" for example in command.examples))
     return "\n".join(parts)
 
 
-def _format_flag_table(command: ClickCommand) -> str:
+def _format_flag_table(command: click.Command) -> str:
     context = click.Context(command)
     options = [option for option in command.params if isinstance(option, click.Option)]
     rows = [record for option in options if (record := option.get_help_record(context))]

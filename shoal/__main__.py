@@ -10,10 +10,7 @@ import gc
 import io
 import os
 import sys
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import NoReturn
+from typing import NoReturn
 
 _OBJECTS_BEFORE_GC = 100_000  # with the default, garbage collection takes a tenth of a command's time
 _PACKAGE_DIR = os.path.dirname(os.path.abspath(__file__))

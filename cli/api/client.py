@@ -6,20 +6,16 @@ Paths carry no API version unless DOCKER_API_VERSION is set, so the daemon respo
 from __future__ import annotations
 
 import json
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
 
+from cli.api.address import Endpoint
 from cli.api.connection import DaemonConnection, connect_to_daemon
 from cli.api.errors import ApiError, ConnectError
 from cli.api.response import DaemonResponse
 from cli.api.urls import with_query
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
-    from typing import Any
-
-    from cli.api.address import Endpoint
-
-    Body = bytes | Iterable[bytes] | None
+Body = bytes | Iterable[bytes] | None
 
 USER_AGENT = "shoal"
 _UNKNOWN_ENDPOINT_MESSAGE = (

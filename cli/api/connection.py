@@ -5,16 +5,17 @@ from __future__ import annotations
 import os
 import socket
 import sys
+from types import TracebackType
+from typing import TYPE_CHECKING
 
+from cli.api.address import Endpoint, TlsConfig
 from cli.api.errors import ConnectError
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     import ssl
-    from types import TracebackType
 
-    from cli.api.address import Endpoint, TlsConfig
     from cli.api.ssh_login import RemoteStream
+
 
 CONNECT_TIMEOUT = 10.0  # seconds
 MAX_LINE_LENGTH = 64 * 1024

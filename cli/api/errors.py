@@ -6,7 +6,7 @@
     └── SilentExit   n    all output is already printed; only the exit code remains
 
 Exit codes follow Docker's: 125 for a daemon error in `run` and for misused flags, 126 and 127 for a command that cannot be
-executed or found, 130 for Ctrl-C, and otherwise 1. Incorrect usage raises UsageError (cli/flags/grammar.py).
+executed or found, 130 for Ctrl-C, and otherwise 1. Incorrect usage raises click's UsageError.
 """
 
 from __future__ import annotations

@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import time
 
+from cli.api.client import DaemonClient
 from cli.api.urls import object_path
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from cli.api.client import DaemonClient
 
 EXEC_EXIT_TIMEOUT = 2.0  # seconds
 

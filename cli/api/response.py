@@ -4,16 +4,12 @@ from __future__ import annotations
 
 import codecs
 import json
+from collections.abc import Iterator
+from types import TracebackType
+from typing import Any
 
+from cli.api.connection import DaemonConnection
 from cli.api.errors import ApiError, ConnectError
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from types import TracebackType
-    from typing import Any
-
-    from cli.api.connection import DaemonConnection
 
 
 class DaemonResponse:

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 from itertools import chain
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import MappingProxyType
 from typing import IO, NamedTuple
 
@@ -84,8 +87,6 @@ def clone_git_context(location: str, stack: ExitStack) -> Path | None:
     """Clone `location` into a temporary directory owned by `stack`, or return None if it is not a git URL. Raises CliError."""
     if (source := _parse_git_source(location)) is None:
         return None
-    from tempfile import TemporaryDirectory
-
     return _clone(source, Path(stack.enter_context(TemporaryDirectory(prefix="shoal-build-"))))
 
 
@@ -177,8 +178,6 @@ def _run_git(command: list[str]) -> tuple[str, str]:
 
 
 def _empty_directory(directory: Path) -> None:
-    import shutil
-
     for entry in list(directory.iterdir()):
         if entry.is_dir() and not entry.is_symlink():
             shutil.rmtree(entry)
@@ -194,7 +193,6 @@ def _dockerfile_in_repo(checkout: Path, dockerfile: str) -> str:
 def _download(url: str, stack: ExitStack) -> IO[bytes]:
     """Download the URL to a temporary file, which is deleted when `stack` exits."""
     import asyncio
-    import tempfile
 
     from common.net.url_fetch import fetch_url
 

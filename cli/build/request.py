@@ -11,12 +11,9 @@ from contextlib import ExitStack, contextmanager
 from typing import Any, NamedTuple
 
 from cli.api.client import DaemonClient
+from cli.build.ssh_agents import SshAgent, forward_ssh_agents
 from cli.credentials import CredentialStore, encode_auth_header
 from common.notation.fields import parse_csv_options
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from cli.build.ssh_agents import SshAgent
 
 SECRETS_HEADER = "X-Shoal-Build-Secrets"  # a header keeps secrets out of URLs and files
 _SECRET_FIELDS = ("id", "src", "source", "env", "type")
@@ -45,7 +42,6 @@ def stream_build(
     from cli.build.context import open_build_context
     from cli.build.incremental import IncrementalBuildContext
     from cli.build.named_contexts import open_named_contexts
-    from cli.build.ssh_agents import forward_ssh_agents
 
     headers = {
         "X-Registry-Config": encode_auth_header(CredentialStore().get_all()),

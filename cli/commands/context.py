@@ -5,14 +5,18 @@ from __future__ import annotations
 import os
 from typing import Any
 
+import click
+
 from cli import contexts
 from cli.api.errors import CliError
 from cli.context_archive import unpack_cli_context
 from cli.endpoint import DEFAULT_HOST, parse_daemon_address
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import format_option, list_format_option, name_argument, names_argument
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import format_option, list_format_option
 from cli.flags.types import OptionValueType
+from cli.flags.usage import as_usage_error
+from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
 from cli.show.files import open_input
 from cli.show.listing import Columns, print_list
@@ -31,16 +35,17 @@ def parse_context_endpoint(text: str) -> EndpointFields:
     return [(key, value or "") for key, value in parse_csv_options(text, _ENDPOINT_FIELDS)]
 
 
-_ENDPOINT_OPTION = grammar.option(
+_ENDPOINT_OPTION = click.option(
     "--docker",
     "endpoint",
     type=OptionValueType("host=…", parse_context_endpoint),
     help="host=ADDRESS[,host=ADDRESS...,ca=FILE,cert=FILE,key=FILE,skip-tls-verify=true,pin=false]",
 )
-_DESCRIPTION_OPTION = grammar.option("--description", help="Description")
+_DESCRIPTION_OPTION = click.option("--description", help="Description")
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="CONTEXT",
     examples=[
         "shoal context create prod --docker host=ssh://root@node1,host=ssh://root@node2",
@@ -49,9 +54,9 @@ _DESCRIPTION_OPTION = grammar.option("--description", help="Description")
 )
 @_DESCRIPTION_OPTION
 @_ENDPOINT_OPTION
-@grammar.option("--from", "source", help="Copy the settings of another context")
+@click.option("--from", "source", help="Copy the settings of another context")
 @name_argument("CONTEXT")
-@grammar.pass_session
+@click.pass_obj
 def create(
     session: CliSession, description: str | None, endpoint: EndpointFields | None, source: str | None, name: str
 ) -> None:
@@ -68,7 +73,7 @@ def create(
     print(f'{name}\nSuccessfully created context "{name}"')
 
 
-@command(usage="CONTEXT")
+@click.command(cls=ShoalCommand, usage="CONTEXT")
 @_DESCRIPTION_OPTION
 @_ENDPOINT_OPTION
 @name_argument("CONTEXT")
@@ -77,12 +82,13 @@ def update(description: str | None, endpoint: EndpointFields | None, name: str) 
     print(f'{name}\nSuccessfully updated context "{name}"')
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="CONTEXT FILE|-",
     examples=["shoal context import alice alice.dockercontext && shoal --context alice service ls"],
 )
 @name_argument("CONTEXT")
-@grammar.argument("source", metavar="FILE|-")
+@click.argument("source", metavar="FILE|-")
 def import_(name: str, source: str) -> None:
     """Accepts files written by `shoal user create` and `docker context export`."""
     contexts.check_context_name(name)
@@ -117,7 +123,7 @@ def _updated_context(
     fields = dict(endpoint or ())
     if addresses or "pin" in fields:
         docker.pop("Cluster", None)  # the next command pins the context again
-    with grammar.as_usage_error():
+    with as_usage_error():
         for field, key in (("skip-tls-verify", "SkipTLSVerify"), ("pin", "Pin")):
             if field in fields:
                 docker[key] = parse_bool_field(field, fields[field] or None)
@@ -137,10 +143,10 @@ def _resolve_existing_file(path: str) -> str:
     return resolved
 
 
-@command()
+@click.command(cls=ShoalCommand)
 @list_format_option
-@grammar.option("-q", "--quiet", is_flag=True, help="Only show context names")
-@grammar.pass_session
+@click.option("-q", "--quiet", is_flag=True, help="Only show context names")
+@click.pass_obj
 def ls(session: CliSession, form: str, quiet: bool) -> None:
     current = session.context_name
     by_name = contexts.load_docker_contexts() | {name: contexts.load_context(name) for name in contexts.list_contexts()}
@@ -173,29 +179,29 @@ def _default_context() -> dict[str, Any]:
     return contexts.new_context(contexts.DEFAULT_CONTEXT, [host], "SHOAL_HOST, DOCKER_HOST or the local daemon")
 
 
-@command()
-@grammar.pass_session
+@click.command(cls=ShoalCommand)
+@click.pass_obj
 def show(session: CliSession) -> None:
     print(session.context_name)
 
 
-@command(usage="CONTEXT")
+@click.command(cls=ShoalCommand, usage="CONTEXT")
 @name_argument("CONTEXT")
-@grammar.pass_session
+@click.pass_obj
 def use(session: CliSession, name: str) -> None:
     contexts.set_current_context(name)
     print(f'{name}\nCurrent context is now "{name}"')
     if session.context_name != name:
-        grammar.echo(
+        echo(
             "Warning: SHOAL_HOST or DOCKER_HOST is set and overrides the context. Unset it to use the context.",
             err=True,
         )
 
 
-@command(usage="[CONTEXT...]")
+@click.command(cls=ShoalCommand, usage="[CONTEXT...]")
 @format_option
 @names_argument("CONTEXT", required=False)
-@grammar.pass_session
+@click.pass_obj
 def inspect(session: CliSession, form: str, names: tuple[str, ...]) -> None:
     def fetch(name: str) -> dict[str, Any]:
         return _default_context() if name == contexts.DEFAULT_CONTEXT else contexts.load_context(name)
@@ -203,8 +209,8 @@ def inspect(session: CliSession, form: str, names: tuple[str, ...]) -> None:
     print_objects(names or (session.context_name,), fetch, form)
 
 
-@command(usage="CONTEXT [CONTEXT...]")
-@grammar.option("-f", "--force", is_flag=True, help="Force the removal of a context in use")
+@click.command(cls=ShoalCommand, usage="CONTEXT [CONTEXT...]")
+@click.option("-f", "--force", is_flag=True, help="Force the removal of a context in use")
 @names_argument("CONTEXT")
 def rm(force: bool, names: tuple[str, ...]) -> None:
     for context in names:

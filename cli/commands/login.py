@@ -6,15 +6,18 @@ import getpass
 import sys
 from collections.abc import Callable
 
+import click
+
 from cli.api.errors import CliError
 from cli.credentials import DOCKER_HUB_SERVER, CredentialStore
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
 from cli.session import CliSession
 from cli.show.files import read_stdin_text
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="[SERVER]",
     examples=[
         "shoal login registry.example.com",
@@ -22,22 +25,22 @@ from cli.show.files import read_stdin_text
         "shoal login tcp://manager.example.com:2376",
     ],
 )
-@grammar.option("-u", "--username", default="", help="Username")
-@grammar.option(
+@click.option("-u", "--username", default="", help="Username")
+@click.option(
     "-p",
     "--password",
     default="",
     help="Password or token; prefer --password-stdin, which keeps it out of the shell history",
 )
-@grammar.option("--password-stdin", is_flag=True, help="Read the password from standard input")
-@grammar.option(
+@click.option("--password-stdin", is_flag=True, help="Read the password from standard input")
+@click.option(
     "--callback-port",
     type=int,
     default=0,
     help="Local port that receives the identity provider's redirect in a cluster login (default: any free port)",
 )
-@grammar.argument("server", required=False, default="")
-@grammar.pass_session
+@click.argument("server", required=False, default="")
+@click.pass_obj
 def login(
     session: CliSession, username: str, password: str, password_stdin: bool, callback_port: int, server: str
 ) -> None:
@@ -47,19 +50,19 @@ def login(
     """
     if server.startswith("tcp://"):
         if username or password or password_stdin:
-            raise grammar.UsageError(
+            raise click.UsageError(
                 "cluster login uses the identity provider: omit --username, --password and --password-stdin"
             )
         if not 0 <= callback_port <= 65535:
-            raise grammar.UsageError(f"invalid --callback-port {callback_port}: expected a port from 1 to 65535")
+            raise click.UsageError(f"invalid --callback-port {callback_port}: expected a port from 1 to 65535")
         from cli.oidc_login import sign_in
 
         sign_in(server, session.connection_options, callback_port)
         return
     if callback_port:
-        raise grammar.UsageError("--callback-port applies only to a cluster login: pass tcp://HOST:PORT as the server")
+        raise click.UsageError("--callback-port applies only to a cluster login: pass tcp://HOST:PORT as the server")
     if password and password_stdin:
-        raise grammar.UsageError("--password and --password-stdin are mutually exclusive")
+        raise click.UsageError("--password and --password-stdin are mutually exclusive")
     server = server or DOCKER_HUB_SERVER
     store = CredentialStore()
     username, password = prompt_credentials(
@@ -74,15 +77,15 @@ def login(
         auth |= {"identitytoken": token, "password": ""}
     location = store.save(server, auth)
     if location.endswith(".json"):
-        grammar.echo(
+        echo(
             f"WARNING! Your password is stored unencrypted in {location}. Configure a credential helper to avoid this.",
             err=True,
         )
     print(response.get("Status") or "Login Succeeded")
 
 
-@command(usage="[SERVER]", examples=["shoal logout registry.example.com"])
-@grammar.argument("server", required=False, default="")
+@click.command(cls=ShoalCommand, usage="[SERVER]", examples=["shoal logout registry.example.com"])
+@click.argument("server", required=False, default="")
 def logout(server: str) -> None:
     server = server or DOCKER_HUB_SERVER
     if CredentialStore().remove(server):
@@ -96,7 +99,7 @@ def prompt_credentials(
 ) -> tuple[str, str]:
     """Return (username, password), prompting for missing values."""
     if password_stdin and not username:
-        raise grammar.UsageError("must provide --username with --password-stdin")
+        raise click.UsageError("must provide --username with --password-stdin")
     if not username:
         username = _prompt_username("Username: ") or default_username()
     if password_stdin:

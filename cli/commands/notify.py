@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.urls import object_path
 from cli.escape import escape_control_chars
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name_argument, names_argument, quiet_option
-from cli.flags.types import DURATION
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import list_format_option, quiet_option
+from cli.flags.types import DURATION, RenamedChoice
+from cli.flags.usage import as_usage_error, warn_ignored
+from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
 from cli.show.files import read_input_text
 from cli.show.listing import Columns, print_list
@@ -33,7 +36,8 @@ _TOPICS = (
 )
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="NAME ADDRESS|-",
     examples=[
         "shoal notify add ops https://hooks.example.com/shoal",
@@ -43,27 +47,25 @@ _TOPICS = (
         "--password-file password.txt",
     ],
 )
-@grammar.option(
-    "--as", "form", type=grammar.ChoiceType(_RECEIVER_TYPES), help="Receiver type (default: inferred from the address)"
+@click.option(
+    "--as", "form", type=click.Choice(_RECEIVER_TYPES), help="Receiver type (default: inferred from the address)"
 )
-@grammar.option(
+@click.option(
     "--only",
     "topics",
     multiple=True,
-    type=grammar.ChoiceType(_TOPICS, NOTIFICATION_TOPICS),
+    type=RenamedChoice(_TOPICS, NOTIFICATION_TOPICS),
     help="Only notify about this topic; repeatable (default: all topics)",
 )
-@grammar.option("--stack", "stacks", multiple=True, help="Only notify about this stack's services; repeatable")
-@grammar.option(
-    "--after", type=DURATION, help="How long a problem must last before a notification is sent (default 1m)"
-)
-@grammar.option("--from", "sender", default="", metavar="MAILBOX", help="Email sender")
-@grammar.option("--to", multiple=True, metavar="MAILBOX", help="Email recipient; repeatable")
-@grammar.option("--password-file", default="", metavar="FILE",
+@click.option("--stack", "stacks", multiple=True, help="Only notify about this stack's services; repeatable")
+@click.option("--after", type=DURATION, help="How long a problem must last before a notification is sent (default 1m)")
+@click.option("--from", "sender", default="", metavar="MAILBOX", help="Email sender")
+@click.option("--to", multiple=True, metavar="MAILBOX", help="Email recipient; repeatable")
+@click.option("--password-file", default="", metavar="FILE",
                 help="Read the server's password or token from a file, or - for STDIN")  # fmt: skip
 @name_argument("NAME")
-@grammar.argument("address", metavar="ADDRESS|-")
-@grammar.pass_session
+@click.argument("address", metavar="ADDRESS|-")
+@click.pass_obj
 def add(
     session: CliSession,
     name: str,
@@ -78,10 +80,10 @@ def add(
 ) -> None:
     """Webhook URLs are secrets, like passwords: use - to read the address from STDIN. Both are stored encrypted."""
     if address == password_file == "-":
-        raise grammar.UsageError(
+        raise click.UsageError(
             "cannot read both the address and the password from STDIN: pass a file to --password-file"
         )
-    with grammar.as_usage_error():
+    with as_usage_error():
         NOTIFICATION_TOPICS.check_unambiguous(topics)
     request = {
         "Name": name,
@@ -95,7 +97,7 @@ def add(
         **({"After": after} if after is not None else {}),
     }
     if str(request["Address"]).startswith("smtp") and "@" not in str(request["Address"]):
-        grammar.warn_ignored({"--password-file": password_file}, "without a username: use smtp://USER@HOST")
+        warn_ignored({"--password-file": password_file}, "without a username: use smtp://USER@HOST")
     session.client.post(f"/{_RECEIVERS_PATH}", request)
     print(name)
 
@@ -113,10 +115,10 @@ COLUMNS: Columns = {
 }
 
 
-@command()
+@click.command(cls=ShoalCommand)
 @list_format_option
 @quiet_option
-@grammar.pass_session
+@click.pass_obj
 def ls(session: CliSession, form: str, quiet: bool) -> None:
     """ALERTS is the number of currently active alerts."""
     visible = ["Name", "Form", "Server", "Topics", "Stacks", "Faults", "Status"]
@@ -126,16 +128,16 @@ def ls(session: CliSession, form: str, quiet: bool) -> None:
     print_list(receivers, COLUMNS, visible, form=form, quiet="Name" if quiet else "")
 
 
-@command(usage="NAME [NAME...]")
+@click.command(cls=ShoalCommand, usage="NAME [NAME...]")
 @names_argument("NAME")
-@grammar.pass_session
+@click.pass_obj
 def rm(session: CliSession, names: tuple[str, ...]) -> None:
     for_each_name(names, lambda receiver: session.client.delete(object_path(_RECEIVERS_PATH, receiver)))
 
 
-@command(usage="NAME", examples=["shoal notify test ops"])
+@click.command(cls=ShoalCommand, usage="NAME", examples=["shoal notify test ops"])
 @name_argument("NAME")
-@grammar.pass_session
+@click.pass_obj
 def test(session: CliSession, name: str) -> None:
     """Fails if the server does not accept the notification."""
     response = session.client.post(object_path(_RECEIVERS_PATH, name, "test"))

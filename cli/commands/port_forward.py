@@ -8,13 +8,16 @@ import threading
 from contextlib import ExitStack, suppress
 from typing import NamedTuple
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.connection import DaemonConnection
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
-from cli.flags import grammar
-from cli.flags.grammar import as_usage_error, command
-from cli.flags.shared import name_argument
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
+from cli.flags.usage import as_usage_error
+from cli.names.arguments import name_argument
 from cli.names.containers import resolve_container_id
 from cli.session import CliSession
 from cli.terminal.pump import AttachStreamPump
@@ -37,7 +40,8 @@ def parse_port_mapping(text: str) -> PortMapping:
     return PortMapping(*map(int, numbers))
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="SERVICE|CONTAINER [LOCAL:]PORT...",
     examples=[
         "shoal port-forward db 5432",
@@ -45,10 +49,10 @@ def parse_port_mapping(text: str) -> PortMapping:
         "shoal port-forward shop_web.2 :8000",
     ],
 )
-@grammar.option("--address", default="127.0.0.1", help="Local address to listen on (default 127.0.0.1)")
+@click.option("--address", default="127.0.0.1", help="Local address to listen on (default 127.0.0.1)")
 @name_argument("SERVICE|CONTAINER")
-@grammar.argument("ports", nargs=-1, required=True, metavar="[LOCAL:]PORT...")
-@grammar.pass_session
+@click.argument("ports", nargs=-1, required=True, metavar="[LOCAL:]PORT...")
+@click.pass_obj
 def port_forward(session: CliSession, address: str, name: str, ports: tuple[str, ...]) -> None:
     """Runs until Ctrl-C. The ports do not have to be published. Use :PORT to select a free local port."""
     with as_usage_error():
@@ -59,7 +63,7 @@ def port_forward(session: CliSession, address: str, name: str, ports: tuple[str,
         listeners = {stack.enter_context(_listen(address, local)): remote for local, remote in mappings}
         for listener, remote in listeners.items():
             host = f"[{address}]" if ":" in address else address
-            grammar.echo(f"Forwarding {host}:{listener.getsockname()[1]} to {name}:{remote}")
+            echo(f"Forwarding {host}:{listener.getsockname()[1]} to {name}:{remote}")
         while True:
             for listener in select.select([*listeners], [], [], _INTERRUPT_CHECK_INTERVAL)[0]:
                 try:
@@ -105,7 +109,7 @@ class PortForwarder:
             try:
                 AttachStreamPump(self._connect(port), stdin=local, stdout=local).run()
             except CliError as error:
-                grammar.echo(error.message, err=True)
+                echo(error.message, err=True)
 
     def _connect(self, port: int) -> DaemonConnection:
         try:

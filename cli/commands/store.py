@@ -5,20 +5,15 @@ from __future__ import annotations
 import base64
 from typing import Any
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.urls import object_path
-from cli.flags import grammar
+from cli.flags.command import ShoalCommand
 from cli.flags.field import build_request_body, pairs_to_dict, request_field_list_option, request_field_option
-from cli.flags.grammar import command
-from cli.flags.shared import (
-    filter_option,
-    format_option,
-    list_format_option,
-    name_argument,
-    names_argument,
-    quiet_option,
-)
+from cli.flags.shared import filter_option, format_option, list_format_option, quiet_option
 from cli.flags.types import LABEL
+from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
 from cli.show.files import read_input_bytes
 from cli.show.listing import Columns, format_labels, print_list
@@ -37,7 +32,8 @@ _SECRET_COLUMNS = ["ID", "Name", "Driver", "CreatedAt", "UpdatedAt"]
 _CONFIG_COLUMNS = ["ID", "Name", "CreatedAt", "UpdatedAt"]
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="SECRET [FILE|-]",
     examples=["shoal secret create db-password ./password.txt", "openssl rand -hex 16 | shoal secret create key -"],
 )
@@ -45,45 +41,45 @@ _CONFIG_COLUMNS = ["ID", "Name", "CreatedAt", "UpdatedAt"]
 @request_field_list_option("Labels", "-l", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
 @request_field_option("Templating.Name", "--template-driver", help="Template driver")
 @name_argument("SECRET")
-@grammar.argument("source", metavar="[FILE|-]", required=False, default="")
-@grammar.pass_session
+@click.argument("source", metavar="[FILE|-]", required=False, default="")
+@click.pass_obj
 def secret_create(session: CliSession, /, name: str, source: str, **_: object) -> None:
     _create_object(session.client, "secrets", name, source)
 
 
-@command(usage="CONFIG FILE|-", examples=["shoal config create nginx.conf ./nginx.conf"])
+@click.command(cls=ShoalCommand, usage="CONFIG FILE|-", examples=["shoal config create nginx.conf ./nginx.conf"])
 @request_field_list_option("Labels", "-l", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
 @request_field_option("Templating.Name", "--template-driver", help="Template driver (golang)")
 @name_argument("CONFIG")
-@grammar.argument("source", metavar="FILE|-")
-@grammar.pass_session
+@click.argument("source", metavar="FILE|-")
+@click.pass_obj
 def config_create(session: CliSession, /, name: str, source: str, **_: object) -> None:
     _create_object(session.client, "configs", name, source)
 
 
 def _create_object(client: DaemonClient, kind: str, name: str, source: str) -> None:
-    request: dict[str, Any] = {"Name": name, "Labels": {}, **build_request_body(grammar.current_invocation())}
+    request: dict[str, Any] = {"Name": name, "Labels": {}, **build_request_body(click.get_current_context())}
     if source or "Driver" not in request:
         request["Data"] = base64.b64encode(read_input_bytes(source, f"the content of {name}")).decode()
     print(client.post(f"/{kind}/create", request)["ID"])
 
 
-@command(usage="SECRET [SECRET...]")
+@click.command(cls=ShoalCommand, usage="SECRET [SECRET...]")
 @format_option
-@grammar.option("--pretty", is_flag=True, help="Print the information in a human-friendly format")
+@click.option("--pretty", is_flag=True, help="Print the information in a human-friendly format")
 @names_argument("SECRET")
-@grammar.pass_session
+@click.pass_obj
 def secret_inspect(session: CliSession, form: str, pretty: bool, names: tuple[str, ...]) -> None:
     print_objects(
         names, lambda n: session.client.get(object_path("secrets", n)), form, _pretty_lines if pretty else None
     )
 
 
-@command(usage="CONFIG [CONFIG...]")
+@click.command(cls=ShoalCommand, usage="CONFIG [CONFIG...]")
 @format_option
-@grammar.option("--pretty", is_flag=True, help="Print the information and content in a human-friendly format")
+@click.option("--pretty", is_flag=True, help="Print the information and content in a human-friendly format")
 @names_argument("CONFIG")
-@grammar.pass_session
+@click.pass_obj
 def config_inspect(session: CliSession, form: str, pretty: bool, names: tuple[str, ...]) -> None:
     print_objects(
         names, lambda n: session.client.get(object_path("configs", n)), form, _pretty_lines if pretty else None
@@ -104,20 +100,20 @@ def _pretty_lines(obj: dict[str, Any]) -> list[str]:
     return lines
 
 
-@command()
+@click.command(cls=ShoalCommand)
 @filter_option("name=db-password, label=key")
 @list_format_option
 @quiet_option
-@grammar.pass_session
+@click.pass_obj
 def secret_ls(session: CliSession, filters: dict[str, list[str]], form: str, quiet: bool) -> None:
     _list_objects(session.client, "/secrets", _SECRET_COLUMNS, filters, form, quiet)
 
 
-@command()
+@click.command(cls=ShoalCommand)
 @filter_option("name=nginx.conf, label=key")
 @list_format_option
 @quiet_option
-@grammar.pass_session
+@click.pass_obj
 def config_ls(session: CliSession, filters: dict[str, list[str]], form: str, quiet: bool) -> None:
     _list_objects(session.client, "/configs", _CONFIG_COLUMNS, filters, form, quiet)
 
@@ -129,15 +125,15 @@ def _list_objects(
     print_list(objects, COLUMNS, visible, form=form, quiet="ID" if quiet else "")
 
 
-@command(usage="SECRET [SECRET...]")
+@click.command(cls=ShoalCommand, usage="SECRET [SECRET...]")
 @names_argument("SECRET")
-@grammar.pass_session
+@click.pass_obj
 def secret_rm(session: CliSession, names: tuple[str, ...]) -> None:
     for_each_name(names, lambda n: session.client.delete(object_path("secrets", n)))
 
 
-@command(usage="CONFIG [CONFIG...]")
+@click.command(cls=ShoalCommand, usage="CONFIG [CONFIG...]")
 @names_argument("CONFIG")
-@grammar.pass_session
+@click.pass_obj
 def config_rm(session: CliSession, names: tuple[str, ...]) -> None:
     for_each_name(names, lambda n: session.client.delete(object_path("configs", n)))

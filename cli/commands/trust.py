@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import sys
+from typing import TYPE_CHECKING
+
+import click
 
 from cli.api.errors import CliError, SilentExit
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from cli.trust.stores import TrustStore
+
 
 LOCAL_CA_PATH = "/shoal/v1/web/authority"
 _MANUAL_TRUST_COMMANDS = {
@@ -27,20 +30,21 @@ COLUMNS: Columns = {
 }
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     examples=[
         "shoal web trust",
         "sudo shoal web trust",
         "shoal web trust --print >shoal.pem",
         "shoal web trust --remove",
-    ]
+    ],
 )
-@grammar.option("--remove", is_flag=True, help="Remove the CA certificate, and any earlier ones, from the trust stores")
-@grammar.option(
+@click.option("--remove", is_flag=True, help="Remove the CA certificate, and any earlier ones, from the trust stores")
+@click.option(
     "--print", "show", is_flag=True, help="Only print the CA certificate, for example to install it on another machine"
 )
 @list_format_option
-@grammar.pass_session
+@click.pass_obj
 def trust(session: CliSession, remove: bool, show: bool, form: str) -> None:
     """Certificates for *.localhost and *.internal are issued by the node's local CA, which cannot sign other names.
 
@@ -73,7 +77,7 @@ def trust(session: CliSession, remove: bool, show: bool, form: str) -> None:
     results = [store.remove() if remove else store.add(pem) for store in stores]
     print_list(results, COLUMNS, [*COLUMNS], form=form)
     if not form and any(result.status in (ADDED, REMOVED) for result in results):
-        grammar.echo("Restart any open browsers for the change to take effect.", err=True)
+        echo("Restart any open browsers for the change to take effect.", err=True)
     if any(result.error for result in results):
         raise SilentExit(1)
 

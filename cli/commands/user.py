@@ -3,53 +3,57 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Callable
 from typing import Any
+
+import click
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path, percent_encode
 from cli.context_archive import pack_cli_context
 from cli.escape import escape_control_chars
-from cli.flags import grammar
+from cli.flags.command import ShoalCommand
 from cli.flags.field import option_group
-from cli.flags.grammar import command
-from cli.flags.shared import format_option, list_format_option, name_argument, names_argument, quiet_option
+from cli.flags.shared import format_option, list_format_option, quiet_option
 from cli.flags.types import DURATION
+from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.objects import for_each_name, print_objects
 from cli.show.units import format_timestamp_age
 
 _USERS_PATH = "shoal/v1/cluster/users"
-_ROLE_OPTION = grammar.option("--role", default="", metavar="ROLE", help="Role: admin, deploy, view or metrics")
-_STACK_OPTION = grammar.option(
+_ROLE_OPTION = click.option("--role", default="", metavar="ROLE", help="Role: admin, deploy, view or metrics")
+_STACK_OPTION = click.option(
     "--stack", "stacks", multiple=True, help="Stack that a user with the deploy role can manage; repeatable"
 )
-_WEB_OPTION = grammar.option(
+_WEB_OPTION = click.option(
     "--web",
     multiple=True,
     metavar="HOST",
     help="Hostname that these stacks can use (e.g. *.shop.example.com); repeatable",
 )
-_EXPIRES_OPTION = grammar.option("--expires", type=DURATION, help="Validity period (default 8760h, one year)")
+_EXPIRES_OPTION = click.option("--expires", type=DURATION, help="Validity period (default 8760h, one year)")
 _CREDENTIAL_OPTIONS = option_group(
-    grammar.option("--token", is_flag=True, help="Print a token instead of writing a context with a certificate"),
+    click.option("--token", is_flag=True, help="Print a token instead of writing a context with a certificate"),
     _EXPIRES_OPTION,
-    grammar.option(
+    click.option(
         "-o",
         "--output",
         default="",
         metavar="FILE",
         help="Context file to write, or - for STDOUT (default NAME.dockercontext)",
     ),
-    grammar.option(
+    click.option(
         "--host", "address", default="", metavar="tcp://HOST:PORT", help="Manager address that the user connects to"
     ),
 )
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="NAME --role ROLE",
     examples=[
         "shoal user create alice --role deploy --stack shop --web '*.shop.example.com'",
@@ -62,9 +66,9 @@ _CREDENTIAL_OPTIONS = option_group(
 @_WEB_OPTION
 @_CREDENTIAL_OPTIONS
 @name_argument("NAME")
-@grammar.pass_session
+@click.pass_obj
 def create(
-    session: CliSession, name: str, role: str, stacks: tuple[str, ...], web: tuple[str, ...], **credential: Any
+    session: CliSession, /, name: str, role: str, stacks: tuple[str, ...], web: tuple[str, ...], **credential: Any
 ) -> None:
     """The context file contains the user's private key: transfer it securely, then delete it. See docs/guides/users.md for the roles."""
     if not role:
@@ -73,11 +77,11 @@ def create(
     _issue_credential(session.client, f"/{_USERS_PATH}", request, name, **credential)
 
 
-@command(usage="NAME", examples=["shoal user renew alice", "shoal user renew ci --token"])
+@click.command(cls=ShoalCommand, usage="NAME", examples=["shoal user renew alice", "shoal user renew ci --token"])
 @_CREDENTIAL_OPTIONS
 @name_argument("NAME")
-@grammar.pass_session
-def renew(session: CliSession, name: str, **credential: Any) -> None:
+@click.pass_obj
+def renew(session: CliSession, /, name: str, **credential: Any) -> None:
     """Issues a new certificate, or a new token with --token. The previous one is revoked."""
     _issue_credential(session.client, object_path(_USERS_PATH, name, "renew"), {}, name, **credential)
 
@@ -96,7 +100,7 @@ def _issue_credential(
         request["Expires"] = expires // 10**9
     if token:
         if output or address:
-            raise grammar.UsageError("--output and --host cannot be combined with --token")
+            raise click.UsageError("--output and --host cannot be combined with --token")
         print(client.post(path, request)["Token"])
         return
     host = address or _remote_address(client)
@@ -133,8 +137,6 @@ def _check_output_path(path: str) -> None:
 
 
 def _write_context_file(path: str, data: bytes) -> None:
-    import sys
-
     if path == "-":
         sys.stdout.buffer.write(data)
         return
@@ -149,7 +151,8 @@ def _write_context_file(path: str, data: bytes) -> None:
         ) from None
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="NAME",
     examples=["shoal user update alice --stack shop --stack blog", "shoal user update alice --role view"],
 )
@@ -157,13 +160,13 @@ def _write_context_file(path: str, data: bytes) -> None:
 @_STACK_OPTION
 @_WEB_OPTION
 @name_argument("NAME")
-@grammar.pass_session
+@click.pass_obj
 def update(session: CliSession, name: str, role: str, stacks: tuple[str, ...], web: tuple[str, ...]) -> None:
     """The given stacks and hostnames replace the previous ones. The user's open connections are closed."""
     fields: dict[str, Any] = {"Role": role, "Stacks": [*stacks], "Web": [*web]}
     request = {field: value for field, value in fields.items() if value}
     if not request:
-        raise grammar.UsageError("nothing to update: pass --role, --stack or --web")
+        raise click.UsageError("nothing to update: pass --role, --stack or --web")
     session.client.post(object_path(_USERS_PATH, name, "update"), request)
     print(name)
 
@@ -182,7 +185,8 @@ TOKEN_COLUMNS: Columns = {
 }
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="NAME",
     examples=[
         "shoal user tokens ci",
@@ -190,26 +194,24 @@ TOKEN_COLUMNS: Columns = {
         "shoal user tokens ci --revoke 5d41402abc4b",
     ],
 )
-@grammar.option(
+@click.option(
     "--add", "added", default="", metavar="TOKEN-NAME", help="Create and print an additional token with this name"
 )
 @_EXPIRES_OPTION
-@grammar.option(
-    "--revoke", "revoked", multiple=True, metavar="ID", help="Revoke the credential with this ID; repeatable"
-)
+@click.option("--revoke", "revoked", multiple=True, metavar="ID", help="Revoke the credential with this ID; repeatable")
 @list_format_option
 @quiet_option
 @name_argument("NAME")
-@grammar.pass_session
+@click.pass_obj
 def tokens(
     session: CliSession, name: str, added: str, expires: int | None, revoked: tuple[str, ...], form: str, quiet: bool
 ) -> None:
     """Lists all of the user's credentials: tokens, the context certificate and dashboard sessions."""
     path = object_path(_USERS_PATH, name, "tokens")
     if added and revoked:
-        raise grammar.UsageError("--add and --revoke are mutually exclusive")
+        raise click.UsageError("--add and --revoke are mutually exclusive")
     if expires is not None and not added:
-        raise grammar.UsageError("--expires requires --add")
+        raise click.UsageError("--expires requires --add")
     if added:
         request = {"Name": added, **({} if expires is None else {"Expires": expires // 10**9})}
         print(session.client.post(path, request)["Token"])
@@ -231,26 +233,26 @@ COLUMNS: Columns = {
 }
 
 
-@command()
+@click.command(cls=ShoalCommand)
 @list_format_option
 @quiet_option
-@grammar.pass_session
+@click.pass_obj
 def ls(session: CliSession, form: str, quiet: bool) -> None:
     visible = ["Name", "Role", "Stacks", "Certificate", "Token"]
     print_list(session.client.get(f"/{_USERS_PATH}"), COLUMNS, visible, form=form, quiet="Name" if quiet else "")
 
 
-@command(usage="NAME [NAME...]")
+@click.command(cls=ShoalCommand, usage="NAME [NAME...]")
 @format_option
 @names_argument("NAME")
-@grammar.pass_session
+@click.pass_obj
 def inspect(session: CliSession, form: str, names: tuple[str, ...]) -> None:
     print_objects(names, lambda user: session.client.get(object_path(_USERS_PATH, user)), form)
 
 
-@command(usage="NAME [NAME...]")
+@click.command(cls=ShoalCommand, usage="NAME [NAME...]")
 @names_argument("NAME")
-@grammar.pass_session
+@click.pass_obj
 def rm(session: CliSession, names: tuple[str, ...]) -> None:
     """Takes effect on all managers within a second and closes the users' open connections."""
     for_each_name(names, lambda user: session.client.delete(object_path(_USERS_PATH, user)))

@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from cli.escape import escape_control_chars
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name_argument, quiet_option
+from typing import Any
+
+import click
+
+from cli.escape import echo, escape_control_chars
+from cli.flags.command import ShoalCommand
+from cli.flags.field import Decorator
+from cli.flags.shared import list_format_option, quiet_option
+from cli.flags.usage import as_usage_error
+from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.show.files import read_input_text
 from cli.show.listing import Columns, print_list
 from common.notation.pairs import read_provider_settings
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from cli.flags.grammar import Decorator
 
 WEB_PATH = "/shoal/v1/cluster/web"
 COLUMNS: Columns = {
@@ -28,9 +28,9 @@ COLUMNS: Columns = {
 
 
 def route_labels_option(*flags: str) -> Decorator:
-    return grammar.option(
+    return click.option(
         *flags,
-        type=grammar.ChoiceType(["traefik", "none"]),
+        type=click.Choice(["traefik", "none"]),
         help="Also create routes from Traefik labels (traefik), or ignore them (none)",
     )
 
@@ -44,27 +44,29 @@ def _format_route_status(route: dict[str, Any]) -> str:
     return "; ".join(map(escape_control_chars, route["Troubles"])) or "ok"
 
 
-@command(examples=["shoal web ls", "shoal web ls -q"])
+@click.command(cls=ShoalCommand, examples=["shoal web ls", "shoal web ls -q"])
 @list_format_option
 @quiet_option
-@grammar.pass_session
+@click.pass_obj
 def ls(session: CliSession, form: str, quiet: bool) -> None:
     """PORT is the port that the service's tasks listen on. STATUS lists any errors."""
     print_list(session.client.get(WEB_PATH), COLUMNS, [*COLUMNS], form=form, quiet="Address" if quiet else "")
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="ADDRESS",
     examples=["shoal web renew shop.example.com"],
 )
 @name_argument("ADDRESS")
-@grammar.pass_session
+@click.pass_obj
 def renew(session: CliSession, name: str) -> None:
     """Also retries a failed request immediately, for example after you fix a DNS record."""
     session.client.post(f"{WEB_PATH}/renew", name=name.partition("/")[0])
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     examples=[
         "shoal web update --email ops@example.com",
         "shoal web update --dns cloudflare --dns-file token.txt",
@@ -72,31 +74,31 @@ def renew(session: CliSession, name: str) -> None:
         "shoal web update --trusted 10.1.0.0/16",
     ],
 )
-@grammar.option("--acme", "directory", metavar="URL", help="ACME directory URL (default Let's Encrypt)")
-@grammar.option(
+@click.option("--acme", "directory", metavar="URL", help="ACME directory URL (default Let's Encrypt)")
+@click.option(
     "--acme-roots", "roots", metavar="FILE", help="Additional root certificates for verifying the ACME server"
 )
-@grammar.option("--email", help="Contact email for the ACME account")
-@grammar.option("--profile", help="ACME certificate profile (e.g. shortlived)")
-@grammar.option(
+@click.option("--email", help="Contact email for the ACME account")
+@click.option("--profile", help="ACME certificate profile (e.g. shortlived)")
+@click.option(
     "--eab-key-id", "binding", metavar="ID", help="External account binding (EAB) key ID, if the CA requires one"
 )
-@grammar.option("--eab-key-file", "key", metavar="FILE", help="Read the EAB key from a file, or - for STDIN")
-@grammar.option(
+@click.option("--eab-key-file", "key", metavar="FILE", help="Read the EAB key from a file, or - for STDIN")
+@click.option(
     "--dns",
     metavar="PROVIDER|PATH",
     help="Use the DNS-01 challenge with this DNS provider, or with a program on the manager nodes",
 )
-@grammar.option(
+@click.option(
     "--dns-file", "dns_file", metavar="FILE", help="File with the DNS provider's settings, one name=value per line"
 )
-@grammar.option("--trusted", multiple=True, metavar="NETWORK",
+@click.option("--trusted", multiple=True, metavar="NETWORK",
                 help="Network of trusted upstream proxies that report the client address; repeatable")  # fmt: skip
-@grammar.option(
-    "--proxy-protocol", type=grammar.ChoiceType(["on", "off"]), help="Whether trusted proxies use the PROXY protocol"
+@click.option(
+    "--proxy-protocol", type=click.Choice(["on", "off"]), help="Whether trusted proxies use the PROXY protocol"
 )
 @route_labels_option("--labels", "--web-labels")
-@grammar.pass_session
+@click.pass_obj
 def update(
     session: CliSession,
     directory: str | None,
@@ -112,7 +114,7 @@ def update(
     labels: str | None,
 ) -> None:
     """Without options, shows the current settings. An empty value clears a setting."""
-    with grammar.as_usage_error():
+    with as_usage_error():
         dns_settings = read_provider_settings(dns_file) if dns_file else None
     changes = {
         "Directory": directory,
@@ -129,11 +131,11 @@ def update(
     }
     changes = {field: value for field, value in changes.items() if value is not None}
     if dns is None and dns_settings == {}:
-        raise grammar.UsageError(f"{dns_file} contains no settings: expected name=value lines")
+        raise click.UsageError(f"{dns_file} contains no settings: expected name=value lines")
     if changes:
         session.client.post(f"{WEB_PATH}/settings", changes)
         if proxy_protocol == "on" and not session.client.get(f"{WEB_PATH}/settings")["Trusted"]:
-            grammar.echo("WARNING: --proxy-protocol has no effect until you add a network with --trusted", err=True)
+            echo("WARNING: --proxy-protocol has no effect until you add a network with --trusted", err=True)
         return
     for setting, value in session.client.get(f"{WEB_PATH}/settings").items():
         text = ", ".join(value) if isinstance(value, list) else str(value)

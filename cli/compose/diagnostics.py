@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 from cli.api.errors import CliError
-from cli.flags.grammar import echo
+from cli.escape import echo
 from common.compose.errors import ComposeError
 from common.composefile.document import YamlSyntaxError
 from common.composefile.interpolate import unset_variable_warning

@@ -6,6 +6,8 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
+import yaml
+
 from cli.compose.coerce import coerce_types
 from common.composefile.interpolate import escape_dollars
 
@@ -13,8 +15,6 @@ from common.composefile.interpolate import escape_dollars
 def render_compose_sections(
     sections: Mapping[str, Any], *, name: str = "", interpolated: bool = True, as_json: bool = False
 ) -> str:
-    import yaml
-
     document: Any = {key: section for key, section in sections.items() if section}
     if interpolated:
         document = escape_dollars(coerce_types(document))  # so that deploying the output does not interpolate again

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import posixpath
 from collections.abc import Iterable
@@ -36,8 +37,6 @@ def stat_container_path(client: DaemonClient, target: CopyPath) -> PathStat:
 
 
 def _parse_stat_header(response: DaemonResponse) -> PathStat:
-    import base64
-
     try:
         raw = json.loads(base64.b64decode(response.headers["x-docker-container-path-stat"]))
     except (KeyError, ValueError):

@@ -18,7 +18,7 @@ from cli.browser import open_browser
 from cli.dashboard.auth import DashboardBrowserAuth
 from cli.dashboard.proxy import open_daemon_proxy
 from cli.dashboard.server import DashboardServer, Json
-from cli.flags.grammar import echo
+from cli.escape import echo
 from cli.stack.node import DeployTargetNode
 from cli.stack.request import add_user_and_registry_auth
 from common.aio import asyncio311

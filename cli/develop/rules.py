@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from cli.build.directory import DOCKERIGNORE, read_dockerignore
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import COMPOSE_FILE_NAMES, ComposeProject
-from cli.flags import grammar
+from cli.escape import echo
 from cli.stack.build_config import ServiceImageBuild, plan_builds
 from common.compose.develop import REBUILD, SYNC_EXEC, DevelopWatchRule, parse_watch_rules
 from common.compose.errors import ComposeError
@@ -73,7 +73,7 @@ def _resolve_trigger(
     if trigger.syncs_files and any(
         _is_within(root, source) for source in _bind_mount_sources(compose["services"][name], compose, name)
     ):
-        grammar.echo(f"Ignoring {trigger.where}: {trigger.path} is already bind-mounted into the container", err=True)
+        echo(f"Ignoring {trigger.where}: {trigger.path} is already bind-mounted into the container", err=True)
         return
     context = _real_path(build.sources.location) if build and os.path.isdir(build.sources.location) else ""
     dockerfile = build.sources.dockerfile if build else ""

@@ -1,1 +1,1 @@
-"""Declares commands and options, and parses valid command lines without importing click."""
+"""Extends click with Docker's command-line conventions, and declares the options that commands share."""

@@ -2,23 +2,30 @@
 
 from __future__ import annotations
 
-from cli.flags.grammar import CliParameter, declare_parameter
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-    from typing import Any
+import click
 
-    from cli.flags.grammar import CommandContext, Decorator, Function
+Body = dict[str, Any]
+Function = Callable[..., Any]
+Decorator = Callable[[Function], Function]
 
-    Body = dict[str, Any]
+
+class RequestFieldOption(click.Option):
+    """Records where `build_request_body` stores the option's value."""
+
+    def __init__(self, names: Sequence[str], *, to: str, shape: Callable[[Any], Any] | None, **attrs: Any) -> None:
+        super().__init__(names, **attrs)
+        self.to = to
+        self.shape = shape
 
 
 def request_field_option(to: str, *names: str, shape: Callable[[Any], Any] | None = None, **attrs: Any) -> Decorator:
     """Declare an option whose value is stored at the dotted path `to`, such as "HostConfig.Memory". `shape` converts the value first."""
     if attrs.get("is_flag"):
         attrs.setdefault("default", None)
-    return declare_parameter(CliParameter(names, attrs, to, shape))
+    return click.option(*names, cls=RequestFieldOption, to=to, shape=shape, **attrs)
 
 
 def request_field_flag(to: str, *names: str, **attrs: Any) -> Decorator:
@@ -40,11 +47,13 @@ def option_group(*decorators: Decorator) -> Decorator:
     return decorate
 
 
-def build_request_body(ctx: CommandContext) -> Body:
+def build_request_body(ctx: click.Context) -> Body:
     """Build the request body from the field options given on the command line."""
     result: Body = {}
-    for parameter in ctx.command.parameters:
-        value = ctx.params.get(parameter.name) if parameter.to else None
+    for parameter in ctx.command.params:
+        if not isinstance(parameter, RequestFieldOption) or not parameter.to:
+            continue
+        value = ctx.params.get(parameter.name)
         if value is not None and value != ():
             set_dotted_path(result, parameter.to, parameter.shape(value) if parameter.shape else value)
     return result

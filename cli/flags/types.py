@@ -2,19 +2,41 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
+from typing import Any
+
+import click
+
 from common.notation import autoscale, pairs, rollouts, times, units
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from typing import Any
+from common.notation.renamed import RenamedKeys
 
 
-class OptionValueType:
+class OptionValueType(click.ParamType[Any]):
     """Defines a value type that is parsed by `read` and shown as `name` in the help."""
 
     def __init__(self, name: str, read: Callable[[str], Any]) -> None:
-        self.name, self.read = name, read
+        self.name = name
+        self._read = read
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if not isinstance(value, str):
+            return value
+        try:
+            return self._read(value)
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
+
+
+class RenamedChoice(click.Choice[str]):
+    """Also accepts the old spellings of its choices, without listing them. The value is returned as typed."""
+
+    def __init__(self, choices: Iterable[str], renames: RenamedKeys) -> None:
+        super().__init__(choices)
+        self._renames = renames
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        super().convert(self._renames.current_name(value), param, ctx)
+        return str(value)
 
 
 AUTOSCALE = OptionValueType("rule", autoscale.parse_autoscale)

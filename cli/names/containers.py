@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, TypeVar
 
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
-    from typing import Any, TypeVar
-
-    from cli.api.client import DaemonClient
     from cli.names.services import Service, ServiceOrStackMatch
 
-    T = TypeVar("T")
+T = TypeVar("T")
 
 SHORT_ID_LENGTH = 12  # characters
 _HEX_DIGITS = frozenset("0123456789abcdef")

@@ -6,6 +6,7 @@ handling here, because managers accept them as container names.
 
 from __future__ import annotations
 
+import difflib
 import re
 from typing import Any, NamedTuple
 
@@ -137,8 +138,6 @@ def _container_name(service: Service) -> str:
 
 
 def _suggest_similar_names(client: DaemonClient, name: str) -> str:
-    import difflib
-
     services = client.get("/services")
     if holders := sorted(service["Spec"]["Name"] for service in services if _container_name(service) == name):
         return f". It is the container_name of {' and '.join(holders)}: use the service's name"

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from cli.escape import escape_control_chars
-from cli.flags import grammar
+from cli.escape import echo, escape_control_chars
 from cli.provision.findings import NOTHING_CHANGED, Finding
 from cli.show.prompt import confirm, is_interactive
 from cli.show.table import print_table
@@ -20,7 +19,7 @@ def show_plan(rows: Sequence[Sequence[str]], warnings: Iterable[Finding]) -> Non
 
 def print_warnings(warnings: Iterable[Finding]) -> None:
     for warning in warnings:
-        grammar.echo(f"WARNING: {warning}", err=True)
+        echo(f"WARNING: {warning}", err=True)
 
 
 def confirm_plan(*, yes: bool) -> None:

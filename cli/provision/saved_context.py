@@ -11,7 +11,7 @@ from cli.api.errors import ApiError, CliError, ConnectError
 from cli.api.ssh import SshDestination
 from cli.context_pin import load_pinned_context
 from cli.endpoint import ConnectionOptions, context_address_parser, context_name, parse_daemon_address
-from cli.flags import grammar
+from cli.escape import echo
 from cli.node_addresses import derive_logins
 from cli.session import CliSession
 
@@ -30,7 +30,7 @@ def save_and_use_context(name: str, urls: Sequence[str], description: str = "Cre
     contexts.set_current_context(name)
     for variable in ("SHOAL_HOST", "DOCKER_HOST", "SHOAL_CONTEXT", "DOCKER_CONTEXT"):
         if os.environ.get(variable, name) not in ("", name):
-            grammar.echo(f'WARNING: {variable} is set and overrides context "{name}": unset it', err=True)
+            echo(f'WARNING: {variable} is set and overrides context "{name}": unset it', err=True)
 
 
 def update_active_context(

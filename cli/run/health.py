@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
-from cli.flags import grammar
+from typing import Any
+
+import click
+
 from cli.flags.field import (
+    Decorator,
     option_group,
     pairs_to_dict,
     request_field_list_option,
@@ -13,17 +17,11 @@ from cli.flags.field import (
 from cli.flags.types import DURATION, PAIR
 from common.notation.policies import build_healthcheck_test
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from cli.flags.grammar import Decorator
-
 
 def healthcheck_options(base: str) -> Decorator:
     """Declare the health check options, with their fields under `base`, such as "Healthcheck"."""
     return option_group(
-        grammar.option("--health-cmd", help="Command to run to check health"),
+        click.option("--health-cmd", help="Command to run to check health"),
         request_field_option(
             f"{base}.Interval", "--health-interval", type=DURATION, help="Time between checks (e.g. 30s)"
         ),
@@ -46,7 +44,7 @@ def healthcheck_options(base: str) -> Decorator:
             help="Startup period during which failed checks are not counted",
         ),
         request_field_option(f"{base}.Timeout", "--health-timeout", type=DURATION, help="Time limit for one check"),
-        grammar.option("--no-healthcheck", is_flag=True, help="Disable the image's health check"),
+        click.option("--no-healthcheck", is_flag=True, help="Disable the image's health check"),
     )
 
 

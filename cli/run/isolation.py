@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from cli.flags import grammar
+from typing import Any
+
+import click
+
 from cli.flags.field import (
     option_group,
     pairs_to_dict,
@@ -15,16 +18,12 @@ from cli.flags.types import PAIR, OptionValueType
 from common.notation.devices import parse_device_or_cdi_name, parse_gpus
 from common.notation.policies import parse_security_options
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
 options = option_group(
     request_field_list_option("HostConfig.CapAdd", "--cap-add", help="Add a Linux capability"),
     request_field_list_option("HostConfig.CapDrop", "--cap-drop", help="Drop a Linux capability"),
     request_field_option("HostConfig.CgroupParent", "--cgroup-parent", help="Parent cgroup"),
     request_field_option("HostConfig.CgroupnsMode", "--cgroupns", help="Cgroup namespace: host or private"),
-    grammar.option(
+    click.option(
         "--device",
         multiple=True,
         type=OptionValueType("device", parse_device_or_cdi_name),
@@ -46,7 +45,7 @@ options = option_group(
     request_field_option("HostConfig.PidMode", "--pid", help="PID namespace: host, container:NAME"),
     request_field_flag("HostConfig.Privileged", "--privileged", help="Give extended privileges to the container"),
     request_field_option("HostConfig.Runtime", "--runtime", help="OCI runtime"),
-    grammar.option(
+    click.option(
         "--security-opt",
         multiple=True,
         help="Security option: seccomp=FILE|unconfined, no-new-privileges, apparmor=PROFILE…",

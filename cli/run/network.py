@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from cli.flags import grammar
+from typing import Any
+
+import click
+
 from cli.flags.field import option_group, request_field_flag, request_field_list_option, set_dotted_path
 from cli.flags.types import OptionValueType
 from common.notation.networks import parse_add_host_flag, parse_network_flag, set_endpoint_address
 from common.notation.ports import parse_expose_flag, parse_publish_flag, port_bindings
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
 
 options = option_group(
     request_field_list_option(
@@ -22,28 +21,26 @@ options = option_group(
     request_field_list_option("HostConfig.Dns", "--dns", help="DNS server"),
     request_field_list_option("HostConfig.DnsOptions", "--dns-option", "--dns-opt", help="DNS option"),
     request_field_list_option("HostConfig.DnsSearch", "--dns-search", help="DNS search domain"),
-    grammar.option(
+    click.option(
         "--expose",
         multiple=True,
         type=OptionValueType("port", parse_expose_flag),
         help="Expose a port or a range of ports",
     ),
-    grammar.option("--ip", help="IPv4 address"),
-    grammar.option("--ip6", help="IPv6 address"),
+    click.option("--ip", help="IPv4 address"),
+    click.option("--ip6", help="IPv6 address"),
     request_field_list_option("HostConfig.Links", "--link", help="Link to another container"),
-    grammar.option("--link-local-ip", multiple=True, help="Link-local address"),
-    grammar.option("--mac-address", help="MAC address"),
-    grammar.option(
+    click.option("--link-local-ip", multiple=True, help="Link-local address"),
+    click.option("--mac-address", help="MAC address"),
+    click.option(
         "--network",
         "--net",
         multiple=True,
         type=OptionValueType("network", parse_network_flag),
         help="Network to connect to: NAME, name=NAME,alias=A,ip=…, host, none, container:NAME",
     ),
-    grammar.option(
-        "--network-alias", "--net-alias", multiple=True, help="Add an alias in the container's first network"
-    ),
-    grammar.option(
+    click.option("--network-alias", "--net-alias", multiple=True, help="Add an alias in the container's first network"),
+    click.option(
         "-p",
         "--publish",
         multiple=True,

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
+from typing import Any
 
-from cli.flags import grammar
+import click
+
 from cli.flags.field import (
     option_group,
     pairs_to_dict,
@@ -16,19 +18,15 @@ from cli.flags.field import (
 from cli.flags.types import LABEL, PAIR
 from common.notation.pairs import collect_environment, collect_labels
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
 options = option_group(
     request_field_list_option(
         "HostConfig.Annotations", "--annotation", type=PAIR, shape=pairs_to_dict, help="Annotation for the OCI runtime"
     ),
-    grammar.option("-a", "--attach", multiple=True, help="Attach to STDIN, STDOUT or STDERR"),
+    click.option("-a", "--attach", multiple=True, help="Attach to STDIN, STDOUT or STDERR"),
     request_field_option("Domainname", "--domainname", help="Domain name"),
-    grammar.option("--entrypoint", help="Override the image's ENTRYPOINT"),
-    grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Set an environment variable"),
-    grammar.option("--env-file", multiple=True, metavar="FILE", help="Read environment variables from a file"),
+    click.option("--entrypoint", help="Override the image's ENTRYPOINT"),
+    click.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Set an environment variable"),
+    click.option("--env-file", multiple=True, metavar="FILE", help="Read environment variables from a file"),
     request_field_list_option("HostConfig.GroupAdd", "--group-add", help="Add a supplementary group"),
     request_field_option("Hostname", "-h", "--hostname", help="Container hostname"),
     request_field_flag(
@@ -36,9 +34,9 @@ options = option_group(
         "--init",
         help="Run an init process in the container, which forwards signals and reaps processes",
     ),
-    grammar.option("-i", "--interactive", is_flag=True, help="Keep standard input open"),
-    grammar.option("-l", "--label", multiple=True, type=LABEL, help="Label, key=value"),
-    grammar.option("--label-file", multiple=True, metavar="FILE", help="Read labels from a file"),
+    click.option("-i", "--interactive", is_flag=True, help="Keep standard input open"),
+    click.option("-l", "--label", multiple=True, type=LABEL, help="Label, key=value"),
+    click.option("--label-file", multiple=True, metavar="FILE", help="Read labels from a file"),
     request_field_option("StopSignal", "--stop-signal", help="Signal to stop the container"),
     request_field_option(
         "StopTimeout",
@@ -46,7 +44,7 @@ options = option_group(
         type=int,
         help="Seconds to wait for a graceful stop before killing the container",
     ),
-    grammar.option("-t", "--tty", is_flag=True, help="Allocate a pseudo-TTY"),
+    click.option("-t", "--tty", is_flag=True, help="Allocate a pseudo-TTY"),
     request_field_option("User", "-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group"),
     request_field_option("WorkingDir", "-w", "--workdir", help="Working directory in the container"),
 )

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import os
 import sys
+from contextlib import redirect_stdout
+from typing import Any
+
+import click
 
 from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_DAEMON, ApiError, CliError
-from cli.flags import grammar
-from cli.flags.field import build_request_body, option_group, set_dotted_path
-from cli.flags.grammar import as_usage_error
+from cli.escape import echo
+from cli.flags.field import Decorator, build_request_body, option_group, set_dotted_path
+from cli.flags.usage import as_usage_error
+from cli.pull import pull_image
 from cli.run import health, isolation, network, process, resources, storage
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    from cli.flags.grammar import Decorator
+from common.notation.references import split_image_reference
 
 _FLAG_APPLIERS = (
     process.apply_process_flags,
@@ -27,16 +27,16 @@ _FLAG_APPLIERS = (
 )
 
 create_options: Decorator = option_group(
-    grammar.option("--cidfile", metavar="FILE", help="Write the container ID to a file, which must not exist"),
-    grammar.option("--name", help="Assign a name to the container"),
-    grammar.option("--platform", help="Platform of the image (e.g. linux/amd64)"),
-    grammar.option(
+    click.option("--cidfile", metavar="FILE", help="Write the container ID to a file, which must not exist"),
+    click.option("--name", help="Assign a name to the container"),
+    click.option("--platform", help="Platform of the image (e.g. linux/amd64)"),
+    click.option(
         "--pull",
-        type=grammar.ChoiceType(["always", "missing", "never"]),
+        type=click.Choice(["always", "missing", "never"]),
         default="missing",
         help="When to pull the image: always, missing (default) or never",
     ),
-    grammar.option("--rm", "remove", is_flag=True, help="Remove the container and its anonymous volumes when it exits"),
+    click.option("--rm", "remove", is_flag=True, help="Remove the container and its anonymous volumes when it exits"),
     process.options,
     network.options,
     storage.options,
@@ -46,7 +46,7 @@ create_options: Decorator = option_group(
 )
 
 
-def container_create_body(ctx: grammar.CommandContext) -> dict[str, Any]:
+def container_create_body(ctx: click.Context) -> dict[str, Any]:
     """Build the request body. Raises UsageError if options conflict."""
     params = ctx.params
     result = build_request_body(ctx)
@@ -65,7 +65,7 @@ def _check_no_restart_policy(result: dict[str, Any]) -> None:
         raise ValueError("conflicting options: --rm and --restart")
 
 
-def create_container(client: DaemonClient, ctx: grammar.CommandContext, request: dict[str, Any]) -> str:
+def create_container(client: DaemonClient, ctx: click.Context, request: dict[str, Any]) -> str:
     """Create the container and return its ID. Print warnings to stderr and write the ID to --cidfile."""
     params = ctx.params
     cidfile = params["cidfile"]
@@ -78,7 +78,7 @@ def create_container(client: DaemonClient, ctx: grammar.CommandContext, request:
     except ApiError as error:
         raise ApiError(error.status, error.reason, EXIT_DAEMON) from None
     for warning in created.get("Warnings") or []:
-        grammar.echo(f"WARNING: {warning}", err=True)
+        echo(f"WARNING: {warning}", err=True)
     if cidfile:
         _write_cidfile(cidfile, created["Id"])
     return str(created["Id"])
@@ -96,18 +96,13 @@ def _create_with_pull(client: DaemonClient, params: dict[str, Any], request: dic
     except ApiError as error:
         if params["pull"] != "missing" or error.status != 404 or "No such image" not in error.reason:
             raise
-    grammar.echo(f"Unable to find image '{params['image']}' locally", err=True)
+    echo(f"Unable to find image '{params['image']}' locally", err=True)
     _pull_to_stderr(client, params)
     return create()
 
 
 def _pull_to_stderr(client: DaemonClient, params: dict[str, Any]) -> None:
     """Pull the image, printing progress to stderr because stdout belongs to the container."""
-    from contextlib import redirect_stdout
-
-    from cli.pull import pull_image
-    from common.notation.references import split_image_reference
-
     repository, tag = split_image_reference(params["image"])
     with redirect_stdout(sys.stderr):
         pull_image(client, repository, tag or "latest", platform=params["platform"])

@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from cli.flags.field import option_group, request_field_flag, request_field_list_option, request_field_option
+from cli.flags.field import Decorator, option_group, request_field_flag, request_field_list_option, request_field_option
 from cli.flags.types import BYTES, NANO_CPUS, OptionValueType
 from common.notation.devices import parse_blkio_weight_device, parse_device_byte_rate, parse_device_iops, parse_ulimit
 from common.notation.policies import parse_restart_policy
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from cli.flags.grammar import Decorator
 
 _DEVICE_RATE = OptionValueType("path:bytes", parse_device_byte_rate)
 _DEVICE_IOPS = OptionValueType("path:count", parse_device_iops)

@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 import signal
+import time
+from collections.abc import Callable
+from types import FrameType, TracebackType
 
 from cli.api.client import DaemonClient
+from cli.api.connection import DaemonConnection
 from cli.api.errors import EXIT_DAEMON, EXIT_INTERRUPTED, EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, ApiError, ConnectError
+from cli.api.response import DaemonResponse
 from cli.api.urls import object_path
 from cli.terminal.attached import AttachOptions, relay_until_exit_or_detach
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from types import FrameType, TracebackType
-
-    from cli.api.connection import DaemonConnection
-    from cli.api.response import DaemonResponse
 
 _START_TIMEOUT, _START_POLL_INTERVAL = 10.0, 0.02  # seconds
 # forwarded to the container instead of handled here
@@ -86,8 +83,6 @@ class ContainerAttachment:
             return None if state["Status"] == "created" else read_exit_code(claim)
 
     def _resize_once_running(self, rows: int, columns: int) -> None:
-        import time
-
         deadline = time.monotonic() + _START_TIMEOUT
         while time.monotonic() < deadline:
             state = self._client.get(object_path("containers", self._id, "json"))["State"]

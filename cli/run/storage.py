@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from cli.flags import grammar
+from typing import Any
+
+import click
+
 from cli.flags.field import (
     option_group,
     pairs_to_dict,
@@ -13,10 +16,6 @@ from cli.flags.field import (
 )
 from cli.flags.types import BYTES, PAIR, OptionValueType
 from common.notation.mounts import parse_mount, split_tmpfs, split_volume_flags
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
 
 options = option_group(
     request_field_list_option(
@@ -37,7 +36,7 @@ options = option_group(
         shape=pairs_to_dict,
         help="Mount a tmpfs, as PATH[:OPTIONS]",
     ),
-    grammar.option(
+    click.option(
         "-v", "--volume", multiple=True, help="Mount a volume or host directory, as [SOURCE:]TARGET[:OPTIONS]"
     ),
     request_field_option(

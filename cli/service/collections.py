@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from cli.flags import grammar
-from cli.flags.field import option_group, set_dotted_path
+import click
+
+from cli.flags.field import Decorator, option_group, set_dotted_path
 from cli.flags.types import OptionValueType
 from cli.service.scalars import CONTAINER_SPEC
 from common.notation import service as parsers
@@ -19,10 +20,6 @@ from common.notation.mounts import parse_mount
 from common.notation.pairs import parse_key_value, parse_label
 from common.notation.renamed import MOUNT_LABELS, NO_RENAMES, SERVICE_LABELS, RenamedKeys
 from common.notation.web import parse_web_flag
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from cli.flags.grammar import Decorator
 
 Item = Any
 
@@ -239,7 +236,7 @@ MAP_OPTIONS = (
 
 def _declare_create_option(entry: SpecListOption | SpecMapOption) -> Decorator:
     names = (entry.short, f"--{entry.flag}") if entry.short else (f"--{entry.flag}",)
-    return grammar.option(
+    return click.option(
         *names, entry.name, multiple=True, type=OptionValueType(entry.flag, entry.parse), help=entry.help
     )
 
@@ -247,8 +244,8 @@ def _declare_create_option(entry: SpecListOption | SpecMapOption) -> Decorator:
 def _declare_update_options(entry: SpecListOption | SpecMapOption) -> Decorator:
     value_type = OptionValueType(entry.flag, entry.parse)
     return option_group(
-        grammar.option(f"--{entry.flag}-add", multiple=True, type=value_type, help=f"Add or replace: {entry.help}"),
-        grammar.option(
+        click.option(f"--{entry.flag}-add", multiple=True, type=value_type, help=f"Add or replace: {entry.help}"),
+        click.option(
             f"--{entry.flag}-rm", multiple=True, help=f"Remove an entry set with --{entry.flag} or --{entry.flag}-add"
         ),
     )

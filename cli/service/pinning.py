@@ -6,7 +6,7 @@ from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.credentials import image_auth_headers
-from cli.flags import grammar
+from cli.escape import echo
 from cli.flags.field import set_dotted_path
 from cli.image_digest import resolve_image_digest
 from cli.service.collections import get_dotted_path
@@ -35,7 +35,7 @@ def pin_image_digest(client: DaemonClient, spec: dict[str, Any]) -> None:
 
 
 def warn_unpinned_image(image: str) -> None:
-    grammar.echo(
+    echo(
         f"image {image} could not be accessed on a registry to record its digest. Each node will access {image} "
         "independently, possibly leading to different nodes running different versions of the image.",
         err=True,

@@ -8,8 +8,7 @@ from typing import Any
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path
-from cli.escape import escape_control_chars
-from cli.flags.grammar import echo
+from cli.escape import echo, escape_control_chars
 from cli.service.health import fetch_service_health
 from cli.show.logs import stream_logs
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import shlex
 
-from cli.flags import grammar
+import click
+
 from cli.flags.field import (
+    Decorator,
     option_group,
     pairs_to_dict,
     request_field_flag,
@@ -14,10 +16,6 @@ from cli.flags.field import (
 )
 from cli.flags.types import APPROVE_OR_DURATION, AUTOSCALE, BYTES, DURATION, NANO_CPUS, PAIR, UINT
 from cli.run.health import healthcheck_options
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from cli.flags.grammar import Decorator
 
 CONTAINER_SPEC = "TaskTemplate.ContainerSpec"
 HEALTHCHECK_SPEC = f"{CONTAINER_SPEC}.Healthcheck"
@@ -36,13 +34,13 @@ def _rollout_options(name: str) -> Decorator:
         request_field_option(
             f"{base}.FailureAction",
             f"--{name}-failure-action",
-            type=grammar.ChoiceType(_FAILURE_ACTIONS[name]),
+            type=click.Choice(_FAILURE_ACTIONS[name]),
             help=f"Action on {name} failure (default pause)",
         ),
         request_field_option(
             f"{base}.MaxFailureRatio",
             f"--{name}-max-failure-ratio",
-            type=grammar.FloatRange(0, 1),
+            type=click.FloatRange(0, 1),
             help=f"Failure rate to tolerate during the {name}",
         ),
         request_field_option(
@@ -54,7 +52,7 @@ def _rollout_options(name: str) -> Decorator:
         request_field_option(
             f"{base}.Order",
             f"--{name}-order",
-            type=grammar.ChoiceType(["start-first", "stop-first"]),
+            type=click.Choice(["start-first", "stop-first"]),
             help="Whether to stop the old task or start the new one first (default stop-first)",
         ),
         request_field_option(
@@ -66,13 +64,11 @@ def _rollout_options(name: str) -> Decorator:
     )
 
 
-def split_shell_command(
-    ctx: grammar.CommandContext, param: grammar.CliParameter, value: str | None
-) -> list[str] | None:
+def split_shell_command(ctx: click.Context, param: click.Parameter, value: str | None) -> list[str] | None:
     try:
         return None if value is None else shlex.split(value)
     except ValueError as error:
-        raise grammar.BadParameter(f"{value!r}: {error}") from None
+        raise click.BadParameter(f"{value!r}: {error}") from None
 
 
 options: Decorator = option_group(
@@ -86,7 +82,7 @@ options: Decorator = option_group(
     request_field_option(
         "EndpointSpec.Mode",
         "--endpoint-mode",
-        type=grammar.ChoiceType(["vip", "dnsrr"]),
+        type=click.Choice(["vip", "dnsrr"]),
         help="Endpoint mode for service discovery (default vip)",
     ),
     request_field_option(
@@ -112,14 +108,14 @@ options: Decorator = option_group(
     request_field_list_option(
         "TaskTemplate.LogDriver.Options", "--log-opt", type=PAIR, shape=pairs_to_dict, help="Logging driver option"
     ),
-    grammar.option("--max-concurrent", type=UINT, help="Number of job tasks to run concurrently"),
+    click.option("--max-concurrent", type=UINT, help="Number of job tasks to run concurrently"),
     request_field_flag(
         "OneByOne", "--ordered-start", help="Start replicas sequentially, each after the previous one is healthy"
     ),
     request_field_option(
         "Schedule.Overlap",
         "--overlap",
-        type=grammar.ChoiceType(["allow", "forbid", "replace"]),
+        type=click.Choice(["allow", "forbid", "replace"]),
         help="What to do if a scheduled run is due while another is still running (default allow)",
     ),
     request_field_option(
@@ -129,7 +125,7 @@ options: Decorator = option_group(
         help="Adjust the container's OOM score (-1000 to 1000)",
     ),
     request_field_flag(f"{CONTAINER_SPEC}.ReadOnly", "--read-only", help="Mount the root file system read-only"),
-    grammar.option("--replicas", type=UINT, help="Number of tasks"),
+    click.option("--replicas", type=UINT, help="Number of tasks"),
     request_field_option(
         "TaskTemplate.Placement.MaxReplicas",
         "--replicas-max-per-node",
@@ -143,7 +139,7 @@ options: Decorator = option_group(
     request_field_option(
         f"{_RESTART_POLICY}.Condition",
         "--restart-condition",
-        type=grammar.ChoiceType(["none", "on-failure", "any"]),
+        type=click.Choice(["none", "on-failure", "any"]),
         help="Condition under which a task is restarted (default any)",
     ),
     request_field_option(

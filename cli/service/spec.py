@@ -5,9 +5,10 @@ from __future__ import annotations
 import copy
 from typing import Any
 
-from cli.flags import grammar
+import click
+
 from cli.flags.field import build_request_body, set_dotted_path
-from cli.flags.grammar import as_usage_error
+from cli.flags.usage import as_usage_error
 from cli.run import health
 from cli.service.collections import LIST_OPTIONS, MAP_OPTIONS, SpecListOption, SpecMapOption, get_dotted_path
 from cli.service.scalars import CONTAINER_SPEC, HEALTHCHECK_SPEC
@@ -18,7 +19,7 @@ Spec = dict[str, Any]
 MODES = ("replicated", "global", "replicated-job", "global-job")
 
 
-def build_service_spec(ctx: grammar.CommandContext) -> Spec:
+def build_service_spec(ctx: click.Context) -> Spec:
     """Build the spec for `service create`. Raises UsageError if options conflict."""
     params = ctx.params
     spec = build_request_body(ctx)
@@ -63,7 +64,7 @@ def _build_mode(params: dict[str, Any]) -> Spec:
     }
 
 
-def apply_update_options(old: Spec, ctx: grammar.CommandContext) -> Spec:
+def apply_update_options(old: Spec, ctx: click.Context) -> Spec:
     """Return a copy of `old` with the options of `service update` applied. Raises UsageError."""
     params = ctx.params
     spec = copy.deepcopy(old)

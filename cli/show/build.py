@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import sys
 import threading
 import time
@@ -221,8 +222,6 @@ def create_build_display(progress: str, *, quiet: bool = False) -> BuildDisplay:
 
 
 def _decode_base64(text: str) -> bytes:
-    import base64
-
     return base64.b64decode(text)
 
 

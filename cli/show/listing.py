@@ -6,18 +6,15 @@ name, and the table shows the default ones.
 
 from __future__ import annotations
 
+import json
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
 from cli.escape import escape_control_chars
 from cli.show import table
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-    from typing import Any
-
-    Item = Any
-    Columns = Mapping[str, tuple[str, Callable[[Item], str]]]
-else:
-    Columns = dict
+Item = Any
+Columns = Mapping[str, tuple[str, Callable[[Item], str]]]
 
 
 def print_list(
@@ -40,8 +37,6 @@ def print_list(
         rows = [[escape_control_chars(columns[name][1](item)) for name in default] for item in items]
         table.print_table([[columns[name][0] for name in default], *rows], trunc=trunc)
     elif form == "json":
-        import json
-
         for item in items:
             print(json.dumps({name: read(item) for name, (_, read) in columns.items()}, ensure_ascii=False))
     else:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from urllib.parse import unquote
+
 
 def parse_log_details(text: str) -> dict[str, str]:
     """Parse "a=1,b=x%2Cy" into {"a": "1", "b": "x,y"}. Values are percent-encoded so that they may contain commas."""
@@ -12,6 +14,4 @@ def parse_log_details(text: str) -> dict[str, str]:
 def _percent_decode(text: str) -> str:
     if "%" not in text:
         return text
-    from urllib.parse import unquote
-
     return unquote(text)

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import sys
+from collections.abc import Callable, Iterable
+from typing import Any
 
 from cli.api.errors import ApiError, CliError, ConnectError
 from cli.escape import escape_controls_keep_newlines, print_escaped
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-    from typing import Any
 
 
 def print_objects(
@@ -40,8 +38,6 @@ def print_object(value: Any, form: str) -> None:
 
 def render_object(value: Any, form: str) -> str:
     if form == "json":
-        import json
-
         return json.dumps(value, ensure_ascii=False)
     from cli.show.templates import compile_template
 
@@ -50,8 +46,6 @@ def render_object(value: Any, form: str) -> str:
 
 def _print_all(objects: list[Any], form: str) -> None:
     if not form:
-        import json
-
         print(json.dumps(objects, indent=4, ensure_ascii=False))
     for value in objects if form else ():
         print_object(value, form)

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-    from typing import Any
+from collections.abc import Iterable, Mapping
+from typing import Any
 
-    _PortRange = tuple[str, str, int, int, int]  # address, protocol, first private port, first public port or 0, count
+_PortRange = tuple[str, str, int, int, int]  # address, protocol, first private port, first public port or 0, count
 
 
 def format_container_ports(ports: Iterable[Mapping[str, Any]]) -> str:

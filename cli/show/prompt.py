@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from cli.api.errors import SilentExit
-from cli.flags import grammar
+from cli.escape import echo
 
 
 def is_interactive() -> bool:
@@ -22,5 +22,5 @@ def confirm(force: bool, warning: str, declined: str = "Nothing was removed.") -
     except EOFError:
         answer = ""
     if answer.strip().lower() not in ("y", "yes"):
-        grammar.echo(declined, err=True)
+        echo(declined, err=True)
         raise SilentExit(1)

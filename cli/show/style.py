@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import os
+import shutil
 import sys
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import TextIO
+from typing import TextIO
 
 ANSI_VARIABLE = "COMPOSE_ANSI"  # holds the value of `shoal compose --ansi`
 PROGRESS_VARIABLE = "COMPOSE_PROGRESS"  # holds the value of `shoal compose --progress`
@@ -68,7 +66,5 @@ _STATE_COLORS = (
 
 
 def terminal_size() -> os.terminal_size:
-    """Return the terminal size. `shutil` is imported lazily, because only terminal output needs it."""
-    import shutil
-
+    """Return the terminal size."""
     return shutil.get_terminal_size()

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Collection, Sequence
 
 from cli.show.style import colorize, should_use_color, state_color, terminal_size
 from cli.show.units import ellipsize
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
 
 COLUMN_GAP = "   "
 MIN_COLUMN_WIDTH = 10

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import time
 
+from common.notation.times import timestamp_seconds
+
 _MINUTE, _HOUR, _DAY = 60, 3600, 86400
 
 
@@ -39,8 +41,6 @@ def format_age(timestamp: float, now: float | None = None) -> str:
 
 
 def format_timestamp_age(timestamp: str | None) -> str:
-    from common.notation.times import timestamp_seconds
-
     return format_age(timestamp_seconds(timestamp))
 
 

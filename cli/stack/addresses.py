@@ -9,7 +9,7 @@ from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
-from cli.flags import grammar
+from cli.escape import echo
 from cli.names.services import compose_service_name
 from cli.show.ports import join_host_port
 from cli.stack.node import DeployTargetNode
@@ -39,7 +39,7 @@ def print_service_addresses(
     width = max(map(len, by_name), default=0)
     for name, addresses in by_name.items():
         if addresses or include_empty:
-            grammar.echo(f"{name:<{width}}  {'  '.join(addresses)}".rstrip(), err=True)
+            echo(f"{name:<{width}}  {'  '.join(addresses)}".rstrip(), err=True)
 
 
 def _wait_for_routes(client: DaemonClient) -> None:

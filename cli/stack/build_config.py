@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from cli.api.errors import CliError
 from cli.build.dockerfile_scan import DockerfileReferences, scan_dockerfile
 from cli.build.request import BuildSources
+from cli.build.ssh_agents import SshAgent
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject
 from cli.stack.shared_images import (
@@ -37,10 +38,6 @@ from common.compose.values import (
 )
 from common.composefile.contents import read_secret_or_config
 from common.composefile.load import MergedComposeFiles
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from cli.build.ssh_agents import SshAgent
 
 _QUERY_FIELDS: dict[str, tuple[str, ValueParser]] = {
     "target": ("target", as_str),

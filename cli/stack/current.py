@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import click
+
 from cli.api.errors import CliError, StackNotDeployed
 from cli.compose.find import (
     EXIT_NO_COMPOSE_FILE,
@@ -13,7 +15,6 @@ from cli.compose.find import (
     load_compose_project,
     project_name,
 )
-from cli.flags.grammar import UsageError
 from cli.names.services import Service, ServiceOrStackMatch, compose_service_name
 from cli.session import CliSession
 from cli.stack.options import project_options_from
@@ -31,7 +32,9 @@ def require_current_project(session: CliSession, missing: str) -> str:
     except CliError as error:
         if error.exit_code != EXIT_NO_COMPOSE_FILE:
             raise
-        raise UsageError(f"Missing argument '{missing}', and there is no compose file in this directory") from None
+        raise click.UsageError(
+            f"Missing argument '{missing}', and there is no compose file in this directory"
+        ) from None
 
 
 def match_current_project(session: CliSession, missing: str) -> ServiceOrStackMatch:

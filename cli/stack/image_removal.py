@@ -9,7 +9,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import image_api_path
 from cli.compose.find import ComposeProjectOptions, load_compose_project
-from cli.flags import grammar
+from cli.escape import echo
 from cli.names.services import compose_service_name
 from cli.stack.images import target_image_name
 from cli.stack.node import DeployTargetNode
@@ -50,11 +50,11 @@ def remove_project_images(client: DaemonClient, stack: str, images: Iterable[str
             client.delete(image_api_path(image))
         except ApiError as error:
             if error.status == 409:
-                grammar.echo(f"WARNING: keeping image {image}: {error.reason}", err=True)
+                echo(f"WARNING: keeping image {image}: {error.reason}", err=True)
             elif error.status != 404:
                 raise CliError(f"removed stack {stack}, but cannot remove image {image}: {error.reason}") from None
         else:
-            grammar.echo(f"image {image}  removed", err=True)
+            echo(f"image {image}  removed", err=True)
 
 
 def _has_containers(client: DaemonClient, stack: str) -> bool:

@@ -10,8 +10,7 @@ from typing import Any, NamedTuple
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
-from cli.escape import escape_control_chars
-from cli.flags.grammar import echo
+from cli.escape import echo, escape_control_chars
 from cli.service.convergence import Convergence
 from cli.service.health import Service, ServiceHealth, fetch_service_health
 from cli.show.status_area import StatusLines

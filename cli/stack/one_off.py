@@ -9,7 +9,7 @@ from typing import Any
 from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_DAEMON, ApiError, CliError
 from cli.api.urls import object_path
-from cli.flags.grammar import echo
+from cli.escape import echo
 from cli.names.containers import task_container_id
 from cli.run.session import ContainerAttachment, start_failure_exit_code
 from cli.service.health import fetch_service_health

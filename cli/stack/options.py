@@ -5,17 +5,18 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+import click
+
 from cli.compose.find import ComposeProjectOptions
-from cli.flags import grammar
 from cli.flags.field import option_group
-from cli.flags.shared import names_argument
 from cli.flags.types import OptionValueType
+from cli.names.arguments import names_argument
 from cli.session import CliSession
 
-origin_yes_option = grammar.option(
+origin_yes_option = click.option(
     "-y", "--yes", is_flag=True, help="Do not prompt if the stack was deployed from other files"
 )
-remove_orphans_option = grammar.option(
+remove_orphans_option = click.option(
     "--remove-orphans",
     is_flag=True,
     help="Also remove services that were deployed from another directory of the same name",
@@ -30,7 +31,7 @@ def _parse_scale(text: str) -> tuple[str, int]:
 
 
 project_options = option_group(
-    grammar.option(
+    click.option(
         "-f",
         "--file",
         "files",
@@ -38,26 +39,26 @@ project_options = option_group(
         metavar="FILE",
         help="Compose file (default: compose.yaml in this directory or a parent)",
     ),
-    grammar.option(
+    click.option(
         "-p", "--project-name", "project", default="", metavar="NAME", help="Stack name (default: the directory name)"
     ),
-    grammar.option(
+    click.option(
         "--env-file",
         "env_files",
         multiple=True,
         metavar="FILE",
         help="File with variables for interpolation (default .env)",
     ),
-    grammar.option(
+    click.option(
         "--project-directory",
         default="",
         metavar="DIRECTORY",
         help="Base for relative paths and .env (default: the directory of the first file)",
     ),
-    grammar.option("--profile", "profiles", multiple=True, metavar="NAME", help="Enable a profile"),
+    click.option("--profile", "profiles", multiple=True, metavar="NAME", help="Enable a profile"),
 )
 service_options = option_group(
-    grammar.option(
+    click.option(
         "--scale",
         "scales",
         multiple=True,

@@ -8,8 +8,7 @@ from typing import Any
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
-from cli.escape import escape_control_chars
-from cli.flags import grammar
+from cli.escape import echo, escape_control_chars
 from cli.show.ports import join_host_port
 
 PINS_PATH = "/shoal/v1/cluster/pins"
@@ -25,7 +24,7 @@ def print_data_warnings(client: DaemonClient, stack: str) -> None:
             raise
         return
     for warning in warnings:
-        grammar.echo(f"WARNING: {escape_control_chars(warning)}", err=True)
+        echo(f"WARNING: {escape_control_chars(warning)}", err=True)
 
 
 def node_port_addresses(client: DaemonClient, service: dict[str, Any], port: dict[str, Any]) -> Iterator[str]:

@@ -6,8 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
-from cli.escape import escape_control_chars
-from cli.flags import grammar
+from cli.escape import echo, escape_control_chars
 from cli.show.style import colorize, should_use_color
 
 Plan = dict[str, Any]
@@ -70,4 +69,4 @@ def _format_value(text: str) -> str:
 def print_plan_notes(plan: Plan) -> None:
     """Print the managers' notes about the compose file to stderr."""
     for note in plan.get("Notes") or ():
-        grammar.echo(note, err=True)
+        echo(note, err=True)

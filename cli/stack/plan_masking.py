@@ -6,7 +6,8 @@ import re
 from collections.abc import Collection
 from typing import Any
 
-from cli.flags import grammar
+import click
+
 from cli.stack.plan import Plan
 
 MASK = "***"
@@ -14,7 +15,7 @@ _VARIABLE_FIELD = re.compile(r"environment\..+|.+\.Env")  # of the container, or
 _COMMAND_FIELD = re.compile(r"command|entrypoint|healthcheck\.Test|.+\.Command")
 _MIN_SECRET_LENGTH = 6  # shorter values, such as "1" or "true", occur in commands by chance
 
-show_values_option = grammar.option(
+show_values_option = click.option(
     "--show-values", is_flag=True, help="Show the values of environment variables in the plan"
 )
 

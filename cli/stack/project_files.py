@@ -8,8 +8,7 @@ from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject
-from cli.escape import escape_control_chars
-from cli.flags import grammar
+from cli.escape import echo, escape_control_chars
 from cli.show.progress import with_progress_bar
 from cli.stack.node import DeployTargetNode
 from common.compose.names import Sections
@@ -85,7 +84,7 @@ class ProjectFileSender:
         from common.projectfiles.archive import archive_size, stream_archive  # most deploys upload nothing
 
         shown = escape_control_chars(display_path(delivery.path))
-        grammar.echo(f"Sending {shown} ({_describe_files(delivery)})", err=True)
+        echo(f"Sending {shown} ({_describe_files(delivery)})", err=True)
         chunks = stream_archive(delivery.location, delivery.listing)
         body = with_progress_bar(chunks, f"Sending {shown}", archive_size(delivery.listing))
         query = {"tag": delivery.image.rpartition(":")[2]}

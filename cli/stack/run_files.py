@@ -16,7 +16,7 @@ from cli.copy.pack import pack_members
 from cli.copy.paths import CopyDestination, CopyPath
 from cli.copy.remote import download_archive, upload_archive
 from cli.copy.unpack import extract_tar
-from cli.flags.grammar import echo
+from cli.escape import echo
 from cli.show.status_area import StatusLines
 from common.text.sizes import format_binary_size
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from contextlib import suppress
+from threading import Timer
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
-from cli.escape import escape_control_chars
-from cli.flags.grammar import echo
+from cli.escape import echo, escape_control_chars
 
 STATUS_PATH = "/shoal/v1/cluster/status"
 STARTUP_TIME = 5.0  # seconds for applications to open their ports
@@ -30,7 +30,6 @@ def warn_about_unreachable_services(client: DaemonClient, stack: str, names: Col
 
 def warn_once_started(client: DaemonClient, stack: str, names: Collection[str]) -> None:
     """Print the same warnings from a background thread, after the applications have had time to start."""
-    from threading import Timer
 
     def warn() -> None:
         with suppress(CliError):  # the foreground reports a lost connection

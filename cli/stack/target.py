@@ -14,8 +14,7 @@ from typing import Any
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.compose.find import ComposeProject, ComposeProjectOptions, ProjectFiles, load_compose_project
-from cli.escape import escape_control_chars
-from cli.flags import grammar
+from cli.escape import echo, escape_control_chars
 from cli.session import CliSession
 from cli.show.prompt import confirm, is_interactive
 from cli.stack.request import stack_api_path
@@ -36,7 +35,7 @@ def load_and_announce_project(session: CliSession, options: ComposeProjectOption
 def announce_target(session: CliSession, stack: str, files: ProjectFiles | None) -> None:
     """Print the context, the stack and the files. The line goes to stderr, because scripts parse stdout."""
     source = f"from {files}" if files else "selected by name"
-    grammar.echo(f"Stack {stack} on context {session.context_name} ({session.endpoint.url}), {source}", err=True)
+    echo(f"Stack {stack} on context {session.context_name} ({session.endpoint.url}), {source}", err=True)
 
 
 def confirm_project_origin(client: DaemonClient, project: ComposeProject, *, prompt: bool = True) -> None:
@@ -60,7 +59,7 @@ def confirm_origin(
     change = _describe_origin_change(deployed, stack, files)
     if not (prompt and is_interactive()):
         if change:
-            grammar.echo(f"WARNING: {escape_control_chars(change)}", err=True)
+            echo(f"WARNING: {escape_control_chars(change)}", err=True)
         return
     takeover = _describe_takeover(deployed, stack, files.directory, services, verb)
     if warnings := [escape_control_chars(text) for text in (takeover, change) if text]:

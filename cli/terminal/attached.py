@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 
 from cli.api.connection import DaemonConnection
 from cli.terminal.pump import AttachStreamPump
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 DEFAULT_DETACH_KEYS = "ctrl-p,ctrl-q"
 

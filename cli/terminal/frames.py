@@ -6,12 +6,9 @@ A frame consists of a stream byte (1 stdout, 2 stderr, 3 daemon error), three ze
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable, Iterator
 
 from cli.api.errors import CliError
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
 
 STDOUT, STDERR, _DAEMON_ERROR = 1, 2, 3
 _HEADER_SIZE = 8

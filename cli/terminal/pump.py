@@ -8,15 +8,12 @@ from __future__ import annotations
 import os
 import socket
 import sys
+from collections.abc import Callable
 
 from cli.api.connection import DaemonConnection
 from cli.api.errors import ConnectError
 from cli.terminal.frames import StdioFrameDecoder, write_all, write_frame_to_stdio
 from cli.terminal.readiness import wait_until_ready
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 _READ_SIZE = 64 * 1024
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 from collections.abc import Mapping
 from typing import Any
 
@@ -98,8 +99,6 @@ def _attachment(name: str, network: str, value: Any, names: StackContext, where:
 
 def _is_address_usable(entry: Spec, address: str, network: str) -> bool:
     """Return whether the static address is usable. On a network that the stack creates, it must be in a subnet declared in the file."""
-    import ipaddress
-
     if is_external_resource(entry, f"networks.{network}"):
         return True
     pools = as_list((entry.get("ipam") or {}).get("config"), f"networks.{network}.ipam.config")

@@ -6,6 +6,7 @@ service gets a derived name, and keeps its key in a label.
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Mapping
 
@@ -26,8 +27,6 @@ def cluster_service_name(stack: str, key: str) -> str:
     is_valid = len(name) <= MAX_SERVICE_NAME_LENGTH and "." not in key and name[-1].isalnum()
     if is_valid or not _COMPOSE_KEY.fullmatch(key):
         return name
-
-    import hashlib  # lazy: most commands never need it
 
     suffix = "-" + hashlib.sha256(key.encode()).hexdigest()[:_HASH_LENGTH]
     readable_length = MAX_SERVICE_NAME_LENGTH - len(f"{stack}_{suffix}")

@@ -7,17 +7,17 @@ memory.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
+
+import yaml
 
 from common.compose.errors import first_path_segment
 from common.compose.override import YamlOverrideTag
 from common.compose.scalars import resolve_yaml_scalar
+from common.composefile.yaml_hints import explain_yaml_error, format_source_excerpt
 from common.errors import InvalidArgument
 from common.limits import MAX_COMPOSE_DEPTH, MAX_COMPOSE_VALUES
 from common.text.suggest import closest_match
-
-if TYPE_CHECKING:
-    import yaml
 
 _STR_TAG, _STANDARD_TAG_PREFIX = "tag:yaml.org,2002:str", "tag:yaml.org,2002:"
 
@@ -61,8 +61,6 @@ class YamlDocument(NamedTuple):
 
 def parse_yaml_documents(text: str, name: str) -> list[YamlDocument]:
     """Parse all documents in a file. Raises InvalidArgument with the line number."""
-    import yaml
-
     loader = getattr(yaml, "CLoader", yaml.Loader)
     try:
         builder = _Builder(name)
@@ -78,8 +76,6 @@ def parse_yaml_documents(text: str, name: str) -> list[YamlDocument]:
 
 
 def _syntax_error(error: yaml.MarkedYAMLError, text: str, name: str) -> InvalidArgument:
-    from common.composefile.yaml_hints import explain_yaml_error, format_source_excerpt  # slow to import
-
     hint = explain_yaml_error(text, error)
     if hint is None:
         return InvalidArgument(f"{name}: invalid YAML: {error}")
@@ -109,8 +105,6 @@ class _Builder:
         self._root: Any = None
 
     def build(self, events: Iterator[Any]) -> Iterator[Any]:
-        import yaml
-
         for event in events:
             if isinstance(event, yaml.ScalarEvent):
                 self._add_scalar(event)

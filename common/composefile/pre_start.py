@@ -6,6 +6,7 @@ image, its node, its logs and its failure reports like any other service.
 
 from __future__ import annotations
 
+import hashlib
 import json
 from collections.abc import Mapping
 from typing import Any
@@ -107,7 +108,5 @@ def _job_definition(service: Entry, hook: Entry, where: str) -> Entry:
 
 def _fingerprint(service: Entry) -> str:
     """Return a short hash of the settings that must rerun the hooks, although a job does not inherit them."""
-    import hashlib  # lazy: most projects have no hooks
-
     settings = json.dumps([service.get(key) for key in _FINGERPRINT_KEYS], default=str)
     return hashlib.sha256(settings.encode()).hexdigest()[:8]

@@ -6,10 +6,9 @@ The explanation is guessed from the surrounding lines. If no guess applies, the 
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-if TYPE_CHECKING:
-    import yaml
+import yaml
 
 _MAX_EXCERPT_WIDTH = 72  # characters shown per line
 _KEY = re.compile(r"""\s*(?:- +)*[\w."'/-]+:(?=\s|$)""")  # the start of a map entry

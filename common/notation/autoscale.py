@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from math import isfinite, nan
+from typing import Any
 
 from common.notation.fields import parse_csv_options
 from common.notation.units import parse_duration, parse_uint
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from typing import Any
 
 
 def parse_percent(text: str) -> int:

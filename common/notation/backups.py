@@ -5,15 +5,15 @@ Compose files can also use a map: {to: offsite, every: 6h, keep: {daily: 7, week
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
 from common.notation.fields import parse_int_field
 from common.notation.units import parse_duration
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from typing import Any
-
     from common.model import BackupSchedule
+
 
 BACKUP_LABEL = "shoal.backup"
 BACKUP_KEYS = ("to", "every", "keep")

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from common.notation.fields import parse_csv_options
 from common.notation.units import parse_bytes, parse_uint
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
 
 
 def parse_device(text: str) -> dict[str, str]:

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from common.notation.renamed import NO_RENAMES, RenamedKeys
+import csv
+from collections.abc import Iterable
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from common.notation.renamed import NO_RENAMES, RenamedKeys
 
 
 def parse_csv_options(
@@ -16,8 +15,6 @@ def parse_csv_options(
 
     Raises ValueError for a name not in `allowed`, and for two spellings of one name.
     """
-    import csv
-
     try:
         cells = next(csv.reader([text], strict=True), [])
     except csv.Error as error:

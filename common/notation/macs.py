@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address
 
 _MAC_PATTERN = re.compile(r"([0-9a-fA-F]{2}[:-]){5}[0-9a-fA-F]{2}")
 _DERIVED_PREFIX = "02:42:"
@@ -41,8 +38,6 @@ def ip_from_mac(mac: str, subnets: Iterable[IPv4Network | IPv6Network]) -> IPv4A
     """Return the IP address in these subnets that `mac` is derived from, if any."""
     if not mac.startswith(_DERIVED_PREFIX):
         return None
-    from ipaddress import ip_address
-
     ordered = sorted(subnets, key=lambda subnet: subnet.version)
     suffix = bytes.fromhex(mac.removeprefix(_DERIVED_PREFIX).replace(":", ""))
     for subnet in ordered:

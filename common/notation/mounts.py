@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable, Iterable
+from typing import Any
 
 from common.notation.fields import parse_bool_field, parse_csv_options, parse_int_field
 from common.notation.units import parse_bytes
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-    from typing import Any
-
-    Mount = dict[str, Any]
-    Setter = Callable[[Mount, str, str | None], None]
+Mount = dict[str, Any]
+Setter = Callable[[Mount, str, str | None], None]
 
 MOUNT_TYPES = ("bind", "volume", "tmpfs", "image", "cluster", "npipe")
 

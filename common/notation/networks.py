@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
+import ipaddress
+from typing import Any
+
 from common.notation.fields import parse_csv_options, parse_int_field
 from common.notation.pairs import parse_key_value
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
-    Attachment = tuple[str, dict[str, Any]]  # network name and EndpointSettings
+Attachment = tuple[str, dict[str, Any]]  # network name and EndpointSettings
 
 _FIELDS = ("name", "alias", "ip", "ip6", "mac-address", "link-local-ip", "driver-opt", "gw-priority")
 
@@ -65,8 +64,6 @@ def parse_add_host_flag(text: str) -> str:
     if not name or not ip:
         raise ValueError(f"invalid host {text!r}: expected NAME:ADDRESS")
     if ip != "host-gateway":
-        import ipaddress
-
         try:
             ipaddress.ip_address(ip)
         except ValueError:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import os
+import shlex
+from collections.abc import Iterable, Mapping
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+from common.fs.textfiles import non_comment_lines, read_text
 
 
 def parse_key_value(text: str) -> tuple[str, str]:
@@ -35,8 +35,6 @@ def parse_label(text: str) -> tuple[str, str]:
 
 def read_non_comment_lines(path: str) -> list[str]:
     """Return the lines of a settings file, without blank lines and comments."""
-    from common.fs.textfiles import non_comment_lines, read_text
-
     try:
         return [line for _, line in non_comment_lines(read_text(path))]
     except OSError as error:
@@ -80,8 +78,6 @@ def read_provider_settings(path: str) -> dict[str, str]:
 
 
 def _parse_export(line: str, path: str) -> str:
-    import shlex
-
     if not line.startswith(("export ", "export\t")):
         return line
     try:

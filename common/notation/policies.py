@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-    from typing import Any
+import json
+from collections.abc import Iterable
+from typing import Any
+
+from common.fs.textfiles import read_text
 
 _UNCONFINED_SYSTEM_PATHS = "systempaths=unconfined"
 RESTART_POLICIES = ("no", "always", "unless-stopped", "on-failure")
@@ -62,10 +63,6 @@ def _capability(name: str) -> str:
 
 
 def _read_profile(path: str) -> str:
-    import json
-
-    from common.fs.textfiles import read_text
-
     try:
         return json.dumps(json.loads(read_text(path)), separators=(",", ":"))
     except OSError as error:

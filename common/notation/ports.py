@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from common.notation.fields import parse_csv_options
+from collections.abc import Iterable, Iterator
+from typing import Any
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-    from typing import Any
+from common.notation.fields import parse_csv_options
 
 PROTOCOLS = ("tcp", "udp", "sctp")
 

@@ -7,12 +7,10 @@ from these tables.
 
 from __future__ import annotations
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Container, Iterable, Mapping
-    from typing import TypeVar
+from collections.abc import Container, Iterable, Mapping
+from typing import TypeVar
 
-    T = TypeVar("T")
+T = TypeVar("T")
 
 
 class RenamedKeys:

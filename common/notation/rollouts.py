@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
+from typing import Any
+
+from common.notation.units import parse_duration
 
 ROLLOUT_DEFAULTS = {"Parallelism": 1, "Monitor": 5 * 10**9, "FailureAction": "pause", "Order": "stop-first"}
 
@@ -16,8 +16,6 @@ def parse_canary_wait(text: str) -> int:
     """Parse how long canary tasks must run without failure, in nanoseconds. `approve` gives 0, which requires manual approval."""
     if text == APPROVE:
         return 0
-    from common.notation.units import parse_duration
-
     try:
         if duration := parse_duration(text):
             return duration

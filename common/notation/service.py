@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from common.notation.fields import parse_csv_options, parse_int_field
 from common.notation.networks import parse_add_host_flag, parse_network_flag
 from common.notation.ports import PROTOCOLS, parse_port_range, parse_publish_flag
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
 
 PUBLISH_MODES = ("ingress", "host")
 _ROUTING_FIELDS = {"policy": "Policy", "health-port": "HealthPort", "proxy-protocol": "ProxyProtocol"}

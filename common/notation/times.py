@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
+import re
 import time
+from datetime import datetime
 
 from common.notation.units import parse_duration
 
 
 def parse_time_flag(text: str, now: float | None = None) -> str:
     """Convert an RFC 3339 time, a Unix time or a duration before `now` to the API's seconds.nanoseconds format."""
-    import re
-    from datetime import datetime
-
     if re.fullmatch(r"\d+(\.\d+)?", text):
         return text
     try:
@@ -32,9 +31,6 @@ def timestamp_seconds(text: str | None) -> float:
     """Convert an API timestamp to Unix seconds. Return 0.0 if it is empty or Go's zero time."""
     if not text or text.startswith("0001-"):
         return 0.0
-    import re
-    from datetime import datetime
-
     fraction = re.search(r"\.\d+", text)
     whole = text[: fraction.start()] + text[fraction.end() :] if fraction else text
     return datetime.fromisoformat(whole).timestamp() + (float(fraction[0]) if fraction else 0.0)

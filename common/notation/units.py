@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 _SIZE = r"(?i:(\d{1,19}(?:\.\d+)?)\s*([kmgtp]?)i?b?)"
 DURATION_PART = r"(\d{1,19}(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h)"
 _NANOSECONDS = {"ns": 1, "us": 10**3, "µs": 10**3, "ms": 10**6, "s": 10**9, "m": 60 * 10**9, "h": 3600 * 10**9}
@@ -11,8 +13,6 @@ def parse_bytes(text: str) -> int:
     """Parse a size such as 512m to bytes, using powers of 1024. -1 is passed through."""
     if text == "-1":
         return -1
-    import re
-
     match = re.fullmatch(_SIZE, text.strip())
     if match is None:
         raise ValueError(
@@ -30,8 +30,6 @@ def parse_duration(text: str) -> int:
     body = text.strip().removeprefix("+")
     if body == "0":
         return 0
-    import re
-
     parts = re.findall(DURATION_PART, body) if re.fullmatch(f"({DURATION_PART})+", body) else ()
     total = sum(round(float(number) * _NANOSECONDS[unit]) for number, unit in parts)
     if not parts or total >= 1 << 63:

@@ -5,14 +5,14 @@ Compose files, flags and labels share the settings in `ROUTE_SETTINGS`, each wit
 
 from __future__ import annotations
 
+import re
+from collections.abc import Mapping
+from encodings.idna import nameprep
+from typing import Any
+
 from common.notation.fields import parse_bool_field, parse_csv_options, parse_int_field
 from common.notation.renamed import ROUTE_FIELDS, ROUTE_KEYS
 from common.notation.units import parse_bytes, parse_duration
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from typing import Any
 
 TEXT, BOOLEAN, NUMBER, SIZE, DURATION, STRING_LIST, PAIRS, LINES = (
     "text",
@@ -184,9 +184,6 @@ def _encode_idn(name: str) -> str:
 
     Python's codec implements IDNA 2003, which rewrites ß, ς and the zero-width joiners and so yields a different domain.
     """
-    import re  # imported lazily for CLI startup time
-    from encodings.idna import nameprep
-
     labels = []
     for label in re.split("[.\u3002\uff0e\uff61]", name.replace("ẞ", "ß")):
         parts = re.split("([ßς\u200c\u200d])", label)  # the odd items are the characters to keep

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from difflib import get_close_matches
 
 _MAX_WORD_LENGTH = 40  # comparing longer words is slow
 
 
 def closest_match(word: str, candidates: Collection[str]) -> str:
     """Return the closest word in `candidates`, or "" if none is close. Case and the difference between _ and - are ignored."""
-    from difflib import get_close_matches  # imported lazily: needed only for errors
-
     folded = {_normalize(name): name for name in candidates}
     word = _normalize(word[:_MAX_WORD_LENGTH])
     matches = get_close_matches(word, folded, 1) or [name for name in folded if sorted(name) == sorted(word)]

@@ -31,7 +31,7 @@ HEAVY_MODULES = (
     "yaml",
     "email",
     "http",
-    "urllib",
+    "urllib.request",
     "dataclasses",
     "subprocess",
 )

@@ -53,9 +53,9 @@ def lazy_imports(module: str) -> Iterator[str]:
                 yield node.module
 
 
-def test_confined_reader_preloads_all_lazy_imports():
+def test_confined_reader_needs_no_import_after_the_chroot():
     code = "import sys, worker.api.projects.reading; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
     lazy = {name for module in loaded if module.startswith(("common.", "worker.")) for name in lazy_imports(module)}
-    assert "yaml" in lazy
+    assert "yaml" in loaded
     assert lazy - {*loaded} == set()

@@ -6,11 +6,13 @@ import socket
 import ssl
 from functools import partial
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError, ConnectError
 from cli.endpoint import TLS_PORT, parse_daemon_address
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
 from cli.flags.types import UINT
 from cli.node_addresses import derive_api_url
 from cli.provision.progress import HostProgress, Report, wait_until
@@ -21,9 +23,9 @@ _LISTEN_TIMEOUT = 20.0  # seconds
 _CONNECT_TIMEOUT = 5.0  # seconds
 
 
-@command(examples=["shoal cluster api enable && shoal user create alice --role view"])
-@grammar.option("--port", type=UINT, help=f"TCP port (default: the current one, or {TLS_PORT})")
-@grammar.pass_session
+@click.command(cls=ShoalCommand, examples=["shoal cluster api enable && shoal user create alice --role view"])
+@click.option("--port", type=UINT, help=f"TCP port (default: the current one, or {TLS_PORT})")
+@click.pass_obj
 def enable(session: CliSession, port: int | None) -> None:
     """All current and future managers listen, without a restart. Clients need TLS and a user's certificate or token."""
     client = session.client
@@ -47,8 +49,8 @@ def enable(session: CliSession, port: int | None) -> None:
     print("The TCP API is enabled. Give access to it with `shoal user create NAME --role ROLE`.")
 
 
-@command()
-@grammar.pass_session
+@click.command(cls=ShoalCommand)
+@click.pass_obj
 def disable(session: CliSession) -> None:
     """Managers stop accepting connections, unless their own settings have a tcp:// host. Users are kept."""
     address = session.client.get("/shoal/v1/address")
@@ -58,9 +60,7 @@ def disable(session: CliSession) -> None:
     _set_port(session.client, None)
     print("The cluster's TCP API is disabled.")
     if is_configured:
-        grammar.echo(
-            f"WARNING: this node still listens on {address['Host']}: remove it from its `hosts` setting", err=True
-        )
+        echo(f"WARNING: this node still listens on {address['Host']}: remove it from its `hosts` setting", err=True)
 
 
 def _set_port(client: DaemonClient, port: int | None) -> None:

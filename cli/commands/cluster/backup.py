@@ -6,10 +6,12 @@ import os
 import sys
 from pathlib import Path
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
 from cli.membership_target import select_own_node
 from cli.session import CliSession
 from cli.show.files import open_input, read_input_bytes
@@ -19,21 +21,22 @@ from common.fs.textfiles import decode_text
 from common.protocol import cluster_backup as files
 
 RESTORE_PATH = "/shoal/v1/cluster/restore"
-PASSPHRASE_OPTION = grammar.option(
+PASSPHRASE_OPTION = click.option(
     "--passphrase-file",
     default="",
     metavar="FILE",
     help="Read the passphrase from the first line of a file instead of prompting",
 )
-LISTEN_OPTION = grammar.option(
+LISTEN_OPTION = click.option(
     "--listen-addr", default="", help="Listen address, as ADDRESS[:PORT] (default 0.0.0.0:2377)"
 )
-DATA_PATH_OPTION = grammar.option(
+DATA_PATH_OPTION = click.option(
     "--data-path-addr", default="", help="Address or interface to use for data path traffic"
 )
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="FILE",
     examples=[
         "shoal cluster backup cluster.backup",
@@ -41,13 +44,13 @@ DATA_PATH_OPTION = grammar.option(
     ],
 )
 @PASSPHRASE_OPTION
-@grammar.option(
+@click.option(
     "--unencrypted",
     is_flag=True,
     help="Do not encrypt the backup, which leaves all secrets readable",
 )
-@grammar.argument("file", metavar="FILE")
-@grammar.pass_session
+@click.argument("file", metavar="FILE")
+@click.pass_obj
 def backup(session: CliSession, file: str, passphrase_file: str, unencrypted: bool) -> None:
     """The backup is a consistent snapshot of all services, networks, secrets, configs and nodes, plus the cluster's keys.
 
@@ -57,7 +60,7 @@ def backup(session: CliSession, file: str, passphrase_file: str, unencrypted: bo
     if path.is_dir() or not path.parent.is_dir():
         raise CliError(f"invalid path {file!r}: must be a file in an existing directory")
     if unencrypted and passphrase_file:
-        raise grammar.UsageError("--unencrypted and --passphrase-file are mutually exclusive")
+        raise click.UsageError("--unencrypted and --passphrase-file are mutually exclusive")
     passphrase = b"" if unencrypted else read_passphrases(passphrase_file, confirm=True)[0]
     data = _download_backup(session.client)
     try:
@@ -68,27 +71,28 @@ def backup(session: CliSession, file: str, passphrase_file: str, unencrypted: bo
     except OSError as error:
         raise CliError(f"cannot write {file}: {error.strerror or error}") from None
     if unencrypted:
-        grammar.echo(
+        echo(
             f"WARNING! {file} is not encrypted and contains the cluster's keys and secrets.",
             err=True,
         )
     print(f"Backed up cluster {header.cluster_id} to {file} (state as of {header.created_at}).")
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="FILE",
     examples=["shoal cluster restore cluster.backup", "shoal cluster restore --advertise-addr 10.0.0.1 cluster.backup"],
 )
 @PASSPHRASE_OPTION
 @LISTEN_OPTION
-@grammar.option(
+@click.option(
     "--advertise-addr",
     default="",
     help="Address advertised to other nodes, preferably that of a former manager",
 )
 @DATA_PATH_OPTION
-@grammar.argument("file", metavar="FILE")
-@grammar.pass_session
+@click.argument("file", metavar="FILE")
+@click.pass_obj
 def restore(
     session: CliSession, file: str, passphrase_file: str, listen_addr: str, advertise_addr: str, data_path_addr: str
 ) -> None:
@@ -127,8 +131,6 @@ def _download_backup(client: DaemonClient) -> bytes:
 
 
 def _prompt_passphrase(confirm: bool) -> str:
-    import click
-
     try:
         return str(click.prompt("Backup passphrase", hide_input=True, confirmation_prompt=confirm, err=True))
     except click.Abort:

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import time
 
+import click
 import msgspec
 
 from cli.api.errors import CliError
 from cli.commands.cluster.backup import read_passphrases
-from cli.escape import escape_control_chars
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name_argument
+from cli.escape import echo, escape_control_chars
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import list_format_option
+from cli.flags.usage import as_usage_error
+from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.units import format_timestamp_age
@@ -24,7 +26,7 @@ _SHARED_KEY_WARNING = (
     "WARNING: the repository's key also decrypts the cluster's secrets, and every node that backs up a volume to this "
     "target has that key. Pass --passphrase-file to keep the secrets from those nodes."
 )
-_detach_option = grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the backup")
+_detach_option = click.option("-d", "--detach", is_flag=True, help="Do not wait for the backup")
 _COLUMNS: Columns = {
     "Target": ("TARGET", lambda r: escape_control_chars(r.schedule.to)),
     "Every": ("EVERY", lambda r: duration_text(r.schedule.every)),
@@ -39,21 +41,22 @@ _COLUMNS: Columns = {
 }
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="TARGET",
     examples=[
         "shoal cluster backup-schedule set offsite",
         "shoal cluster backup-schedule set offsite --every 1h --keep hourly=24,daily=7 --passphrase-file passphrase",
     ],
 )
-@grammar.option("--every", default="24h", metavar="DURATION", help="Interval between backups (default 24h)")
-@grammar.option(
+@click.option("--every", default="24h", metavar="DURATION", help="Interval between backups (default 24h)")
+@click.option(
     "--keep",
     multiple=True,
     metavar="PERIOD=COUNT",
     help="Backups to keep, by period: last, hourly, daily, weekly, monthly or yearly (default: all); repeatable",
 )
-@grammar.option(
+@click.option(
     "--passphrase-file",
     default="",
     metavar="FILE",
@@ -61,7 +64,7 @@ _COLUMNS: Columns = {
 )
 @_detach_option
 @name_argument("TARGET", "target")
-@grammar.pass_session
+@click.pass_obj
 def set_schedule(
     session: CliSession, target: str, every: str, keep: tuple[str, ...], passphrase_file: str, detach: bool
 ) -> None:
@@ -69,35 +72,35 @@ def set_schedule(
 
     A backup contains the cluster state and the registry images that services need. Volumes have their own schedules.
     """
-    with grammar.as_usage_error():
+    with as_usage_error():
         schedule = parse_backup_schedule(" ".join([target, f"every={every}", *",".join(keep).split(",")]))
     passphrase = read_passphrases(passphrase_file)[0] if passphrase_file else None
     request = msgspec.to_builtins(SetBackupScheduleRequest(schedule=schedule, passphrase=passphrase))
     response = msgspec.convert(session.client.post(BACKUP_SCHEDULE_PATH, request), BackupScheduleResponse)
     if not response.has_passphrase:
-        grammar.echo(_SHARED_KEY_WARNING, err=True)
+        echo(_SHARED_KEY_WARNING, err=True)
     if not detach:
         _wait_for_backup(session, response)
 
 
-@command()
+@click.command(cls=ShoalCommand)
 @list_format_option
-@grammar.pass_session
+@click.pass_obj
 def show(session: CliSession, form: str) -> None:
     print_list([_fetch_schedule(session)], _COLUMNS, [*_COLUMNS], form=form, trunc=False)
 
 
-@command()
+@click.command(cls=ShoalCommand)
 @_detach_option
-@grammar.pass_session
+@click.pass_obj
 def run(session: CliSession, detach: bool) -> None:
     response = msgspec.convert(session.client.post(f"{BACKUP_SCHEDULE_PATH}/run"), BackupScheduleResponse)
     if not detach:
         _wait_for_backup(session, response)
 
 
-@command()
-@grammar.pass_session
+@click.command(cls=ShoalCommand)
+@click.pass_obj
 def rm(session: CliSession) -> None:
     session.client.delete(BACKUP_SCHEDULE_PATH)
 
@@ -116,5 +119,5 @@ def _wait_for_backup(session: CliSession, requested: BackupScheduleResponse) -> 
     if status.failures:
         raise CliError(f"the cluster backup failed and will be retried: {error}")
     if error:
-        grammar.echo(f"WARNING: {error}", err=True)
+        echo(f"WARNING: {error}", err=True)
     print(f"Backed up the cluster to {requested.schedule.to} as snapshot {status.snapshot_id[:8]}.")

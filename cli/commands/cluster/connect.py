@@ -2,23 +2,25 @@
 
 from __future__ import annotations
 
+import click
+
 from cli import contexts
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.ssh import parse_ssh_destination
 from cli.context_pin import load_pinned_context
 from cli.endpoint import parse_daemon_address
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.manager_selection import identify_cluster
+from cli.names.arguments import complete_argument
 from cli.provision import saved_context
 from cli.provision.facts import parse_daemon_info
 from cli.provision.plan import CLUSTER_NAME_LABEL
 
 
-@command(usage="[USER@]HOST[:PORT]", examples=["shoal cluster connect root@203.0.113.1"])
-@grammar.option("--name", default="", help="Name of the context to save (default: the cluster's name)")
-@grammar.argument("host", metavar="[USER@]HOST[:PORT]")
+@click.command(cls=ShoalCommand, usage="[USER@]HOST[:PORT]", examples=["shoal cluster connect root@203.0.113.1"])
+@click.option("--name", default="", help="Name of the context to save (default: the cluster's name)")
+@click.argument("host", metavar="[USER@]HOST[:PORT]", shell_complete=complete_argument)
 def connect(name: str, host: str) -> None:
     """Log in to any manager, as root or as a user in the group shoal. The context gets all managers and becomes the current one."""
     url = parse_ssh_destination(host).url

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.escape import escape_control_chars
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import force_option
 from cli.session import CliSession
 from cli.show.prompt import confirm
@@ -13,9 +14,9 @@ FORGET_PATH = "/shoal/v1/cluster/forget"
 _WARNING = "This will remove all stack revisions, all git repository settings of stacks, and the primary node assignments of volumes."
 
 
-@command(usage="", examples=["shoal cluster forget"])
+@click.command(cls=ShoalCommand, usage="", examples=["shoal cluster forget"])
 @force_option
-@grammar.pass_session
+@click.pass_obj
 def forget(session: CliSession, force: bool) -> None:
     """Managers of an older version exit when they find an unknown kind of object.
 

@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError, SilentExit
 from cli.api.ssh import SshDestination, parse_ssh_destination
 from cli.commands.swarm.encryption import encryption_option
-from cli.escape import escape_control_chars
-from cli.flags import grammar
+from cli.escape import echo, escape_control_chars
+from cli.flags.command import ShoalCommand
 from cli.flags.field import option_group
-from cli.flags.grammar import command
 from cli.flags.types import UINT
+from cli.flags.usage import as_usage_error
 from cli.provision import saved_context
 from cli.provision.addresses import parse_address_selectors
 from cli.provision.bundle import ReleaseBundle, build_bundle
@@ -36,33 +38,33 @@ from cli.session import CliSession
 from common.volume_pool import AUTO, VOLUME_POOL_HELP, parse_volume_pool
 
 HOSTS_USAGE = "[USER@]HOST[:PORT]..."
-hosts_argument = grammar.argument("hosts", nargs=-1, required=True, metavar=HOSTS_USAGE)
+hosts_argument = click.argument("hosts", nargs=-1, required=True, metavar=HOSTS_USAGE)
 plan_options = option_group(
-    grammar.option("--dry-run", is_flag=True, help="Check the hosts and show the plan, but change nothing"),
-    grammar.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation"),
+    click.option("--dry-run", is_flag=True, help="Check the hosts and show the plan, but change nothing"),
+    click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation"),
 )
-wheels_option = grammar.option(
+wheels_option = click.option(
     "--wheels",
     default="",
     metavar="DIRECTORY",
     help="Upload Shoal's Python dependencies from this directory, instead of using each host's package index",
 )
-downgrade_option = grammar.option(
+downgrade_option = click.option(
     "--allow-downgrade", is_flag=True, help="Replace a newer Shoal on the hosts with this client's version"
 )
 _join_options = option_group(
-    grammar.option(
+    click.option(
         "--advertise-addr",
         "selectors",
         multiple=True,
         metavar="[HOST=]NETWORK",
         help="Interface, subnet or address for traffic between nodes (default: one that all hosts reach, preferably private)",
     ),
-    grammar.option(
+    click.option(
         "--managers", type=UINT, help="Total number of managers in the cluster (default: 3 if there are enough hosts)"
     ),
-    grammar.option("--no-firewall", is_flag=True, help="Do not add rules to the hosts' firewalls"),
-    grammar.option("--volume-pool", default=AUTO, metavar="POOL", help=VOLUME_POOL_HELP),
+    click.option("--no-firewall", is_flag=True, help="Do not add rules to the hosts' firewalls"),
+    click.option("--volume-pool", default=AUTO, metavar="POOL", help=VOLUME_POOL_HELP),
     wheels_option,
     downgrade_option,
     plan_options,
@@ -70,14 +72,15 @@ _join_options = option_group(
 )
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage=HOSTS_USAGE,
     examples=[
         "shoal cluster create root@203.0.113.1 root@203.0.113.2 root@203.0.113.3",
         "shoal cluster create --name staging --advertise-addr eth1 admin@node1 admin@node2",
     ],
 )
-@grammar.option("--name", default="cluster", help="Name of the context to save (default cluster)")
+@click.option("--name", default="cluster", help="Name of the context to save (default cluster)")
 @encryption_option("default on")
 @_join_options
 def create(
@@ -125,9 +128,9 @@ def create(
     print(f'\nThe cluster is ready, and "{name}" is now the current context. Deploy a compose file with `shoal up`.')
 
 
-@command(usage=HOSTS_USAGE, examples=["shoal cluster add root@203.0.113.4"])
+@click.command(cls=ShoalCommand, usage=HOSTS_USAGE, examples=["shoal cluster add root@203.0.113.4"])
 @_join_options
-@grammar.pass_session
+@click.pass_obj
 def add(
     session: CliSession,
     selectors: Sequence[str],
@@ -179,7 +182,7 @@ def require_cluster_manager(session: CliSession) -> DaemonClient:
 def parse_hosts(hosts: Sequence[str]) -> list[SshDestination]:
     destinations = [parse_ssh_destination(host) for host in hosts]
     if repeated := next((d for d in destinations if destinations.count(d) > 1), None):
-        raise grammar.UsageError(f"{repeated} is listed twice")
+        raise click.UsageError(f"{repeated} is listed twice")
     return destinations
 
 
@@ -192,7 +195,7 @@ def _build_request(
     volume_pool: str,
 ) -> JoinRequest:
     destinations = parse_hosts(hosts)
-    with grammar.as_usage_error():
+    with as_usage_error():
         by_host = parse_address_selectors(selectors, destinations)
         parse_volume_pool(volume_pool)
     return JoinRequest(
@@ -206,7 +209,7 @@ def _build_request(
 
 
 def _inspect(request: JoinRequest) -> HostInspection:
-    grammar.echo(f"Checking {', '.join(map(str, request.destinations))} for Shoal {request.release}\n", err=True)
+    echo(f"Checking {', '.join(map(str, request.destinations))} for Shoal {request.release}\n", err=True)
     return inspect_hosts(request.destinations)
 
 

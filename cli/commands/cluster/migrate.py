@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import time
 
+import click
+
 from cli.api.errors import ApiError, CliError, ConnectError
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
+from cli.flags.usage import warn_ignored
 from cli.session import CliSession
 
 MIGRATE_PATH, STORE_PATH = "/shoal/v1/cluster/migrate", "/shoal/v1/cluster/store"
@@ -14,25 +16,26 @@ POLL_INTERVAL = 0.2  # seconds
 MIGRATION_TIMEOUT = 60.0  # seconds for this node's manager to switch stores
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     examples=[
         "shoal cluster migrate --to etcd://10.0.0.1:2379,10.0.0.2:2379 --prefix /shoal/prod",
         "shoal cluster migrate --to raft",
-    ]
+    ],
 )
-@grammar.option(
+@click.option(
     "--to",
     "store",
     required=True,
     metavar="STORE",
     help="Destination store: raft or etcd://HOST:PORT[,HOST:PORT...]",
 )
-@grammar.option("--prefix", default="", help="Key prefix in etcd (default: the daemon's --store-prefix)")
-@grammar.option("-d", "--detach", is_flag=True, help="Do not wait for this node's manager to switch stores")
-@grammar.pass_session
+@click.option("--prefix", default="", help="Key prefix in etcd (default: the daemon's --store-prefix)")
+@click.option("-d", "--detach", is_flag=True, help="Do not wait for this node's manager to switch stores")
+@click.pass_obj
 def migrate(session: CliSession, store: str, prefix: str, detach: bool) -> None:
     if store == "raft":
-        grammar.warn_ignored({"--prefix": prefix}, "with --to raft")
+        warn_ignored({"--prefix": prefix}, "with --to raft")
     location = session.client.post(MIGRATE_PATH, {"store": store, "prefix": prefix})
     if not detach:
         _wait_for_migration(session, location["number"])

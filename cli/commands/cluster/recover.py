@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from typing import Any
 
+import click
 import msgspec
 from msgspec.structs import replace
 
@@ -13,9 +14,9 @@ from cli.api.errors import CliError
 from cli.commands.cluster.backup import DATA_PATH_OPTION, LISTEN_OPTION, read_passphrases
 from cli.commands.volume.backup import read_backup_key_file
 from cli.escape import escape_control_chars
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import force_option
+from cli.flags.usage import as_usage_error
 from cli.membership_target import select_own_node
 from cli.session import CliSession
 from cli.show.progress import print_progress_messages
@@ -33,7 +34,8 @@ _REHEARSAL_NOTICE = """This is a rehearsal: backups, scheduled jobs, notificatio
 Services start with their real secrets, and can reach whatever this machine can reach."""
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="--from REPOSITORY --key-file FILE",
     examples=[
         "shoal cluster recover --from s3:https://s3.example.com/backups --env-file s3.env --key-file offsite.key",
@@ -41,39 +43,40 @@ Services start with their real secrets, and can reach whatever this machine can 
         "shoal cluster recover --from /mnt/backups --key-file backups.key --rehearse",
     ],
 )
-@grammar.option("--from", "repository", required=True, metavar="REPOSITORY", help="Directory or restic repository")
-@grammar.option("--key-file", required=True, metavar="FILE", help="Read the repository key from a file, or - for STDIN")
-@grammar.option(
+@click.option("--from", "repository", required=True, metavar="REPOSITORY", help="Directory or restic repository")
+@click.option("--key-file", required=True, metavar="FILE", help="Read the repository key from a file, or - for STDIN")
+@click.option(
     "--passphrase-file", default="", metavar="FILE", help="Read the backup schedule's passphrase, if any, from a file"
 )
-@grammar.option(
+@click.option(
     "-e",
     "--env",
     multiple=True,
     metavar="NAME[=VALUE]",
     help="Environment variable for restic (e.g. AWS_ACCESS_KEY_ID); repeatable",
 )
-@grammar.option("--env-file", multiple=True, metavar="FILE", help="Read restic's environment variables from a file")
-@grammar.option("--cluster", default="", metavar="ID", help="Cluster to recover, if the repository has several")
-@grammar.option(
+@click.option("--env-file", multiple=True, metavar="FILE", help="Read restic's environment variables from a file")
+@click.option("--cluster", default="", metavar="ID", help="Cluster to recover, if the repository has several")
+@click.option(
     "--at",
     default="",
     metavar="TIME",
     help="Point in time to recover, as a date or a duration before now (default: the latest backups)",
 )
-@grammar.option("--exclude-volume", multiple=True, metavar="VOLUME", help="Do not restore this volume; repeatable")
-@grammar.option("--dry-run", is_flag=True, help="Only show what would be restored")
-@grammar.option("--rehearse", is_flag=True, help="Recover a copy that runs no backups, scheduled jobs or notifications")
-@grammar.option(
+@click.option("--exclude-volume", multiple=True, metavar="VOLUME", help="Do not restore this volume; repeatable")
+@click.option("--dry-run", is_flag=True, help="Only show what would be restored")
+@click.option("--rehearse", is_flag=True, help="Recover a copy that runs no backups, scheduled jobs or notifications")
+@click.option(
     "--backup-id", default="", metavar="ID", help="Copy of the cluster to recover, if it was recovered before"
 )
 @force_option
 @LISTEN_OPTION
-@grammar.option("--advertise-addr", default="", help="Address advertised to other nodes")
+@click.option("--advertise-addr", default="", help="Address advertised to other nodes")
 @DATA_PATH_OPTION
-@grammar.pass_session
+@click.pass_obj
 def recover(
     session: CliSession,
+    /,
     key_file: str,
     passphrase_file: str,
     env: tuple[str, ...],
@@ -87,7 +90,7 @@ def recover(
 
     If the command is interrupted, run it again to continue.
     """
-    with grammar.as_usage_error():
+    with as_usage_error():
         variables = collect_credentials(env_file, env)
     request = RecoverRequest(
         key=read_backup_key_file(key_file).get("Key", ""),

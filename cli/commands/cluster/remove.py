@@ -7,6 +7,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.ssh import SshDestination
@@ -20,8 +22,7 @@ from cli.commands.cluster.hosts import (
 )
 from cli.context_pin import load_pinned_context
 from cli.endpoint import parse_daemon_address
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.provision import saved_context
 from cli.provision.bundle import build_bundle
 from cli.provision.dissolution import check_dissolution, dissolve_cluster
@@ -61,18 +62,19 @@ class _RemovalPlan:
     warnings: Sequence[Finding]
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage=HOSTS_USAGE,
     examples=["shoal cluster remove root@203.0.113.4", "shoal cluster remove --uninstall root@203.0.113.4"],
 )
-@grammar.option(
+@click.option(
     "-f",
     "--force",
     is_flag=True,
     help="Also remove hosts that are unreachable, have the only copy of data, or run the last services",
 )
-@grammar.option("--uninstall", is_flag=True, help="Also stop all containers and uninstall Shoal, but keep its data")
-@grammar.option(
+@click.option("--uninstall", is_flag=True, help="Also stop all containers and uninstall Shoal, but keep its data")
+@click.option(
     "--delete-data",
     is_flag=True,
     help="With --uninstall, delete the hosts' volumes, images, local backups and settings",
@@ -80,7 +82,7 @@ class _RemovalPlan:
 @wheels_option
 @plan_options
 @hosts_argument
-@grammar.pass_session
+@click.pass_obj
 def remove(
     session: CliSession,
     force: bool,
@@ -96,7 +98,7 @@ def remove(
     If the command is interrupted, run it again.
     """
     if (delete_data or wheels) and not uninstall:
-        raise grammar.UsageError("--delete-data and --wheels require --uninstall")
+        raise click.UsageError("--delete-data and --wheels require --uninstall")
     destinations = parse_hosts(hosts)
     uninstaller = Uninstaller(build_bundle(wheels), delete_data) if uninstall else None
     inspection = inspect_hosts(destinations)

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
+import click
+
 from cli.api.ssh import parse_ssh_destination
 from cli.commands.cluster.hosts import HOSTS_USAGE, downgrade_option, parse_hosts, plan_options, wheels_option
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
 from cli.flags.types import DURATION
 from cli.provision.bundle import build_bundle
 from cli.provision.progress import HostProgress
@@ -25,11 +27,12 @@ from cli.session import CliSession
 _DEFAULT_TIMEOUT, _MAX_TIMEOUT = 120.0, 3600.0  # seconds
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage=f"[{HOSTS_USAGE}]",
     examples=["shoal cluster upgrade", "shoal cluster upgrade root@203.0.113.1 root@203.0.113.2 root@203.0.113.3"],
 )
-@grammar.option(
+@click.option(
     "--timeout",
     type=DURATION,
     help="Time for a restarted node to become healthy before it is reverted (default 2m)",
@@ -37,8 +40,8 @@ _DEFAULT_TIMEOUT, _MAX_TIMEOUT = 120.0, 3600.0  # seconds
 @wheels_option
 @downgrade_option
 @plan_options
-@grammar.argument("hosts", nargs=-1, metavar=HOSTS_USAGE)
-@grammar.pass_session
+@click.argument("hosts", nargs=-1, metavar=HOSTS_USAGE)
+@click.pass_obj
 def upgrade(
     session: CliSession,
     timeout: int | None,
@@ -58,10 +61,10 @@ def upgrade(
     """
     seconds = _DEFAULT_TIMEOUT if timeout is None else timeout / 1e9
     if not 0 < seconds <= _MAX_TIMEOUT:
-        raise grammar.UsageError("--timeout must be greater than zero and at most 1h")
+        raise click.UsageError("--timeout must be greater than zero and at most 1h")
     bundle = build_bundle(wheels)
     destinations = parse_hosts(hosts) or list_recorded_hosts(session)
-    grammar.echo(f"Checking {', '.join(map(str, destinations))} for Shoal {bundle.name}\n", err=True)
+    echo(f"Checking {', '.join(map(str, destinations))} for Shoal {bundle.name}\n", err=True)
     inspection = inspect_hosts(destinations)
     repair = RepairRequest(bundle.name, allow_downgrade, is_upgrade=True, timeout=seconds)
     if repair_nodes(inspection, bundle, repair, session, dry_run=dry_run, yes=yes):

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
+import click
 import msgspec
 
 from cli.api.errors import CliError
 from cli.commands.cluster.backup import PASSPHRASE_OPTION, read_backup
 from cli.escape import escape_control_chars
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option, no_trunc_option
 from cli.show.listing import Columns, print_list
 from common import model
@@ -36,7 +36,8 @@ _COLUMNS: Columns = {
 }
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="FILE",
     examples=[
         "shoal cluster verify cluster.backup",
@@ -46,7 +47,7 @@ _COLUMNS: Columns = {
 @PASSPHRASE_OPTION
 @list_format_option
 @no_trunc_option
-@grammar.argument("file", metavar="FILE")
+@click.argument("file", metavar="FILE")
 def verify(file: str, passphrase_file: str, form: str, no_trunc: bool) -> None:
     """Reads the whole file as `shoal cluster restore` would, without contacting a daemon or changing anything.
 

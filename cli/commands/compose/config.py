@@ -2,25 +2,28 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.render import render_compose_sections
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import names_argument
+from cli.flags.command import ShoalCommand
+from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.stack.current import load_current_project
 from cli.stack.shared_images import built_image_name
 from common.composefile.normalize import normalize_project
 
 
-@command(usage="[SERVICE...]", examples=["shoal compose config", "shoal compose config --services"])
-@grammar.option("--format", "form", type=grammar.ChoiceType(("yaml", "json")), default="yaml", help="Output format")
-@grammar.option("--images", is_flag=True, help="Only print the image names")
-@grammar.option("-q", "--quiet", is_flag=True, help="Only validate the files")
-@grammar.option("--services", is_flag=True, help="Only print the service names")
-@grammar.option("--volumes", is_flag=True, help="Only print the volume names")
+@click.command(
+    cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal compose config", "shoal compose config --services"]
+)
+@click.option("--format", "form", type=click.Choice(("yaml", "json")), default="yaml", help="Output format")
+@click.option("--images", is_flag=True, help="Only print the image names")
+@click.option("-q", "--quiet", is_flag=True, help="Only validate the files")
+@click.option("--services", is_flag=True, help="Only print the service names")
+@click.option("--volumes", is_flag=True, help="Only print the volume names")
 @names_argument("SERVICE", required=False)
-@grammar.pass_session
+@click.pass_obj
 def config(
     session: CliSession, form: str, images: bool, quiet: bool, services: bool, volumes: bool, names: tuple[str, ...]
 ) -> None:

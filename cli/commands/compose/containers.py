@@ -7,22 +7,17 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+import click
+
 from cli.api.errors import CliError, SilentExit
 from cli.commands.container.cp import copy_files, copy_options
 from cli.commands.container.exec import create_exec, exec_options, exec_request_body, start_exec
 from cli.commands.container.ls import container_list_columns, list_containers
 from cli.copy.paths import parse_copy_path
-from cli.flags import grammar
+from cli.flags.command import ShoalCommand
 from cli.flags.field import option_group
-from cli.flags.grammar import command, trailing_args
-from cli.flags.shared import (
-    filter_option,
-    list_format_option,
-    name_argument,
-    names_argument,
-    no_trunc_option,
-    quiet_option,
-)
+from cli.flags.shared import filter_option, list_format_option, no_trunc_option, quiet_option
+from cli.names.arguments import name_argument, names_argument
 from cli.names.containers import running_tasks, task_container_id
 from cli.names.services import Service, compose_service_name
 from cli.session import CliSession
@@ -34,11 +29,11 @@ from common.compose.names import STACK_LABEL
 
 _SERVICE_ID_LABEL = "com.docker.swarm.service.id"
 _PS_COLUMNS = ["Name", "Image", "Command", "Service", "RunningFor", "Status", "Ports"]
-index_option = grammar.option("--index", type=int, default=0, help="Replica to use, counting from 1")
+index_option = click.option("--index", type=int, default=0, help="Replica to use, counting from 1")
 terminal_options = option_group(
-    grammar.option("-i", "--interactive", is_flag=True, default=True, help="Forward standard input (default true)"),
-    grammar.option("-t", "--tty", is_flag=True, default=None, help="Allocate a pseudo-TTY (default: on a terminal)"),
-    grammar.option("-T", "--no-tty", "--no-TTY", "no_tty", is_flag=True, help="Do not allocate a pseudo-TTY"),
+    click.option("-i", "--interactive", is_flag=True, default=True, help="Forward standard input (default true)"),
+    click.option("-t", "--tty", is_flag=True, default=None, help="Allocate a pseudo-TTY (default: on a terminal)"),
+    click.option("-T", "--no-tty", "--no-TTY", "no_tty", is_flag=True, help="Do not allocate a pseudo-TTY"),
 )
 
 
@@ -50,16 +45,16 @@ def should_allocate_tty(params: dict[str, Any]) -> bool:
     return bool(params["tty"])
 
 
-@command(usage="[SERVICE...]", examples=["shoal compose ps", "shoal compose ps -q web"])
-@grammar.option("-a", "--all", "everything", is_flag=True, help="Also show stopped containers")
+@click.command(cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal compose ps", "shoal compose ps -q web"])
+@click.option("-a", "--all", "everything", is_flag=True, help="Also show stopped containers")
 @filter_option("status=running", "--filter")
 @list_format_option
 @no_trunc_option
 @quiet_option
-@grammar.option("--services", "only_services", is_flag=True, help="Only show service names")
-@grammar.option("--status", multiple=True, help="Only show containers in this state, such as running or exited")
+@click.option("--services", "only_services", is_flag=True, help="Only show service names")
+@click.option("--status", multiple=True, help="Only show containers in this state, such as running or exited")
 @names_argument("SERVICE", required=False)
-@grammar.pass_session
+@click.pass_obj
 def ps(
     session: CliSession,
     everything: bool,
@@ -140,7 +135,8 @@ def _format_health(container: dict[str, Any]) -> str:
     return match[1] if match else ""
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="SERVICE COMMAND [ARG...]",
     interspersed=False,
     examples=["shoal compose exec web sh", "shoal compose exec -T db psql < dump.sql"],
@@ -149,27 +145,31 @@ def _format_health(container: dict[str, Any]) -> str:
 @index_option
 @terminal_options
 @name_argument("SERVICE", "service")
-@trailing_args()
-@grammar.pass_session
+@click.argument("words", nargs=-1)
+@click.pass_obj
 def execute(session: CliSession, /, service: str, index: int, **_: object) -> None:
     """Exits with the command's exit code."""
-    ctx = grammar.current_invocation()
+    ctx = click.get_current_context()
     ctx.params["tty"] = should_allocate_tty(ctx.params)
     request = exec_request_body(ctx)
     exec_id = create_exec(session.client, _find_containers(session, service, index)[0], request)
     raise SilentExit(start_exec(session.client, exec_id, request))
 
 
-@command(usage="SERVICE:PATH PATH|-  or  PATH|- SERVICE:PATH", examples=["shoal compose cp web:/var/log/app.log ."])
+@click.command(
+    cls=ShoalCommand,
+    usage="SERVICE:PATH PATH|-  or  PATH|- SERVICE:PATH",
+    examples=["shoal compose cp web:/var/log/app.log ."],
+)
 @copy_options
-@grammar.option("--all", is_flag=True, expose_value=False, help="Accepted for compatibility: copies go to all tasks")
+@click.option("--all", is_flag=True, expose_value=False, help="Accepted for compatibility: copies go to all tasks")
 @index_option
-@grammar.pass_session
+@click.pass_obj
 def cp(session: CliSession, archive: bool, follow_link: bool, index: int, source: str, target: str) -> None:
     """Copies from the service's first task, or to all of its tasks. They do not have to be running."""
     src, dest = parse_copy_path(source), parse_copy_path(target)
     if bool(src.container) == bool(dest.container):
-        raise grammar.UsageError("exactly one of the paths must be in a service, as SERVICE:PATH")
+        raise click.UsageError("exactly one of the paths must be in a service, as SERVICE:PATH")
     containers = _find_containers(session, src.container or dest.container, index, include_exited=True)
     if src.container:
         copy_files(session.client, src._replace(container=containers[0]), dest, owners=archive, follow=follow_link)

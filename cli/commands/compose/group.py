@@ -5,14 +5,16 @@ from __future__ import annotations
 import os
 from typing import Any
 
-from cli.flags import grammar
-from cli.flags.grammar import command
+import click
+
+from cli.catalog import COMPOSE, ROOT
+from cli.flags.command import LazyCommandGroup
 from cli.session import CliSession
 from cli.show.style import ANSI_VARIABLE, PROGRESS_VARIABLE
 from cli.stack.options import project_options
 
-progress_option = grammar.option(
-    "--progress", type=grammar.ChoiceType(("auto", "tty", "plain", "quiet")), help="How to show progress (default auto)"
+progress_option = click.option(
+    "--progress", type=click.Choice(("auto", "tty", "plain", "quiet")), help="How to show progress (default auto)"
 )
 
 
@@ -21,28 +23,28 @@ def set_progress_mode(mode: str | None) -> None:
         os.environ[PROGRESS_VARIABLE] = mode
 
 
-@command(interspersed=False)
+@click.group(cls=LazyCommandGroup, table=COMPOSE, help=ROOT["compose"].summary)
 @project_options
-@grammar.option(
+@click.option(
     "--ansi",
-    type=grammar.ChoiceType(("auto", "always", "never")),
+    type=click.Choice(("auto", "always", "never")),
     help="When to use colors and update lines in place (default auto)",
 )
-@grammar.option("--no-ansi", is_flag=True, help="Same as --ansi never")
+@click.option("--no-ansi", is_flag=True, help="Same as --ansi never")
 @progress_option
-@grammar.option(
+@click.option(
     "--compatibility", is_flag=True, expose_value=False, help="Accepted for compatibility: `deploy` always applies"
 )
-@grammar.option(
+@click.option(
     "--parallel",
     type=int,
     metavar="NUMBER",
     expose_value=False,
     help="Accepted for compatibility: nodes limit their own work",
 )
-def options(session: CliSession, ansi: str | None, no_ansi: bool, progress: str | None, **given: Any) -> CliSession:
+@click.pass_obj
+def options(session: CliSession, /, ansi: str | None, no_ansi: bool, progress: str | None, **given: Any) -> None:
     if ansi or no_ansi:
         os.environ[ANSI_VARIABLE] = ansi or "never"
     set_progress_mode(progress)
     session.project_flags = given
-    return session

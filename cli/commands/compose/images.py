@@ -5,13 +5,16 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+import click
+
 from cli.api.errors import ApiError, CliError
 from cli.commands.compose.group import progress_option, set_progress_mode
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import names_argument, no_progress_option
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import no_progress_option
+from cli.names.arguments import names_argument
 from cli.pull import pull_image
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
@@ -28,21 +31,23 @@ from common.notation.references import split_image_reference
 BuiltImages = dict[str, tuple[str, str]]  # (image, digest) by service
 
 
-@command(usage="[SERVICE...]", examples=["shoal compose build", "shoal compose build --no-cache web"])
-@grammar.option("--build-arg", multiple=True, metavar="NAME[=VALUE]", help="Set a build argument")
-@grammar.option(
+@click.command(
+    cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal compose build", "shoal compose build --no-cache web"]
+)
+@click.option("--build-arg", multiple=True, metavar="NAME[=VALUE]", help="Set a build argument")
+@click.option(
     "--force-rm", is_flag=True, expose_value=False, help="Accepted for compatibility: builds leave no containers"
 )
-@grammar.option("--no-cache", is_flag=True, help="Do not use the build cache")
-@grammar.option(
+@click.option("--no-cache", is_flag=True, help="Do not use the build cache")
+@click.option(
     "--parallel", is_flag=True, expose_value=False, help="Accepted for compatibility: Shoal schedules the builds"
 )
 @progress_option
-@grammar.option("--pull", is_flag=True, help="Always check for newer base images")
+@click.option("--pull", is_flag=True, help="Always check for newer base images")
 @no_progress_option
-@grammar.option("--with-dependencies", is_flag=True, help="Also build the services that these depend on")
+@click.option("--with-dependencies", is_flag=True, help="Also build the services that these depend on")
 @names_argument("SERVICE", required=False)
-@grammar.pass_session
+@click.pass_obj
 def build(
     session: CliSession,
     build_arg: tuple[str, ...],
@@ -77,7 +82,7 @@ def build_services(
     project = project._replace(compose=project.compose.with_services(services))
     lines = StatusLines(project.only or services, quiet=quiet)
     if not build_project_images(DeployTargetNode(session.client), project, lines):
-        grammar.echo("WARNING: nothing to build: no selected service has a build section", err=True)
+        echo("WARNING: nothing to build: no selected service has a build section", err=True)
 
 
 def find_or_build_images(
@@ -94,15 +99,21 @@ def find_or_build_images(
     return prepare_project_images(node, project, lines, BuildFlags(build=rebuild)).built
 
 
-@command(usage="[SERVICE...]", examples=["shoal compose pull", "shoal compose pull db"])
-@grammar.option("--ignore-buildable", is_flag=True, help="Accepted for compatibility: built images are never pulled")
-@grammar.option("--ignore-pull-failures", is_flag=True, help="Continue if an image cannot be pulled")
-@grammar.option("--include-deps", is_flag=True, help="Also pull the images of the services that these depend on")
+@click.command(cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal compose pull", "shoal compose pull db"])
+@click.option("--ignore-buildable", is_flag=True, help="Accepted for compatibility: built images are never pulled")
+@click.option("--ignore-pull-failures", is_flag=True, help="Continue if an image cannot be pulled")
+@click.option("--include-deps", is_flag=True, help="Also pull the images of the services that these depend on")
 @no_progress_option
 @names_argument("SERVICE", required=False)
-@grammar.pass_session
+@click.pass_obj
 def pull(
-    session: CliSession, ignore_pull_failures: bool, include_deps: bool, quiet: bool, names: Sequence[str], **_: object
+    session: CliSession,
+    /,
+    ignore_pull_failures: bool,
+    include_deps: bool,
+    quiet: bool,
+    names: Sequence[str],
+    **_: object,
 ) -> None:
     """Pulls to the node that you are connected to. Other nodes pull an image when they start a task."""
     project = load_current_project(session, names)
@@ -122,4 +133,4 @@ def pull_services(session: CliSession, project: ComposeProject, *, quiet: bool, 
         except ApiError as error:
             if not ignore_failures:
                 raise
-            grammar.echo(f"WARNING: cannot pull {image}: {error.reason}", err=True)
+            echo(f"WARNING: cannot pull {image}: {error.reason}", err=True)

@@ -5,14 +5,17 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import click
+
 from cli.api.errors import CliError
 from cli.api.urls import object_path
 from cli.commands.compose.containers import index_option, list_project_containers
 from cli.commands.container.port import service_port_bindings
 from cli.commands.container.stats import StatsCollector, print_stats
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name_argument, names_argument, no_trunc_option, quiet_option
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import list_format_option, no_trunc_option, quiet_option
+from cli.names.arguments import name_argument, names_argument
 from cli.names.containers import running_tasks
 from cli.names.services import service_stack_name
 from cli.session import CliSession
@@ -23,16 +26,14 @@ from common.compose.names import STACK_LABEL
 from common.notation.references import split_image_reference
 
 COMPOSE_VERSION = "2.40.3"  # the last 2.x release: installers check for a minimum, and many also for a leading "2."
-_format_option = grammar.option(
-    "--format", "form", type=grammar.ChoiceType(("table", "json")), default="table", help="Output format"
+_format_option = click.option(
+    "--format", "form", type=click.Choice(("table", "json")), default="table", help="Output format"
 )
 
 
-@command(examples=["shoal compose version --short"])
-@grammar.option(
-    "-f", "--format", "form", type=grammar.ChoiceType(("pretty", "json")), default="pretty", help="Output format"
-)
-@grammar.option("--short", is_flag=True, help="Only print the version number")
+@click.command(cls=ShoalCommand, examples=["shoal compose version --short"])
+@click.option("-f", "--format", "form", type=click.Choice(("pretty", "json")), default="pretty", help="Output format")
+@click.option("--short", is_flag=True, help="Only print the version number")
 def version(form: str, short: bool) -> None:
     """Install scripts compare this number with the version that they require. `shoal version` shows Shoal's own."""
     if short:
@@ -43,11 +44,11 @@ def version(form: str, short: bool) -> None:
         print(f"Docker Compose version v{COMPOSE_VERSION} (emulated by Shoal)")
 
 
-@command()
-@grammar.option("-a", "--all", "everything", is_flag=True, help="Also show projects that have no running task")
+@click.command(cls=ShoalCommand)
+@click.option("-a", "--all", "everything", is_flag=True, help="Also show projects that have no running task")
 @_format_option
-@grammar.option("-q", "--quiet", is_flag=True, help="Only show project names")
-@grammar.pass_session
+@click.option("-q", "--quiet", is_flag=True, help="Only show project names")
+@click.pass_obj
 def ls(session: CliSession, everything: bool, form: str, quiet: bool) -> None:
     running: dict[str, int] = {}
     for service in session.client.get("/services", filters={"label": [STACK_LABEL]}, status=True):
@@ -65,11 +66,11 @@ def ls(session: CliSession, everything: bool, form: str, quiet: bool) -> None:
         _print_rows(rows, {"Name": "NAME", "Status": "STATUS"}, form)
 
 
-@command(usage="[SERVICE...]")
+@click.command(cls=ShoalCommand, usage="[SERVICE...]")
 @_format_option
 @quiet_option
 @names_argument("SERVICE", required=False)
-@grammar.pass_session
+@click.pass_obj
 def images(session: CliSession, form: str, quiet: bool, names: tuple[str, ...]) -> None:
     containers = list_project_containers(session, names, include_exited=True)
     if quiet:
@@ -94,12 +95,12 @@ def _print_rows(rows: list[dict[str, str]], titles: dict[str, str], form: str) -
         print_table([[*titles.values()], *([row[key] for key in titles] for row in rows)])
 
 
-@command(usage="SERVICE PRIVATE_PORT", examples=["shoal compose port web 80"])
+@click.command(cls=ShoalCommand, usage="SERVICE PRIVATE_PORT", examples=["shoal compose port web 80"])
 @index_option
-@grammar.option("--protocol", type=grammar.ChoiceType(("tcp", "udp")), default="tcp", help="Protocol of the port")
+@click.option("--protocol", type=click.Choice(("tcp", "udp")), default="tcp", help="Protocol of the port")
 @name_argument("SERVICE")
 @name_argument("PRIVATE_PORT", "private", type=int)
-@grammar.pass_session
+@click.pass_obj
 def port(session: CliSession, index: int, protocol: str, name: str, private: int) -> None:
     (service,) = find_project_services(session, [name])
     task_ports: list[dict[str, Any]] = []  # a node chooses the number of a host port that the file leaves open
@@ -115,27 +116,27 @@ def port(session: CliSession, index: int, protocol: str, name: str, private: int
     raise CliError(f"service {name} does not publish port {private}/{protocol}: `shoal compose ps` lists its ports")
 
 
-@command(usage="[SERVICE...]", examples=["shoal compose stats --no-stream web"])
-@grammar.option("-a", "--all", "everything", is_flag=True, help="Also show stopped containers")
+@click.command(cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal compose stats --no-stream web"])
+@click.option("-a", "--all", "everything", is_flag=True, help="Also show stopped containers")
 @list_format_option
-@grammar.option("--no-stream", is_flag=True, help="Show one sample and exit")
+@click.option("--no-stream", is_flag=True, help="Show one sample and exit")
 @no_trunc_option
 @names_argument("SERVICE", required=False)
-@grammar.pass_session
+@click.pass_obj
 def stats(
     session: CliSession, everything: bool, form: str, no_stream: bool, no_trunc: bool, names: tuple[str, ...]
 ) -> None:
     containers = list_project_containers(session, names, include_exited=everything)
     if not containers:
-        grammar.echo("No running containers", err=True)
+        echo("No running containers", err=True)
         return
     collector = StatsCollector(session.client, tuple(container["Id"] for container in containers), everything)
     print_stats(collector, form, no_stream=no_stream, trunc=not no_trunc)
 
 
-@command(usage="[SERVICE...]")
+@click.command(cls=ShoalCommand, usage="[SERVICE...]")
 @names_argument("SERVICE", required=False)
-@grammar.pass_session
+@click.pass_obj
 def top(session: CliSession, names: tuple[str, ...]) -> None:
     rows: list[list[str]] = []
     for container in list_project_containers(session, names):

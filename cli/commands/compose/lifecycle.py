@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError, SilentExit
 from cli.api.urls import object_path
 from cli.commands.compose.containers import list_project_containers
 from cli.commands.compose.images import find_or_build_images
 from cli.commands.service.scale import parse_scale, scale_services
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import names_argument
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
 from cli.names.actions import stop_services_in_order, wait_task_exit_codes
+from cli.names.arguments import names_argument
 from cli.names.services import Service, compose_service_name
 from cli.service.health import fetch_service_health
 from cli.session import CliSession
@@ -29,19 +31,20 @@ from common.compose.names import STACK_LABEL
 _services_argument = names_argument("SERVICE", required=False)
 
 
-@command(usage="[SERVICE...]", examples=["shoal compose create && shoal compose start db"])
-@grammar.option("--build", is_flag=True, help="Build the images first, even if they exist")
-@grammar.option("--no-build", is_flag=True, help="Do not build; use the most recently built images")
-@grammar.option("--force-recreate", is_flag=True, help="Accepted for compatibility: `start` creates the containers")
-@grammar.option("--no-recreate", is_flag=True, help="Do not change services that are already deployed")
-@grammar.option("--pull", type=grammar.ChoiceType(PULL_POLICIES), help="Override the pull_policy of the services")
-@grammar.option("--quiet-pull", is_flag=True, help="Accepted for compatibility: nodes pull silently")
+@click.command(cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal compose create && shoal compose start db"])
+@click.option("--build", is_flag=True, help="Build the images first, even if they exist")
+@click.option("--no-build", is_flag=True, help="Do not build; use the most recently built images")
+@click.option("--force-recreate", is_flag=True, help="Accepted for compatibility: `start` creates the containers")
+@click.option("--no-recreate", is_flag=True, help="Do not change services that are already deployed")
+@click.option("--pull", type=click.Choice(PULL_POLICIES), help="Override the pull_policy of the services")
+@click.option("--quiet-pull", is_flag=True, help="Accepted for compatibility: nodes pull silently")
 @remove_orphans_option
 @origin_yes_option
 @service_options
-@grammar.pass_session
+@click.pass_obj
 def create(
     session: CliSession,
+    /,
     build: bool,
     no_build: bool,
     no_recreate: bool,
@@ -65,12 +68,12 @@ def create(
     print_plan_notes(deploy_project(node, project, body, no_recreate=no_recreate, no_start=True))
 
 
-@command(usage="[SERVICE...]", examples=["shoal compose rm -f", "shoal compose rm -fsv db"])
-@grammar.option("-f", "--force", is_flag=True, help="Do not prompt for confirmation")
-@grammar.option("-s", "--stop", is_flag=True, help="Also stop and remove running services")
-@grammar.option("-v", "--volumes", is_flag=True, help="Also remove the services' anonymous volumes")
+@click.command(cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal compose rm -f", "shoal compose rm -fsv db"])
+@click.option("-f", "--force", is_flag=True, help="Do not prompt for confirmation")
+@click.option("-s", "--stop", is_flag=True, help="Also stop and remove running services")
+@click.option("-v", "--volumes", is_flag=True, help="Also remove the services' anonymous volumes")
 @_services_argument
-@grammar.pass_session
+@click.pass_obj
 def rm(session: CliSession, force: bool, stop: bool, volumes: bool, names: tuple[str, ...]) -> None:
     """Named volumes are kept. `shoal up` deploys the services again."""
     stack = current_project_name(session)
@@ -79,7 +82,7 @@ def rm(session: CliSession, force: bool, stop: bool, volumes: bool, names: tuple
         stopped = _find_stopped_service_ids(session.client, stack)
         services = [service for service in services if service["ID"] in stopped]
     if not services:
-        grammar.echo("No stopped services to remove", err=True)
+        echo("No stopped services to remove", err=True)
         return
 
     confirm(force, f"This removes {', '.join(map(compose_service_name, services))} from stack {stack}.")
@@ -96,12 +99,12 @@ def _find_stopped_service_ids(client: DaemonClient, stack: str) -> set[str]:
     return stopped
 
 
-@command(usage="[SERVICE...]", examples=["shoal compose kill -s HUP web"])
-@grammar.option("-s", "--signal", help="Signal to send (default SIGKILL)")
-@grammar.option("--remove-orphans", is_flag=True, help="Accepted for compatibility: all deployed services are included")
+@click.command(cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal compose kill -s HUP web"])
+@click.option("-s", "--signal", help="Signal to send (default SIGKILL)")
+@click.option("--remove-orphans", is_flag=True, help="Accepted for compatibility: all deployed services are included")
 @_services_argument
-@grammar.pass_session
-def kill(session: CliSession, signal: str | None, names: tuple[str, ...], **_: object) -> None:
+@click.pass_obj
+def kill(session: CliSession, /, signal: str | None, names: tuple[str, ...], **_: object) -> None:
     """After SIGKILL, the services stay stopped until `start` or `up`."""
     if signal is not None and signal.upper().removeprefix("SIG") not in ("KILL", "9"):
         for container in list_project_containers(session, names):
@@ -110,16 +113,16 @@ def kill(session: CliSession, signal: str | None, names: tuple[str, ...], **_: o
     stop_services_in_order(session.client, find_project_services(session, names, skip_undeployed=True), 0)
 
 
-@command(usage="[SERVICE...]")
+@click.command(cls=ShoalCommand, usage="[SERVICE...]")
 @_services_argument
-@grammar.pass_session
+@click.pass_obj
 def pause(session: CliSession, names: tuple[str, ...]) -> None:
     _apply_to_containers(session, names, "running", "pause")
 
 
-@command(usage="[SERVICE...]")
+@click.command(cls=ShoalCommand, usage="[SERVICE...]")
 @_services_argument
-@grammar.pass_session
+@click.pass_obj
 def unpause(session: CliSession, names: tuple[str, ...]) -> None:
     _apply_to_containers(session, names, "paused", "unpause")
 
@@ -130,20 +133,20 @@ def _apply_to_containers(session: CliSession, names: tuple[str, ...], state: str
             session.client.post(object_path("containers", container["Id"], action))
 
 
-@command(usage="SERVICE=REPLICAS [SERVICE=REPLICAS...]", examples=["shoal compose scale web=3"])
-@grammar.option("--no-deps", is_flag=True, help="Accepted for compatibility: dependencies are never changed")
+@click.command(cls=ShoalCommand, usage="SERVICE=REPLICAS [SERVICE=REPLICAS...]", examples=["shoal compose scale web=3"])
+@click.option("--no-deps", is_flag=True, help="Accepted for compatibility: dependencies are never changed")
 @names_argument("SERVICE=REPLICAS")
-@grammar.pass_session
-def scale(session: CliSession, names: tuple[str, ...], **_: object) -> None:
+@click.pass_obj
+def scale(session: CliSession, /, names: tuple[str, ...], **_: object) -> None:
     replicas = dict(map(parse_scale, names))
     services = find_project_services(session, [*replicas])
     targets = {service["Spec"]["Name"]: replicas[compose_service_name(service)] for service in services}
     scale_services(session.client, targets, detach=False)
 
 
-@command(usage="SERVICE [SERVICE...]", examples=["shoal compose wait tests"])
+@click.command(cls=ShoalCommand, usage="SERVICE [SERVICE...]", examples=["shoal compose wait tests"])
 @names_argument("SERVICE")
-@grammar.pass_session
+@click.pass_obj
 def wait(session: CliSession, names: tuple[str, ...]) -> None:
     """Exits with the first exit code that is not 0."""
     services: list[Service] = find_project_services(session, names)

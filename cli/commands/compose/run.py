@@ -7,15 +7,17 @@ import shlex
 from collections.abc import Sequence
 from typing import Any
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError, SilentExit
 from cli.commands.compose.containers import should_allocate_tty, terminal_options
 from cli.commands.compose.images import BuiltImages, find_or_build_images
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject
-from cli.flags import grammar
-from cli.flags.grammar import as_usage_error, command, trailing_args
-from cli.flags.shared import name_argument
+from cli.flags.command import ShoalCommand
+from cli.flags.usage import as_usage_error
+from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.stack.current import load_current_project
 from cli.stack.node import DeployTargetNode
@@ -33,7 +35,8 @@ from common.notation.pairs import collect_environment
 from common.one_off import COPIES_FILES_LABEL
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="SERVICE [COMMAND] [ARG...]",
     interspersed=False,
     examples=[
@@ -41,43 +44,43 @@ from common.one_off import COPIES_FILES_LABEL
         "shoal compose run --no-deps --entrypoint sh web",
     ],
 )
-@grammar.option("--build", is_flag=True, help="Build the images first, even if they exist")
-@grammar.option("--cap-add", multiple=True, help="Add a Linux capability")
-@grammar.option("--cap-drop", multiple=True, help="Drop a Linux capability")
-@grammar.option("-d", "--detach", is_flag=True, help="Run in the background and print the job's name")
-@grammar.option("--entrypoint", help="Override the entrypoint")
-@grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Set an environment variable")
-@grammar.option("--env-from-file", multiple=True, metavar="FILE", help="Read environment variables from a file")
-@grammar.option("-l", "--label", multiple=True, metavar="NAME=VALUE", help="Set a container label")
-@grammar.option("--name", "container_name", default="", help="Name of the container")
-@grammar.option("--no-deps", is_flag=True, help="Do not start or wait for the service's dependencies")
-@grammar.option("-p", "--publish", multiple=True, metavar="PORT", help="Publish a port")
-@grammar.option("--pull", type=grammar.ChoiceType(PULL_POLICIES), help="Override the pull_policy for this command")
-@grammar.option("--quiet-pull", is_flag=True, help="Accepted for compatibility: nodes pull silently")
-@grammar.option("--remove-orphans", is_flag=True, help="Accepted for compatibility: `shoal up` removes orphans")
-@grammar.option("--rm", is_flag=True, help="Accepted for compatibility: the container is always removed")
-@grammar.option("-P", "--service-ports", is_flag=True, help="Publish the service's ports")
+@click.option("--build", is_flag=True, help="Build the images first, even if they exist")
+@click.option("--cap-add", multiple=True, help="Add a Linux capability")
+@click.option("--cap-drop", multiple=True, help="Drop a Linux capability")
+@click.option("-d", "--detach", is_flag=True, help="Run in the background and print the job's name")
+@click.option("--entrypoint", help="Override the entrypoint")
+@click.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Set an environment variable")
+@click.option("--env-from-file", multiple=True, metavar="FILE", help="Read environment variables from a file")
+@click.option("-l", "--label", multiple=True, metavar="NAME=VALUE", help="Set a container label")
+@click.option("--name", "container_name", default="", help="Name of the container")
+@click.option("--no-deps", is_flag=True, help="Do not start or wait for the service's dependencies")
+@click.option("-p", "--publish", multiple=True, metavar="PORT", help="Publish a port")
+@click.option("--pull", type=click.Choice(PULL_POLICIES), help="Override the pull_policy for this command")
+@click.option("--quiet-pull", is_flag=True, help="Accepted for compatibility: nodes pull silently")
+@click.option("--remove-orphans", is_flag=True, help="Accepted for compatibility: `shoal up` removes orphans")
+@click.option("--rm", is_flag=True, help="Accepted for compatibility: the container is always removed")
+@click.option("-P", "--service-ports", is_flag=True, help="Publish the service's ports")
 @terminal_options
-@grammar.option("--use-aliases", is_flag=True, help="Also respond to the service's names on its networks")
-@grammar.option("-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group")
-@grammar.option(
+@click.option("--use-aliases", is_flag=True, help="Also respond to the service's names on its networks")
+@click.option("-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group")
+@click.option(
     "-v",
     "--volume",
     multiple=True,
     metavar="SOURCE:TARGET",
     help="Mount a volume, or a file or directory of this machine",
 )
-@grammar.option("-w", "--workdir", help="Working directory in the container")
+@click.option("-w", "--workdir", help="Working directory in the container")
 @name_argument("SERVICE")
-@trailing_args()
-@grammar.pass_session
+@click.argument("words", nargs=-1)
+@click.pass_obj
 def run(session: CliSession, /, name: str, **params: Any) -> None:
     """The command gets the service's image, environment, secrets, networks and volumes, and runs on the node that has its data.
 
     Exits with the command's exit code.
     """
     if params["publish"] and params["service_ports"]:
-        raise grammar.UsageError("--publish and --service-ports are mutually exclusive")
+        raise click.UsageError("--publish and --service-ports are mutually exclusive")
     streams = AttachOptions(params["interactive"] and not params["detach"], should_allocate_tty(params))
     project, node = load_current_project(session, [name]), DeployTargetNode(session.client)
     if params["container_name"]:

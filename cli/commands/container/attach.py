@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.errors import CliError, SilentExit
 from cli.api.urls import object_path
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import name_argument
+from cli.flags.command import ShoalCommand
+from cli.names.arguments import name_argument
 from cli.names.containers import apply_to_container
 from cli.run.session import ContainerAttachment
 from cli.session import CliSession
@@ -14,12 +15,12 @@ from cli.terminal.attached import DEFAULT_DETACH_KEYS, AttachOptions
 from cli.terminal.tty import check_stdin_is_tty
 
 
-@command(usage="CONTAINER|SERVICE", examples=["shoal attach web"])
-@grammar.option("--detach-keys", default="", help=f"Key sequence for detaching (default {DEFAULT_DETACH_KEYS})")
-@grammar.option("--no-stdin", is_flag=True, help="Do not attach STDIN")
-@grammar.option("--sig-proxy", is_flag=True, default=True, help="Forward signals to the container (default true)")
+@click.command(cls=ShoalCommand, usage="CONTAINER|SERVICE", examples=["shoal attach web"])
+@click.option("--detach-keys", default="", help=f"Key sequence for detaching (default {DEFAULT_DETACH_KEYS})")
+@click.option("--no-stdin", is_flag=True, help="Do not attach STDIN")
+@click.option("--sig-proxy", is_flag=True, default=True, help="Forward signals to the container (default true)")
 @name_argument("CONTAINER|SERVICE")
-@grammar.pass_session
+@click.pass_obj
 def attach(session: CliSession, detach_keys: str, no_stdin: bool, sig_proxy: bool, name: str) -> None:
     client = session.client
     container = apply_to_container(client, name, lambda n: client.get(object_path("containers", n, "json")))

@@ -5,29 +5,32 @@ from __future__ import annotations
 import os
 import sys
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.copy.pack import pack_tar
 from cli.copy.paths import CopyPath, PathExistence, copies_directory_contents, parse_copy_path, resolve_copy_destination
 from cli.copy.remote import download_archive, follow_container_symlink, resolve_container_copy_target, upload_archive
 from cli.copy.unpack import extract_tar
-from cli.flags import grammar
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
 from cli.flags.field import option_group
-from cli.flags.grammar import command
-from cli.flags.shared import name_argument
+from cli.names.arguments import name_argument
 from cli.names.containers import resolve_container_id
 from cli.session import CliSession
 from cli.show.files import open_input, read_chunks, save_stream
 
 copy_options = option_group(
-    grammar.option("-a", "--archive", is_flag=True, help="Preserve user and group IDs"),
-    grammar.option("-L", "--follow-link", is_flag=True, help="Follow symbolic links in the source"),
+    click.option("-a", "--archive", is_flag=True, help="Preserve user and group IDs"),
+    click.option("-L", "--follow-link", is_flag=True, help="Follow symbolic links in the source"),
     name_argument("SOURCE", "source"),
     name_argument("TARGET", "target"),
 )
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="CONTAINER:PATH PATH|-  or  PATH|- CONTAINER:PATH",
     examples=[
         "shoal cp web:/var/log/app.log .",
@@ -37,7 +40,7 @@ copy_options = option_group(
     ],
 )
 @copy_options
-@grammar.pass_session
+@click.pass_obj
 def cp(session: CliSession, archive: bool, follow_link: bool, source: str, target: str) -> None:
     """Use `-` to read a tar archive from STDIN or write one to STDOUT."""
     src, dest = parse_copy_path(source), parse_copy_path(target)
@@ -49,10 +52,10 @@ def cp(session: CliSession, archive: bool, follow_link: bool, source: str, targe
     elif dest.container:
         dest = dest._replace(container=resolve_container_id(client, dest.container))
     else:
-        raise grammar.UsageError("must specify at least one container source, as CONTAINER:PATH")
+        raise click.UsageError("must specify at least one container source, as CONTAINER:PATH")
     copy_files(client, src, dest, owners=archive, follow=follow_link)
     if dest.container and sys.stderr.isatty():
-        grammar.echo(f"Copied to {target}", err=True)
+        echo(f"Copied to {target}", err=True)
 
 
 def copy_files(client: DaemonClient, src: CopyPath, dest: CopyPath, *, owners: bool, follow: bool) -> None:

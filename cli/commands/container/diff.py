@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.urls import object_path
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import name_argument
+from cli.flags.command import ShoalCommand
+from cli.names.arguments import name_argument
 from cli.session import CliSession
 
 _CHANGE_LETTERS = {0: "C", 1: "A", 2: "D"}
 
 
-@command(usage="CONTAINER")
+@click.command(cls=ShoalCommand, usage="CONTAINER")
 @name_argument("CONTAINER")
-@grammar.pass_session
+@click.pass_obj
 def diff(session: CliSession, name: str) -> None:
     """Each line starts with A (added), C (changed) or D (deleted)."""
     for change in session.client.get(object_path("containers", name, "changes")) or []:

@@ -3,53 +3,55 @@
 from __future__ import annotations
 
 import os
+from typing import TYPE_CHECKING, Any
+
+import click
 
 from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, ApiError, SilentExit
 from cli.api.execs import wait_exec_exit_code
 from cli.api.urls import object_path
-from cli.flags import grammar
+from cli.flags.command import ShoalCommand
 from cli.flags.field import build_request_body, option_group, request_field_flag, request_field_option
-from cli.flags.grammar import as_usage_error, command, trailing_args
-from cli.flags.shared import name_argument
+from cli.flags.usage import as_usage_error, warn_ignored
+from cli.names.arguments import name_argument
 from cli.names.containers import pick_task_container, run_on_container_or_services
 from cli.session import CliSession
 from cli.terminal.attached import AttachOptions, relay_until_exit_or_detach
 from cli.terminal.tty import check_stdin_is_tty, console_size, has_unread_stdin
 from common.notation.pairs import collect_environment
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any
-
     from cli.names.services import ServiceOrStackMatch
 
+
 exec_options = option_group(
-    grammar.option("-d", "--detach", is_flag=True, help="Run the command in the background"),
-    grammar.option("--detach-keys", default="", help="Key sequence for detaching"),
-    grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Set an environment variable"),
-    grammar.option("--env-file", multiple=True, metavar="FILE", help="Read environment variables from a file"),
+    click.option("-d", "--detach", is_flag=True, help="Run the command in the background"),
+    click.option("--detach-keys", default="", help="Key sequence for detaching"),
+    click.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Set an environment variable"),
+    click.option("--env-file", multiple=True, metavar="FILE", help="Read environment variables from a file"),
     request_field_flag("Privileged", "--privileged", help="Give extended privileges to the command"),
     request_field_option("User", "-u", "--user", metavar="NAME|UID[:GROUP|GID]", help="User and group"),
     request_field_option("WorkingDir", "-w", "--workdir", help="Working directory in the container"),
 )
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="CONTAINER|SERVICE COMMAND [ARG...]",
     interspersed=False,
     examples=["shoal exec -it web sh", "shoal exec db psql < dump.sql", "shoal exec -u root -e DEBUG=1 web reload"],
 )
 @exec_options
-@grammar.option("-i", "--interactive", is_flag=True, default=None, help="Keep standard input open")
-@grammar.option("-t", "--tty", is_flag=True, help="Allocate a pseudo-TTY")
-@grammar.option("-T", "--no-tty", is_flag=True, help="Do not allocate a pseudo-TTY, and forward standard input")
+@click.option("-i", "--interactive", is_flag=True, default=None, help="Keep standard input open")
+@click.option("-t", "--tty", is_flag=True, help="Allocate a pseudo-TTY")
+@click.option("-T", "--no-tty", is_flag=True, help="Do not allocate a pseudo-TTY, and forward standard input")
 @name_argument("CONTAINER|SERVICE", "container")
-@trailing_args()
-@grammar.pass_session
+@click.argument("words", nargs=-1)
+@click.pass_obj
 def execute(session: CliSession, /, **_: object) -> None:
     """Exits with the command's exit code. A service receives standard input even without -i; pass -i=false to prevent that."""
-    ctx = grammar.current_invocation()
+    ctx = click.get_current_context()
     if ctx.params["no_tty"]:
         ctx.params["tty"] = False
         ctx.params["interactive"] = ctx.params["interactive"] is not False
@@ -67,7 +69,7 @@ def execute(session: CliSession, /, **_: object) -> None:
     )
     code = start_exec(client, exec_id, request)
     if params["interactive"] is None and not request["AttachStdin"] and has_unread_stdin():
-        grammar.warn_ignored({"input": True}, "with --detach" if params["detach"] else "without -i")
+        warn_ignored({"input": True}, "with --detach" if params["detach"] else "without -i")
     raise SilentExit(code)
 
 
@@ -75,11 +77,11 @@ def create_exec(client: DaemonClient, container: str, request: dict[str, Any]) -
     return str(client.post(object_path("containers", container, "exec"), request)["Id"])
 
 
-def exec_request_body(ctx: grammar.CommandContext) -> dict[str, Any]:
+def exec_request_body(ctx: click.Context) -> dict[str, Any]:
     """Build the body of POST /containers/{id}/exec."""
     params = ctx.params
     if not params["words"]:
-        raise grammar.UsageError(f"'{ctx.path}' requires at least 2 arguments: a container and a command")
+        raise click.UsageError(f"'{ctx.command_path}' requires at least 2 arguments: a container and a command")
     request = build_request_body(ctx)
     with as_usage_error():
         variables = collect_environment(params["env_file"], params["env"])

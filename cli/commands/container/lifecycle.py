@@ -2,24 +2,27 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import name_argument, names_argument, stop_timeout_option
-from cli.names.containers import run_on_container_or_services
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import stop_timeout_option
+from cli.names.arguments import name_argument, names_argument
+from cli.names.containers import run_on_container_or_services, running_tasks, task_container_id
 from cli.session import CliSession
 from cli.show.objects import for_each_name, remove_each
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
-    from typing import Any
-
-    from cli.api.client import DaemonClient
     from cli.names.services import Service, ServiceOrStackMatch
 
-_signal_option = grammar.option("-s", "--signal", help="Signal to send, instead of the container's stop signal")
+
+_signal_option = click.option("-s", "--signal", help="Signal to send, instead of the container's stop signal")
 
 
 def _for_each_target(
@@ -48,13 +51,15 @@ def apply_to_current_project(session: CliSession, action: Callable[[list[Service
     print(match.stack)
 
 
-@command(
-    usage="[CONTAINER|SERVICE|STACK...]", examples=["shoal stop web", "shoal stop -t 30 web db", "shoal stop shop_web"]
+@click.command(
+    cls=ShoalCommand,
+    usage="[CONTAINER|SERVICE|STACK...]",
+    examples=["shoal stop web", "shoal stop -t 30 web db", "shoal stop shop_web"],
 )
 @_signal_option
 @stop_timeout_option
 @names_argument("CONTAINER|SERVICE|STACK", required=False)
-@grammar.pass_session
+@click.pass_obj
 def stop(session: CliSession, signal: str | None, timeout: int | None, names: tuple[str, ...]) -> None:
     """A stopped service has no tasks until it is started, updated or redeployed.
 
@@ -75,7 +80,7 @@ def stop(session: CliSession, signal: str | None, timeout: int | None, names: tu
         client.post(object_path("containers", name, "stop"), t=timeout, signal=signal)
         if service:
             hint = f"service {service} may replace this task: run `shoal stop {service}` to stop the service"
-            grammar.echo(hint, err=True)
+            echo(hint, err=True)
 
     if not names:
         apply_to_current_project(session, stop_services)
@@ -87,11 +92,13 @@ def _service_of_task(client: DaemonClient, name: str) -> str:
     return str(labels.get("com.docker.swarm.service.name", ""))
 
 
-@command(usage="[CONTAINER|SERVICE|STACK...]", examples=["shoal restart web", "shoal restart shop"])
+@click.command(
+    cls=ShoalCommand, usage="[CONTAINER|SERVICE|STACK...]", examples=["shoal restart web", "shoal restart shop"]
+)
 @_signal_option
 @stop_timeout_option
 @names_argument("CONTAINER|SERVICE|STACK", required=False)
-@grammar.pass_session
+@click.pass_obj
 def restart(session: CliSession, signal: str | None, timeout: int | None, names: tuple[str, ...]) -> None:
     """A service's tasks are restarted one at a time, each after the previous one is healthy. They keep their containers and files.
 
@@ -114,16 +121,17 @@ def restart(session: CliSession, signal: str | None, timeout: int | None, names:
     )
 
 
-@command(usage="CONTAINER|SERVICE|STACK...", examples=["shoal kill web", "shoal kill -s HUP web shop_web"])
-@grammar.option("-s", "--signal", help="Signal to send (default KILL)")
+@click.command(
+    cls=ShoalCommand, usage="CONTAINER|SERVICE|STACK...", examples=["shoal kill web", "shoal kill -s HUP web shop_web"]
+)
+@click.option("-s", "--signal", help="Signal to send (default KILL)")
 @names_argument("CONTAINER|SERVICE|STACK")
-@grammar.pass_session
+@click.pass_obj
 def kill(session: CliSession, signal: str | None, names: tuple[str, ...]) -> None:
     client = session.client
 
     def kill_services(services: list[Service]) -> None:
         from cli.names.actions import kill_tasks
-        from cli.names.containers import running_tasks
 
         kill_tasks(client, [task for service in services for task in running_tasks(client, service)], signal)
 
@@ -132,16 +140,16 @@ def kill(session: CliSession, signal: str | None, names: tuple[str, ...]) -> Non
     )
 
 
-@command(usage="CONTAINER|SERVICE|STACK...")
+@click.command(cls=ShoalCommand, usage="CONTAINER|SERVICE|STACK...")
 @names_argument("CONTAINER|SERVICE|STACK")
-@grammar.pass_session
+@click.pass_obj
 def pause(session: CliSession, names: tuple[str, ...]) -> None:
     _post_to_containers(session.client, names, "pause")
 
 
-@command(usage="CONTAINER|SERVICE|STACK...")
+@click.command(cls=ShoalCommand, usage="CONTAINER|SERVICE|STACK...")
 @names_argument("CONTAINER|SERVICE|STACK")
-@grammar.pass_session
+@click.pass_obj
 def unpause(session: CliSession, names: tuple[str, ...]) -> None:
     _post_to_containers(session.client, names, "unpause")
 
@@ -152,8 +160,6 @@ def _post_to_containers(client: DaemonClient, names: tuple[str, ...], action: st
         client.post(object_path("containers", container, action))
 
     def post_to_tasks(services: list[Service]) -> None:
-        from cli.names.containers import running_tasks, task_container_id
-
         for service in services:
             for task in running_tasks(client, service):
                 post_action(task_container_id(task))
@@ -161,9 +167,11 @@ def _post_to_containers(client: DaemonClient, names: tuple[str, ...], action: st
     _for_each_target(client, names, post_action, post_to_tasks)
 
 
-@command(usage="CONTAINER|SERVICE|STACK...", examples=["shoal wait web", "shoal wait shop_migrate"])
+@click.command(
+    cls=ShoalCommand, usage="CONTAINER|SERVICE|STACK...", examples=["shoal wait web", "shoal wait shop_migrate"]
+)
 @names_argument("CONTAINER|SERVICE|STACK")
-@grammar.pass_session
+@click.pass_obj
 def wait(session: CliSession, names: tuple[str, ...]) -> None:
     """For a service, prints one exit code per task, including tasks that have already exited."""
     client = session.client
@@ -180,21 +188,23 @@ def wait(session: CliSession, names: tuple[str, ...]) -> None:
     _for_each_target(client, names, wait_for_container, wait_for_services, None)
 
 
-@command(usage="CONTAINER NEW_NAME", examples=["shoal rename web front"])
+@click.command(cls=ShoalCommand, usage="CONTAINER NEW_NAME", examples=["shoal rename web front"])
 @name_argument("CONTAINER")
 @name_argument("NEW_NAME", "new_name")
-@grammar.pass_session
+@click.pass_obj
 def rename(session: CliSession, name: str, new_name: str) -> None:
     session.client.post(object_path("containers", name, "rename"), name=new_name)
 
 
-@command(usage="CONTAINER [CONTAINER...]", examples=["shoal rm web", "shoal rm -f $(shoal ps -aq)"])
-@grammar.option(
+@click.command(
+    cls=ShoalCommand, usage="CONTAINER [CONTAINER...]", examples=["shoal rm web", "shoal rm -f $(shoal ps -aq)"]
+)
+@click.option(
     "-f", "--force", is_flag=True, help="Kill running containers first; do not fail if a container does not exist"
 )
-@grammar.option("-v", "--volumes", is_flag=True, help="Remove the containers' anonymous volumes")
+@click.option("-v", "--volumes", is_flag=True, help="Remove the containers' anonymous volumes")
 @names_argument("CONTAINER")
-@grammar.pass_session
+@click.pass_obj
 def rm(session: CliSession, force: bool, volumes: bool, names: tuple[str, ...]) -> None:
     client = session.client
 

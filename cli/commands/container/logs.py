@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
+import click
+
 from cli.api.errors import ApiError, CliError, StackNotDeployed
 from cli.api.urls import object_path
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.flags.logs import log_options
-from cli.flags.shared import names_argument
+from cli.names.arguments import names_argument
 from cli.names.containers import resolve_services, run_on_container_or_services
 from cli.session import CliSession
 from cli.terminal.frames import copy_raw_to_stdout, demux_frames_to_stdio
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from cli.names.services import ServiceOrStackMatch
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="[CONTAINER|STACK|SERVICE...]",
     examples=[
         "shoal logs -f --tail 100 web",
@@ -26,10 +29,10 @@ if TYPE_CHECKING:
         "shoal logs --since 3d --grep 'timeout|refused'",
     ],
 )
-@grammar.option("--details", is_flag=True, help="Show extra details provided by the log driver")
+@click.option("--details", is_flag=True, help="Show extra details provided by the log driver")
 @log_options
 @names_argument("CONTAINER|SERVICE|STACK", required=False)
-@grammar.pass_session
+@click.pass_obj
 def logs(
     session: CliSession,
     details: bool,

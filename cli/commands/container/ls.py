@@ -5,11 +5,16 @@ from __future__ import annotations
 import json
 import sys
 import time
+from datetime import datetime
+from typing import TYPE_CHECKING, Any
 
+import click
+
+from cli.api.client import DaemonClient
 from cli.api.urls import object_path
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import filter_option, list_format_option, names_argument, no_trunc_option, quiet_option
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import filter_option, list_format_option, no_trunc_option, quiet_option
+from cli.names.arguments import names_argument
 from cli.names.containers import run_on_container_or_services
 from cli.session import CliSession
 from cli.show.listing import Columns, format_labels, print_list
@@ -17,17 +22,15 @@ from cli.show.ports import format_container_ports
 from cli.show.units import ellipsize, format_age, short_id
 from common.text.sizes import format_size
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any
-
-    from cli.api.client import DaemonClient
     from cli.names.services import ServiceOrStackMatch
+
 
 DEFAULT_COLUMNS = ["ID", "Image", "Command", "RunningFor", "Status", "Ports", "Names"]
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="[CONTAINER|SERVICE|STACK...]",
     examples=[
         "shoal ps -a",
@@ -37,17 +40,17 @@ DEFAULT_COLUMNS = ["ID", "Image", "Command", "RunningFor", "Status", "Ports", "N
         "shoal ps --format 'table {{.Names}}\\t{{.Status}}'",
     ],
 )
-@grammar.option("-a", "--all", "everything", is_flag=True, help="Show all containers (default shows just running)")
-@grammar.option("--cluster", is_flag=True, help="Show service containers on all nodes")
+@click.option("-a", "--all", "everything", is_flag=True, help="Show all containers (default shows just running)")
+@click.option("--cluster", is_flag=True, help="Show service containers on all nodes")
 @filter_option("status=running, name=web, label=tier=front, health=healthy")
 @list_format_option
-@grammar.option("-n", "--last", type=int, default=-1, help="Show the newest N containers, in any state")
-@grammar.option("-l", "--latest", is_flag=True, help="Show the newest container, in any state")
+@click.option("-n", "--last", type=int, default=-1, help="Show the newest N containers, in any state")
+@click.option("-l", "--latest", is_flag=True, help="Show the newest container, in any state")
 @no_trunc_option
 @quiet_option
-@grammar.option("-s", "--size", "sizes", is_flag=True, help="Show total file sizes")
+@click.option("-s", "--size", "sizes", is_flag=True, help="Show total file sizes")
 @names_argument("CONTAINER|SERVICE|STACK", required=False)
-@grammar.pass_session
+@click.pass_obj
 def ls(
     session: CliSession,
     everything: bool,
@@ -135,8 +138,6 @@ def container_list_columns(trunc: bool, *, digests: bool = True) -> Columns:
 
 
 def format_local_time(timestamp: float) -> str:
-    from datetime import datetime
-
     return (
         datetime.fromtimestamp(timestamp).astimezone().strftime("%Y-%m-%d %H:%M:%S %z ")
         + time.localtime(timestamp).tm_zone

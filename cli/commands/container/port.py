@@ -2,25 +2,28 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import name_argument
+from cli.flags.command import ShoalCommand
+from cli.names.arguments import name_argument
 from cli.names.containers import run_on_container_or_services
 from cli.session import CliSession
 from cli.show.ports import join_host_port
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
 
-
-@command(usage="CONTAINER|SERVICE [PRIVATE_PORT[/PROTO]]", examples=["shoal port web", "shoal port web 80/tcp"])
+@click.command(
+    cls=ShoalCommand,
+    usage="CONTAINER|SERVICE [PRIVATE_PORT[/PROTO]]",
+    examples=["shoal port web", "shoal port web 80/tcp"],
+)
 @name_argument("CONTAINER|SERVICE")
-@grammar.argument("private", required=False, metavar="[PRIVATE_PORT[/PROTO]]")
-@grammar.pass_session
+@click.argument("private", required=False, metavar="[PRIVATE_PORT[/PROTO]]")
+@click.pass_obj
 def port(session: CliSession, name: str, private: str | None) -> None:
     ports = _port_bindings(session.client, name)
     if private is None:

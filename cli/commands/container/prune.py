@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from cli.flags import grammar
-from cli.flags.grammar import command
+import click
+
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, force_option
 from cli.session import CliSession
 from cli.show.prompt import confirm
 from common.text.sizes import format_size
 
 
-@command(examples=["shoal container prune -f --filter until=24h"])
+@click.command(cls=ShoalCommand, examples=["shoal container prune -f --filter until=24h"])
 @filter_option("until=24h", "--filter")
 @force_option
-@grammar.pass_session
+@click.pass_obj
 def prune(session: CliSession, filters: dict[str, list[str]], force: bool) -> None:
     confirm(force, "This will remove all stopped containers.")
     report = session.client.post("/containers/prune", filters=filters)

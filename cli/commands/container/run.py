@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+import click
+
 from cli.api.errors import SilentExit
-from cli.flags import grammar
-from cli.flags.grammar import as_usage_error, command, trailing_args
+from cli.flags.command import ShoalCommand
+from cli.flags.usage import as_usage_error
+from cli.names.arguments import complete_argument
 from cli.run.request import container_create_body, create_container, create_options
 from cli.run.session import ContainerAttachment, start_container_by_id
 from cli.session import CliSession
 from cli.terminal.attached import DEFAULT_DETACH_KEYS, AttachOptions, parse_detach_keys
 from cli.terminal.tty import check_stdin_is_tty, console_size
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
 
-
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="IMAGE [COMMAND] [ARG...]",
     interspersed=False,
     examples=[
@@ -25,18 +27,18 @@ if TYPE_CHECKING:
         "shoal run --rm -v ./data:/data -e MODE=fast worker:1.2 import /data/in.csv",
     ],
 )
-@grammar.option("-d", "--detach", is_flag=True, help="Run the container in the background and print its ID")
-@grammar.option("--detach-keys", default="", help=f"Key sequence for detaching (default {DEFAULT_DETACH_KEYS})")
-@grammar.option("--sig-proxy", is_flag=True, default=True, help="Forward signals to the container (default true)")
+@click.option("-d", "--detach", is_flag=True, help="Run the container in the background and print its ID")
+@click.option("--detach-keys", default="", help=f"Key sequence for detaching (default {DEFAULT_DETACH_KEYS})")
+@click.option("--sig-proxy", is_flag=True, default=True, help="Forward signals to the container (default true)")
 @create_options
-@grammar.argument("image", metavar="IMAGE")
-@trailing_args()
-@grammar.pass_session
+@click.argument("image", metavar="IMAGE", shell_complete=complete_argument)
+@click.argument("words", nargs=-1)
+@click.pass_obj
 def run(session: CliSession, /, **_: object) -> None:
     """Exits with the command's exit code, or with 125 if the daemon fails, 126 if the command cannot be executed, and 127 if it is
     not found.
     """
-    ctx = grammar.current_invocation()
+    ctx = click.get_current_context()
     request = container_create_body(ctx)
     _check_terminal_options(ctx.params, request)
     if request["Tty"] and not ctx.params["detach"]:

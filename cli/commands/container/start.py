@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, SilentExit
 from cli.api.urls import object_path
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import names_argument
+from cli.commands.container.lifecycle import apply_to_current_project
+from cli.flags.command import ShoalCommand
+from cli.names.arguments import names_argument
 from cli.names.containers import run_on_container_or_services
 from cli.run.session import ContainerAttachment
 from cli.run.session import start_container_by_id as start_container
@@ -16,34 +20,33 @@ from cli.show.objects import for_each_name
 from cli.terminal.attached import AttachOptions
 from cli.terminal.tty import check_stdin_is_tty
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from cli.names.services import ServiceOrStackMatch
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="[CONTAINER|SERVICE|STACK...]",
     examples=["shoal start web db", "shoal start shop_web", "shoal start -ai shell"],
 )
-@grammar.option("-a", "--attach", is_flag=True, help="Attach STDOUT and STDERR, and forward signals")
-@grammar.option("--detach-keys", default="", help="Key sequence for detaching")
-@grammar.option("-i", "--interactive", is_flag=True, help="Attach STDIN")
+@click.option("-a", "--attach", is_flag=True, help="Attach STDOUT and STDERR, and forward signals")
+@click.option("--detach-keys", default="", help="Key sequence for detaching")
+@click.option("-i", "--interactive", is_flag=True, help="Attach STDIN")
 @names_argument("CONTAINER|SERVICE|STACK", required=False)
-@grammar.pass_session
+@click.pass_obj
 def start(session: CliSession, attach: bool, detach_keys: str, interactive: bool, names: tuple[str, ...]) -> None:
     """Without a name, starts the project in the current directory."""
     if not names:
-        from cli.commands.container.lifecycle import apply_to_current_project
         from cli.names.actions import start_services_and_wait
 
         if attach or interactive:
-            raise grammar.UsageError("--attach and --interactive require the name of a container")
+            raise click.UsageError("--attach and --interactive require the name of a container")
         apply_to_current_project(session, lambda services: start_services_and_wait(session.client, services))
     if not (attach or interactive):
         for_each_name(names, lambda n: _start_by_name(session.client, n))
         return
     if len(names) > 1:
-        raise grammar.UsageError("you cannot start and attach multiple containers at once")
+        raise click.UsageError("you cannot start and attach multiple containers at once")
     container = session.client.get(object_path("containers", names[0], "json"))
     config = container["Config"]
     streams = AttachOptions(interactive and bool(config.get("OpenStdin")), bool(config.get("Tty")), detach_keys)

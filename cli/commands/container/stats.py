@@ -6,16 +6,19 @@ import sys
 import threading
 import time
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError, ConnectError
 from cli.api.urls import object_path
 from cli.commands.container.ls import list_containers
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, names_argument, no_trunc_option
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import list_format_option, no_trunc_option
 from cli.flags.types import TIMESTAMP
+from cli.names.arguments import names_argument
 from cli.names.containers import resolve_container_ids, resolve_services
 from cli.session import CliSession
+from cli.show import history
 from cli.show.listing import print_list
 from cli.show.usage import ContainerUsage, stats_columns, usage_from_stats
 
@@ -25,7 +28,8 @@ _HISTORY_PATH = "shoal/v1/cluster/usage/history"
 _CLEAR_SCREEN = "\033[H\033[2J"
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="[CONTAINER|SERVICE|STACK...]",
     examples=[
         "shoal stats",
@@ -34,17 +38,17 @@ _CLEAR_SCREEN = "\033[H\033[2J"
         "shoal stats --since 24h shop_web",
     ],
 )
-@grammar.option("-a", "--all", "everything", is_flag=True, help="Show all containers (default shows just running)")
-@grammar.option("--cluster", is_flag=True, help="Show service containers on all nodes")
+@click.option("-a", "--all", "everything", is_flag=True, help="Show all containers (default shows just running)")
+@click.option("--cluster", is_flag=True, help="Show service containers on all nodes")
 @list_format_option
-@grammar.option("--no-stream", is_flag=True, help="Show one sample and exit")
-@grammar.option(
+@click.option("--no-stream", is_flag=True, help="Show one sample and exit")
+@click.option(
     "--since", type=TIMESTAMP, help="Show the average and peak usage of services since this time (up to 168h ago)"
 )
-@grammar.option("--nodes", is_flag=True, help="With --since, show nodes instead of services")
+@click.option("--nodes", is_flag=True, help="With --since, show nodes instead of services")
 @no_trunc_option
 @names_argument("CONTAINER|SERVICE|STACK", required=False)
-@grammar.pass_session
+@click.pass_obj
 def stats(
     session: CliSession,
     everything: bool,
@@ -60,7 +64,7 @@ def stats(
         _print_history(session.client, int(float(since)), form, nodes, names)
         return
     if nodes:
-        raise grammar.UsageError("--nodes requires --since: run `shoal node stats` for current usage")
+        raise click.UsageError("--nodes requires --since: run `shoal node stats` for current usage")
     print_stats(
         StatsCollector(session.client, names, everything, cluster), form, no_stream=no_stream, trunc=not no_trunc
     )
@@ -82,10 +86,8 @@ def print_stats(collector: StatsCollector, form: str, *, no_stream: bool, trunc:
 
 
 def _print_history(client: DaemonClient, since: int, form: str, nodes: bool, names: tuple[str, ...]) -> None:
-    from cli.show import history
-
     if nodes and names:
-        raise grammar.UsageError("--nodes shows all nodes and does not accept names")
+        raise click.UsageError("--nodes shows all nodes and does not accept names")
     ids = [service["ID"] for name in names for service in resolve_services(client, name)]
     response = client.get(f"/{_HISTORY_PATH}", since=since, service=ids)
     history.print_usage_history(response["Nodes" if nodes else "Services"], form, nodes=nodes)

@@ -2,28 +2,30 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.urls import object_path
-from cli.flags import grammar
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
 from cli.flags.field import build_request_body, option_group
-from cli.flags.grammar import command
-from cli.flags.shared import names_argument
+from cli.names.arguments import names_argument
 from cli.run.resources import updatable_resource_options
 from cli.session import CliSession
 from cli.show.objects import for_each_name
 
 
-@command(usage="CONTAINER [CONTAINER...]", examples=["shoal update --memory 1g --cpus 1.5 web"])
+@click.command(cls=ShoalCommand, usage="CONTAINER [CONTAINER...]", examples=["shoal update --memory 1g --cpus 1.5 web"])
 @option_group(*updatable_resource_options(""))
 @names_argument("CONTAINER")
-@grammar.pass_session
+@click.pass_obj
 def update(session: CliSession, /, names: tuple[str, ...], **_: object) -> None:
-    ctx = grammar.current_invocation()
+    ctx = click.get_current_context()
     request = build_request_body(ctx)
     if not request:
-        raise grammar.UsageError("you must provide one or more flags when using this command")
+        raise click.UsageError("you must provide one or more flags when using this command")
 
     def update_container(name: str) -> None:
         for warning in session.client.post(object_path("containers", name, "update"), request).get("Warnings") or []:
-            grammar.echo(f"WARNING: {warning}", err=True)
+            echo(f"WARNING: {warning}", err=True)
 
     for_each_name(names, update_container)

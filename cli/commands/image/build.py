@@ -7,15 +7,22 @@ import os
 from collections.abc import Iterable
 from typing import Any
 
+import click
+
 from cli.api.errors import CliError
 from cli.build.named_contexts import parse_named_context
 from cli.build.request import BuildSources, parse_build_secret, stream_build
 from cli.build.ssh_agents import SshAgent, parse_ssh_agent
-from cli.flags import grammar
-from cli.flags.field import option_group, request_field_flag, request_field_list_option, request_field_option
-from cli.flags.grammar import command
-from cli.flags.shared import name_argument
+from cli.flags.command import ShoalCommand
+from cli.flags.field import (
+    build_request_body,
+    option_group,
+    request_field_flag,
+    request_field_list_option,
+    request_field_option,
+)
 from cli.flags.types import BYTES, LABEL, OptionValueType
+from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.show.build import BuildDisplay, create_build_display
 from common.notation.devices import parse_ulimit
@@ -62,22 +69,22 @@ _options = option_group(
     )),
     request_field_list_option("buildargs", "--build-arg", type=OptionValueType("NAME=VALUE", _parse_build_arg),
                               shape=dict, help="Set a build-time variable"),
-    grammar.option(
+    click.option(
         "--build-context", "contexts", multiple=True, type=OptionValueType("NAME=LOCATION", parse_named_context),
         help="Additional context for COPY --from=NAME and FROM NAME: a directory, git URL or docker-image://IMAGE",
     ),
     request_field_list_option("cachefrom", "--cache-from", type=OptionValueType("image", _parse_cache_from), shape=json.dumps,
         help="Image to use as a cache source"),
     request_field_option("cgroupparent", "--cgroup-parent", help="Parent cgroup for RUN instructions"),
-    grammar.option("--compress", is_flag=True, help="Compress the build context with gzip"),
+    click.option("--compress", is_flag=True, help="Compress the build context with gzip"),
     request_field_option("cpuperiod", "--cpu-period", type=int, help="CPU CFS period for RUN, in microseconds"),
     request_field_option("cpuquota", "--cpu-quota", type=int, help="CPU CFS quota for RUN, in microseconds"),
     request_field_option("cpushares", "-c", "--cpu-shares", type=int, help="CPU shares for RUN (relative weight)"),
     request_field_option("cpusetcpus", "--cpuset-cpus", help="CPUs in which to allow execution (0-3, 0,1)"),
     request_field_option("cpusetmems", "--cpuset-mems", help="Memory nodes in which to allow execution (0-3, 0,1)"),
-    grammar.option("-f", "--file", "dockerfile", default="", metavar="FILE", help="Path to the Dockerfile, or - for STDIN"),
-    grammar.option("--iidfile", default="", metavar="FILE", help="Write the image ID to a file"),
-    grammar.option("--label", "label", multiple=True, type=LABEL, help="Set a label on the image"),
+    click.option("-f", "--file", "dockerfile", default="", metavar="FILE", help="Path to the Dockerfile, or - for STDIN"),
+    click.option("--iidfile", default="", metavar="FILE", help="Write the image ID to a file"),
+    click.option("--label", "label", multiple=True, type=LABEL, help="Set a label on the image"),
     request_field_option("memory", "-m", "--memory", type=BYTES, help="Memory limit for RUN (e.g. 512m)"),
     request_field_option("memswap", "--memory-swap", type=BYTES, help="Memory plus swap limit for RUN (-1 for unlimited swap)"),
     request_field_option("networkmode", "--network", help="Network for RUN: default, none, host or a network name"),
@@ -85,20 +92,20 @@ _options = option_group(
     request_field_list_option("nocachefilter", "--no-cache-filter", shape=_merge_name_lists,
         help="Comma-separated stages to build without the cache"),
     request_field_option("platform", "--platform", help="Target platform (e.g. linux/arm64)"),
-    grammar.option(
+    click.option(
         "--progress", default="auto", type=OptionValueType("mode", _parse_progress), help=(
             "Progress output: auto, plain, tty or quiet (default auto)"
         )
     ),
     request_field_flag("pull", "--pull", help="Always try to pull newer base images"),
-    grammar.option("-q", "--quiet", is_flag=True, help="Only print the image ID"),
-    grammar.option(
+    click.option("-q", "--quiet", is_flag=True, help="Only print the image ID"),
+    click.option(
         "--secret", "secrets", multiple=True, type=OptionValueType("secret", parse_build_secret),
         help="Secret for RUN --mount=type=secret: id=NAME,src=FILE or id=NAME,env=VARIABLE",
     ),
     request_field_option("shmsize", "--shm-size", type=BYTES, help="Size of /dev/shm for RUN"),
     request_field_flag("squash", "--squash", help="Squash the newly built layers into one"),
-    grammar.option(
+    click.option(
         "--ssh", "agents", multiple=True, type=OptionValueType("agent", parse_ssh_agent),
         help="SSH agent socket or key for RUN --mount=type=ssh: default or ID=PATH",
     ),
@@ -109,7 +116,8 @@ _options = option_group(
 )  # fmt: skip
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="[PATH|URL|-]",
     examples=[
         "shoal build -t web:1.2 .",
@@ -122,9 +130,9 @@ _options = option_group(
 )
 @_options
 @name_argument("PATH|URL|-", "place", required=False, default=None)
-@grammar.pass_context
+@click.pass_context
 def build(
-    ctx: grammar.CommandContext,
+    ctx: click.Context,
     /,
     compress: bool,
     dockerfile: str,
@@ -147,32 +155,29 @@ def build(
         return
     sources = BuildSources(place, dockerfile, None, secrets, dict(contexts), agents)
     image = _run_build(
-        ctx.session, _build_query(ctx, label), sources, create_build_display(progress, quiet=quiet), compress=compress
+        ctx.obj, _build_query(ctx, label), sources, create_build_display(progress, quiet=quiet), compress=compress
     )
     _report_image_id(image, iidfile, quiet=quiet)
 
 
-def _build_current_project(ctx: grammar.CommandContext) -> None:
+def _build_current_project(ctx: click.Context) -> None:
     from cli.commands.compose.images import build_services
     from cli.stack.current import load_current_project, require_current_project
 
-    for option in ctx.command.parameters:
-        is_given = option.names and ctx.params.get(option.name) not in (None, (), option.default)
-        if is_given and option.names[-1] not in _PROJECT_BUILD_FLAGS:
-            raise grammar.UsageError(f"Missing argument 'PATH|URL|-': {option.names[-1]} requires a build context")
-    require_current_project(ctx.session, "PATH|URL|-")
+    defaults = ctx.command.make_context(ctx.info_name, []).params
+    for option in ctx.command.params:
+        is_given = ctx.params.get(option.name) != defaults.get(option.name)
+        if is_given and option.opts[-1] not in _PROJECT_BUILD_FLAGS:
+            raise click.UsageError(f"Missing argument 'PATH|URL|-': {option.opts[-1]} requires a build context")
+    require_current_project(ctx.obj, "PATH|URL|-")
     no_cache, pull, quiet = (bool(ctx.params[name]) for name in ("no_cache", "pull", "quiet"))
-    project, args = load_current_project(ctx.session), dict(ctx.params["build_arg"])
-    build_services(ctx.session, project, args, no_cache=no_cache, pull=pull, quiet=quiet)
+    project, args = load_current_project(ctx.obj), dict(ctx.params["build_arg"])
+    build_services(ctx.obj, project, args, no_cache=no_cache, pull=pull, quiet=quiet)
 
 
-def _build_query(ctx: grammar.CommandContext, label: Iterable[tuple[str, str]]) -> dict[str, Any]:
+def _build_query(ctx: click.Context, label: Iterable[tuple[str, str]]) -> dict[str, Any]:
     """Build the POST /build query from the given options and labels."""
-    query: dict[str, Any] = {"version": "1", "rm": True, "forcerm": True}
-    for parameter in ctx.command.parameters:
-        value = ctx.params.get(parameter.name) if parameter.to else None
-        if value not in (None, ()):
-            query[parameter.to] = parameter.shape(value) if parameter.shape else value
+    query: dict[str, Any] = {"version": "1", "rm": True, "forcerm": True, **build_request_body(ctx)}
     if labels := collect_labels((), label):
         query["labels"] = labels
     return query

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.flags import grammar
-from cli.flags.grammar import command
+import click
+
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, force_option
 from cli.flags.types import BYTES
 from cli.session import CliSession
@@ -13,12 +14,12 @@ from cli.show.prompt import confirm
 from common.text.sizes import format_size
 
 
-@command(examples=["shoal builder prune -f", "shoal builder prune -a --filter until=48h"])
-@grammar.option("-a", "--all", "everything", is_flag=True, help="Remove all build cache, not just dangling entries")
+@click.command(cls=ShoalCommand, examples=["shoal builder prune -f", "shoal builder prune -a --filter until=48h"])
+@click.option("-a", "--all", "everything", is_flag=True, help="Remove all build cache, not just dangling entries")
 @filter_option("until=24h", "--filter")
 @force_option
-@grammar.option("--keep-storage", type=BYTES, help="Amount of the most recently used cache to keep")
-@grammar.pass_session
+@click.option("--keep-storage", type=BYTES, help="Amount of the most recently used cache to keep")
+@click.pass_obj
 def prune(
     session: CliSession, everything: bool, filters: dict[str, list[str]], force: bool, keep_storage: int | None
 ) -> None:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.urls import image_api_path
 from cli.commands.container.ls import format_local_time
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name_argument, no_trunc_option, quiet_option
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import list_format_option, no_trunc_option, quiet_option
+from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.units import ellipsize, format_age, short_id
@@ -15,15 +17,15 @@ from common.text.sizes import format_size
 DEFAULT_COLUMNS = ["ID", "CreatedSince", "CreatedBy", "Size", "Comment"]
 
 
-@command(usage="IMAGE", examples=["shoal history --no-trunc web"])
+@click.command(cls=ShoalCommand, usage="IMAGE", examples=["shoal history --no-trunc web"])
 @list_format_option
-@grammar.option(
+@click.option(
     "-H", "--human", is_flag=True, default=True, help="Print sizes and dates in human-readable format (default true)"
 )
 @no_trunc_option
 @quiet_option
 @name_argument("IMAGE")
-@grammar.pass_session
+@click.pass_obj
 def history(session: CliSession, form: str, human: bool, no_trunc: bool, quiet: bool, name: str) -> None:
     layers = session.client.get(image_api_path(name, "history"))
     print_list(

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from typing import Any
+
+import click
+
 from cli.commands.container.ls import format_local_time
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, list_format_option, no_trunc_option, quiet_option
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
@@ -12,25 +16,22 @@ from cli.show.units import format_age, short_id
 from common.notation.references import split_image_reference
 from common.text.sizes import format_size
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from typing import Any
-
 _NONE = "<none>"
 
 
-@command(
-    usage="[REPOSITORY[:TAG]]", examples=["shoal images", "shoal images -f dangling=true -q", "shoal images 'web*'"]
+@click.command(
+    cls=ShoalCommand,
+    usage="[REPOSITORY[:TAG]]",
+    examples=["shoal images", "shoal images -f dangling=true -q", "shoal images 'web*'"],
 )
-@grammar.option("-a", "--all", "everything", is_flag=True, help="Show all images (default hides intermediate images)")
-@grammar.option("--digests", is_flag=True, help="Show digests")
+@click.option("-a", "--all", "everything", is_flag=True, help="Show all images (default hides intermediate images)")
+@click.option("--digests", is_flag=True, help="Show digests")
 @filter_option("dangling=true, label=key, before=IMAGE, since=IMAGE, reference=PATTERN")
 @list_format_option
 @no_trunc_option
 @quiet_option
-@grammar.argument("reference", required=False, default="")
-@grammar.pass_session
+@click.argument("reference", required=False, default="")
+@click.pass_obj
 def ls(
     session: CliSession,
     everything: bool,

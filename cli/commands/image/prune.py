@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.commands.image.rm import print_removed_images
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, force_option
 from cli.session import CliSession
 from cli.show.prompt import confirm
 from common.text.sizes import format_size
 
 
-@command(examples=["shoal image prune -f", "shoal image prune -a --filter until=240h"])
-@grammar.option(
+@click.command(cls=ShoalCommand, examples=["shoal image prune -f", "shoal image prune -a --filter until=240h"])
+@click.option(
     "-a",
     "--all",
     "everything",
@@ -21,7 +22,7 @@ from common.text.sizes import format_size
 )
 @filter_option("until=24h, label=key", "--filter")
 @force_option
-@grammar.pass_session
+@click.pass_obj
 def prune(session: CliSession, everything: bool, filters: dict[str, list[str]], force: bool) -> None:
     what = "images without at least one container associated to them" if everything else "dangling images"
     confirm(force, f"This will remove all {what}.")

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.urls import image_api_path as image_path
 from cli.credentials import image_auth_headers
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import filter_option, list_format_option, name_argument, no_progress_option, no_trunc_option
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import filter_option, list_format_option, no_progress_option, no_trunc_option
+from cli.names.arguments import name_argument
 from cli.pull import pull_image
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
@@ -15,7 +17,8 @@ from cli.show.units import ellipsize
 from common.notation.references import split_image_reference
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="[NAME[:TAG|@DIGEST]]",
     examples=[
         "shoal pull nginx",
@@ -23,11 +26,11 @@ from common.notation.references import split_image_reference
         "shoal pull -a web",
     ],
 )
-@grammar.option("-a", "--all-tags", is_flag=True, help="Download all tagged images in the repository")
-@grammar.option("--platform", help="Platform to pull (e.g. linux/arm64)")
-@grammar.option("-q", "--quiet", is_flag=True, help="Only print the image name")
+@click.option("-a", "--all-tags", is_flag=True, help="Download all tagged images in the repository")
+@click.option("--platform", help="Platform to pull (e.g. linux/arm64)")
+@click.option("-q", "--quiet", is_flag=True, help="Only print the image name")
 @name_argument("NAME[:TAG|@DIGEST]", "image", required=False, default=None)
-@grammar.pass_session
+@click.pass_obj
 def pull(session: CliSession, all_tags: bool, platform: str | None, quiet: bool, image: str | None) -> None:
     """Without a name, pulls the images of the project in the current directory."""
     if image is None:
@@ -35,7 +38,7 @@ def pull(session: CliSession, all_tags: bool, platform: str | None, quiet: bool,
         from cli.stack.current import load_current_project, require_current_project
 
         if all_tags or platform:
-            raise grammar.UsageError("--all-tags and --platform require an image name")
+            raise click.UsageError("--all-tags and --platform require an image name")
         require_current_project(session, "NAME[:TAG|@DIGEST]")
         pull_services(session, load_current_project(session), quiet=quiet)
         return
@@ -48,7 +51,7 @@ def _repository_and_tag(image: str, *, all_tags: bool, quiet: bool) -> tuple[str
     """Split an image into (repository, tag). The tag defaults to "latest" and is empty with `all_tags`."""
     repository, tag = split_image_reference(image)
     if all_tags and tag:
-        raise grammar.UsageError("tag can't be used with --all-tags/-a")
+        raise click.UsageError("tag can't be used with --all-tags/-a")
     if not tag and not all_tags:
         tag = "latest"
         if not quiet:
@@ -56,11 +59,15 @@ def _repository_and_tag(image: str, *, all_tags: bool, quiet: bool) -> tuple[str
     return repository, tag
 
 
-@command(usage="NAME[:TAG]", examples=["shoal push registry.example.com/web:1.2", "shoal push -a localhost:5000/web"])
-@grammar.option("-a", "--all-tags", is_flag=True, help="Push all tags of the repository")
+@click.command(
+    cls=ShoalCommand,
+    usage="NAME[:TAG]",
+    examples=["shoal push registry.example.com/web:1.2", "shoal push -a localhost:5000/web"],
+)
+@click.option("-a", "--all-tags", is_flag=True, help="Push all tags of the repository")
 @no_progress_option
 @name_argument("NAME[:TAG]", "image")
-@grammar.pass_session
+@click.pass_obj
 def push(session: CliSession, all_tags: bool, quiet: bool, image: str) -> None:
     repository, tag = _repository_and_tag(image, all_tags=all_tags, quiet=quiet)
     path = image_path(repository, "push")
@@ -72,13 +79,15 @@ def push(session: CliSession, all_tags: bool, quiet: bool, image: str) -> None:
         print(f"{repository}:{tag}" if tag else repository)
 
 
-@command(usage="TERM", examples=["shoal search nginx", "shoal search --limit 5 -f is-official=true python"])
+@click.command(
+    cls=ShoalCommand, usage="TERM", examples=["shoal search nginx", "shoal search --limit 5 -f is-official=true python"]
+)
 @filter_option("is-official=true, stars=3")
 @list_format_option
-@grammar.option("--limit", type=int, help="Maximum number of results (default 25)")
+@click.option("--limit", type=int, help="Maximum number of results (default 25)")
 @no_trunc_option
 @name_argument("TERM", "term")
-@grammar.pass_session
+@click.pass_obj
 def search(
     session: CliSession, filters: dict[str, list[str]], form: str, limit: int | None, no_trunc: bool, term: str
 ) -> None:

@@ -2,25 +2,27 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.errors import ApiError
 from cli.api.urls import image_api_path
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import names_argument
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
+from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.show.objects import for_each_name
 
 
-@command(usage="IMAGE [IMAGE...]", examples=["shoal rmi web:old"])
-@grammar.option(
+@click.command(cls=ShoalCommand, usage="IMAGE [IMAGE...]", examples=["shoal rmi web:old"])
+@click.option(
     "-f",
     "--force",
     is_flag=True,
     help="Also remove images of stopped containers; do not fail if the image does not exist",
 )
-@grammar.option("--no-prune", is_flag=True, help="Do not delete untagged parents")
+@click.option("--no-prune", is_flag=True, help="Do not delete untagged parents")
 @names_argument("IMAGE")
-@grammar.pass_session
+@click.pass_obj
 def rm(session: CliSession, force: bool, no_prune: bool, names: tuple[str, ...]) -> None:
     def remove(name: str) -> None:
         try:
@@ -28,7 +30,7 @@ def rm(session: CliSession, force: bool, no_prune: bool, names: tuple[str, ...])
         except ApiError as error:
             if not force or error.status != 404:
                 raise
-            grammar.echo(error.message, err=True)
+            echo(error.message, err=True)
         else:
             print_removed_images(removed)
 

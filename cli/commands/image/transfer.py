@@ -6,22 +6,22 @@ import os
 from collections.abc import Iterable
 from typing import BinaryIO
 
+import click
+
 from cli.api.urls import image_api_path as image_path
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import name_argument, names_argument, no_progress_option
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import no_progress_option
+from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
 from cli.show.files import open_input, read_chunks, save_stream
 from cli.show.progress import print_progress_messages, with_progress_bar
 from common.notation.references import split_image_reference
 
 
-@command(examples=["shoal load -i web.tar", "gzip -dc web.tar.gz | shoal load"])
-@grammar.option(
-    "-i", "--input", "source", default="", metavar="FILE", help="Read from a file instead of standard input"
-)
+@click.command(cls=ShoalCommand, examples=["shoal load -i web.tar", "gzip -dc web.tar.gz | shoal load"])
+@click.option("-i", "--input", "source", default="", metavar="FILE", help="Read from a file instead of standard input")
 @no_progress_option
-@grammar.pass_session
+@click.pass_obj
 def load(session: CliSession, source: str, quiet: bool) -> None:
     with open_input(source, "an image archive") as file:
         body = _upload_body(file, "Loading", quiet)
@@ -31,10 +31,14 @@ def load(session: CliSession, source: str, quiet: bool) -> None:
             print_progress_messages(response.iter_json(), quiet=quiet)
 
 
-@command(usage="IMAGE [IMAGE...]", examples=["shoal save -o web.tar web:1.2", "shoal save web | gzip > web.tar.gz"])
-@grammar.option("-o", "--output", default="", metavar="FILE", help="Write to a file instead of standard output")
+@click.command(
+    cls=ShoalCommand,
+    usage="IMAGE [IMAGE...]",
+    examples=["shoal save -o web.tar web:1.2", "shoal save web | gzip > web.tar.gz"],
+)
+@click.option("-o", "--output", default="", metavar="FILE", help="Write to a file instead of standard output")
 @names_argument("IMAGE")
-@grammar.pass_session
+@click.pass_obj
 def save(session: CliSession, output: str, names: tuple[str, ...]) -> None:
     if len(names) == 1:
         save_stream(lambda: session.client.stream("GET", image_path(names[0], "get")), output)
@@ -42,15 +46,17 @@ def save(session: CliSession, output: str, names: tuple[str, ...]) -> None:
         save_stream(lambda: session.client.stream("GET", "/images/get", query={"names": list(names)}), output)
 
 
-@command(
-    usage="FILE|- [REPOSITORY[:TAG]]", examples=["shoal import rootfs.tar base:1", "tar c . | shoal import - base"]
+@click.command(
+    cls=ShoalCommand,
+    usage="FILE|- [REPOSITORY[:TAG]]",
+    examples=["shoal import rootfs.tar base:1", "tar c . | shoal import - base"],
 )
-@grammar.option("-c", "--change", "changes", multiple=True, help="Dockerfile instruction to apply to the image")
-@grammar.option("-m", "--message", help="Commit message for the imported image")
-@grammar.option("--platform", help="Platform of the image (e.g. linux/amd64)")
+@click.option("-c", "--change", "changes", multiple=True, help="Dockerfile instruction to apply to the image")
+@click.option("-m", "--message", help="Commit message for the imported image")
+@click.option("--platform", help="Platform of the image (e.g. linux/amd64)")
 @name_argument("FILE|-", "source")
-@grammar.argument("reference", required=False, default="")
-@grammar.pass_session
+@click.argument("reference", required=False, default="")
+@click.pass_obj
 def import_(
     session: CliSession,
     changes: tuple[str, ...],

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.urls import object_path
-from cli.flags import grammar
+from cli.flags.command import ShoalCommand
 from cli.flags.field import build_request_body, pairs_to_dict, request_field_list_option, request_field_option
-from cli.flags.grammar import command
-from cli.flags.shared import name_argument
 from cli.flags.types import PAIR
+from cli.names.arguments import name_argument
 from cli.session import CliSession
 
 _IPAM = "EndpointConfig.IPAMConfig"
 
 
-@command(usage="NETWORK CONTAINER", examples=["shoal network connect --alias db back postgres"])
+@click.command(cls=ShoalCommand, usage="NETWORK CONTAINER", examples=["shoal network connect --alias db back postgres"])
 @request_field_list_option("EndpointConfig.Aliases", "--alias", help="Add a network-scoped alias for the container")
 @request_field_list_option(
     "EndpointConfig.DriverOpts", "--driver-opt", type=PAIR, shape=pairs_to_dict, help="Driver option"
@@ -30,16 +31,16 @@ _IPAM = "EndpointConfig.IPAMConfig"
 @request_field_list_option(f"{_IPAM}.LinkLocalIPs", "--link-local-ip", help="Link-local address")
 @name_argument("NETWORK")
 @name_argument("CONTAINER", "container")
-@grammar.pass_session
+@click.pass_obj
 def connect(session: CliSession, /, name: str, container: str, **_: object) -> None:
-    request = {"Container": container, **build_request_body(grammar.current_invocation())}
+    request = {"Container": container, **build_request_body(click.get_current_context())}
     session.client.post(object_path("networks", name, "connect"), request)
 
 
-@command(usage="NETWORK CONTAINER")
-@grammar.option("-f", "--force", is_flag=True, help="Disconnect even if the container no longer exists")
+@click.command(cls=ShoalCommand, usage="NETWORK CONTAINER")
+@click.option("-f", "--force", is_flag=True, help="Disconnect even if the container no longer exists")
 @name_argument("NETWORK")
 @name_argument("CONTAINER", "container")
-@grammar.pass_session
+@click.pass_obj
 def disconnect(session: CliSession, force: bool, name: str, container: str) -> None:
     session.client.post(object_path("networks", name, "disconnect"), {"Container": container, "Force": force})

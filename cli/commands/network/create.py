@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import ipaddress
 from typing import Any
 
-from cli.flags import grammar
+import click
+
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
 from cli.flags.field import (
     build_request_body,
     pairs_to_dict,
@@ -12,27 +16,28 @@ from cli.flags.field import (
     request_field_list_option,
     request_field_option,
 )
-from cli.flags.grammar import as_usage_error, command
-from cli.flags.shared import name_argument
 from cli.flags.types import DRIVER_OPTION, LABEL, PAIR
+from cli.flags.usage import as_usage_error
+from cli.names.arguments import name_argument
 from cli.session import CliSession
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="NETWORK",
     examples=["shoal network create front", "shoal network create --subnet 10.5.0.0/16 --gateway 10.5.0.1 back"],
 )
 @request_field_flag("Attachable", "--attachable", help="Allow standalone containers to attach")
-@grammar.option(
+@click.option(
     "--aux-address", "auxiliary", multiple=True, type=PAIR, help="Auxiliary address to reserve, as name=address"
 )
 @request_field_option("ConfigFrom.Network", "--config-from", help="Network to copy the configuration from")
 @request_field_flag("ConfigOnly", "--config-only", help="Create a configuration-only network")
 @request_field_option("Driver", "-d", "--driver", default="bridge", help="Driver (default bridge)")
-@grammar.option("--gateway", "gateways", multiple=True, help="Gateway of a subnet")
+@click.option("--gateway", "gateways", multiple=True, help="Gateway of a subnet")
 @request_field_flag("Ingress", "--ingress", help="Create the swarm's routing-mesh network")
 @request_field_flag("Internal", "--internal", help="Restrict external access to the network")
-@grammar.option("--ip-range", "ranges", multiple=True, help="Allocate container addresses from a sub-range")
+@click.option("--ip-range", "ranges", multiple=True, help="Allocate container addresses from a sub-range")
 @request_field_option(
     "IPAM.Driver", "--ipam-driver", default="default", help='IP address management driver (default "default")'
 )
@@ -44,11 +49,11 @@ from cli.session import CliSession
 @request_field_list_option("Labels", "--label", type=LABEL, shape=pairs_to_dict, help="Label, key=value")
 @request_field_list_option("Options", "-o", "--opt", type=DRIVER_OPTION, shape=pairs_to_dict, help="Driver option")
 @request_field_option("Scope", "--scope", help="Scope: local or swarm")
-@grammar.option("--subnet", "subnets", multiple=True, help="Subnet in CIDR format (e.g. 10.5.0.0/16)")
+@click.option("--subnet", "subnets", multiple=True, help="Subnet in CIDR format (e.g. 10.5.0.0/16)")
 @name_argument("NETWORK")
-@grammar.pass_session
+@click.pass_obj
 def create(session: CliSession, /, name: str, **_: object) -> None:
-    ctx = grammar.current_invocation()
+    ctx = click.get_current_context()
     request = {"Name": name, "CheckDuplicate": True, **build_request_body(ctx)}
     with as_usage_error():
         config = ipam_pools_from_flags(ctx.params)
@@ -56,7 +61,7 @@ def create(session: CliSession, /, name: str, **_: object) -> None:
         request["IPAM"]["Config"] = config
     created = session.client.post("/networks/create", request)
     if created.get("Warning"):
-        grammar.echo(f"WARNING: {created['Warning']}", err=True)
+        echo(f"WARNING: {created['Warning']}", err=True)
     print(created["Id"])
 
 
@@ -75,8 +80,6 @@ def ipam_pools_from_flags(params: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 def _find_pool(pools: list[dict[str, Any]], value: str) -> dict[str, Any]:
-    import ipaddress
-
     try:
         network = ipaddress.ip_interface(value).network
         for pool in pools:

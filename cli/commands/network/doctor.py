@@ -5,16 +5,19 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import click
+
 from cli.api.errors import SilentExit
 from cli.escape import print_escaped
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
+from cli.names.arguments import complete_argument
 from cli.session import CliSession
 
 NETWORK_DOCTOR_PATH = "/shoal/v1/doctor"
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="[NETWORK...]",
     examples=[
         "shoal network doctor",
@@ -22,10 +25,10 @@ NETWORK_DOCTOR_PATH = "/shoal/v1/doctor"
         "shoal network doctor --json | jq .differences",
     ],
 )
-@grammar.option("--repair", is_flag=True, help="Repair any differences from the desired state")
-@grammar.option("--json", "as_json", is_flag=True, help="Print JSON")
-@grammar.argument("names", metavar="NETWORK", nargs=-1)
-@grammar.pass_session
+@click.option("--repair", is_flag=True, help="Repair any differences from the desired state")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON")
+@click.argument("names", metavar="NETWORK", shell_complete=complete_argument, nargs=-1)
+@click.pass_obj
 def doctor(session: CliSession, repair: bool, as_json: bool, names: tuple[str, ...]) -> None:
     """Exits with 0 if every node matches the desired state, and with 1 if a difference remains or a node is unreachable."""
     report = session.client.post(NETWORK_DOCTOR_PATH, {"Networks": [*names], "Repair": repair})

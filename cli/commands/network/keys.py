@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.commands.swarm.current import update_swarm
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.session import CliSession
 
 
-@command(examples=["shoal network rotate-keys"])
-@grammar.pass_session
+@click.command(cls=ShoalCommand, examples=["shoal network rotate-keys"])
+@click.pass_obj
 def rotate_keys(session: CliSession) -> None:
     """Each node generates a new key, distributes it, and starts using it a few seconds later.
 

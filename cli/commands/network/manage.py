@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.urls import object_path
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import (
     filter_option,
     force_option,
     format_option,
     list_format_option,
-    names_argument,
     no_trunc_option,
     quiet_option,
 )
+from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, format_labels, print_list
 from cli.show.objects import print_objects, remove_each
@@ -21,12 +22,12 @@ from cli.show.prompt import confirm
 from cli.show.units import short_id
 
 
-@command(examples=["shoal network ls -f driver=bridge"])
+@click.command(cls=ShoalCommand, examples=["shoal network ls -f driver=bridge"])
 @filter_option("driver=bridge, name=front, label=key, scope=local, type=custom")
 @list_format_option
 @no_trunc_option
 @quiet_option
-@grammar.pass_session
+@click.pass_obj
 def ls(session: CliSession, filters: dict[str, list[str]], form: str, no_trunc: bool, quiet: bool) -> None:
     networks = sorted(session.client.get("/networks", filters=filters), key=lambda n: n["Name"])
     visible = ["ID", "Name", "Driver", "Scope"]
@@ -54,27 +55,27 @@ def network_list_columns(trunc: bool) -> Columns:
     }
 
 
-@command(usage="NETWORK [NETWORK...]")
+@click.command(cls=ShoalCommand, usage="NETWORK [NETWORK...]")
 @format_option
-@grammar.option("-v", "--verbose", is_flag=True, help="Also show the tasks of services that use the network")
+@click.option("-v", "--verbose", is_flag=True, help="Also show the tasks of services that use the network")
 @names_argument("NETWORK")
-@grammar.pass_session
+@click.pass_obj
 def inspect(session: CliSession, form: str, verbose: bool, names: tuple[str, ...]) -> None:
     print_objects(names, lambda n: session.client.get(object_path("networks", n), verbose=verbose or None), form)
 
 
-@command(usage="NETWORK [NETWORK...]")
-@grammar.option("-f", "--force", is_flag=True, help="Do not fail if the network does not exist")
+@click.command(cls=ShoalCommand, usage="NETWORK [NETWORK...]")
+@click.option("-f", "--force", is_flag=True, help="Do not fail if the network does not exist")
 @names_argument("NETWORK")
-@grammar.pass_session
+@click.pass_obj
 def rm(session: CliSession, force: bool, names: tuple[str, ...]) -> None:
     remove_each(names, lambda n: session.client.delete(object_path("networks", n)), force)
 
 
-@command()
+@click.command(cls=ShoalCommand)
 @filter_option("until=24h, label=key", "--filter")
 @force_option
-@grammar.pass_session
+@click.pass_obj
 def prune(session: CliSession, filters: dict[str, list[str]], force: bool) -> None:
     confirm(force, "This will remove all custom networks not used by at least one container.")
     report = session.client.post("/networks/prune", filters=filters)

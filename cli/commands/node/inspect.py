@@ -4,25 +4,27 @@ from __future__ import annotations
 
 from typing import Any
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.urls import object_path
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import format_option, names_argument
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import format_option
+from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.show.listing import format_labels
 from cli.show.objects import print_objects
 from common.text.sizes import format_binary_size
 
 
-@command(usage="self|NODE [NODE...]", examples=["shoal node inspect self --pretty"])
+@click.command(cls=ShoalCommand, usage="self|NODE [NODE...]", examples=["shoal node inspect self --pretty"])
 @format_option
-@grammar.option("--pretty", is_flag=True, help="Print the information in a human-friendly format")
+@click.option("--pretty", is_flag=True, help="Print the information in a human-friendly format")
 @names_argument("NODE")
-@grammar.pass_session
+@click.pass_obj
 def inspect(session: CliSession, form: str, pretty: bool, names: tuple[str, ...]) -> None:
     if pretty and form:
-        raise grammar.UsageError("conflicting options: --format and --pretty")
+        raise click.UsageError("conflicting options: --format and --pretty")
     print_objects(names, lambda n: fetch_node(session.client, n), form, _pretty_lines if pretty else None)
 
 

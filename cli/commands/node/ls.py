@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.flags import grammar
-from cli.flags.grammar import command
+import click
+
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, list_format_option, quiet_option
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
@@ -13,11 +14,11 @@ from cli.show.listing import Columns, print_list
 DEFAULT_COLUMNS = ["ID", "Hostname", "Status", "Availability", "ManagerStatus", "EngineVersion"]
 
 
-@command(examples=["shoal node ls -f role=manager"])
+@click.command(cls=ShoalCommand, examples=["shoal node ls -f role=manager"])
 @filter_option("name=node1, role=manager, membership=accepted, node.label=key")
 @list_format_option
 @quiet_option
-@grammar.pass_session
+@click.pass_obj
 def ls(session: CliSession, filters: dict[str, list[str]], form: str, quiet: bool) -> None:
     nodes = sorted(session.client.get("/nodes", filters=filters), key=node_hostname)
     local_id = "" if quiet else (session.client.get("/info").get("Swarm") or {}).get("NodeID", "")

@@ -2,26 +2,29 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.errors import SilentExit
 from cli.api.urls import object_path
 from cli.commands.node.inspect import local_node_id
 from cli.commands.system.doctor import FINDING_COLUMNS, format_findings
 from cli.escape import escape_control_chars
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name_argument
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import list_format_option
+from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.show.listing import print_list
 from cli.show.style import should_use_color
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="self|NODE",
     examples=["shoal node ok-to-stop worker1", "shoal node ok-to-stop self && reboot"],
 )
 @list_format_option
 @name_argument("NODE", "node")
-@grammar.pass_session
+@click.pass_obj
 def ok_to_stop(session: CliSession, node: str, form: str) -> None:
     """Checks the manager quorum, services that run or keep data only on this node, standalone containers that would not restart, and
     the built-in registry.

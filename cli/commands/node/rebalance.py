@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import time
 
+import click
+
 from cli.escape import escape_control_chars
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
@@ -21,11 +22,11 @@ COLUMNS: Columns = {
 }
 
 
-@command(examples=["shoal node rebalance --dry-run", "shoal node rebalance"])
-@grammar.option("--dry-run", is_flag=True, help="Show which tasks would move")
-@grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the tasks to move")
+@click.command(cls=ShoalCommand, examples=["shoal node rebalance --dry-run", "shoal node rebalance"])
+@click.option("--dry-run", is_flag=True, help="Show which tasks would move")
+@click.option("-d", "--detach", is_flag=True, help="Do not wait for the tasks to move")
 @list_format_option
-@grammar.pass_session
+@click.pass_obj
 def rebalance(session: CliSession, dry_run: bool, detach: bool, form: str) -> None:
     """Tasks move a few at a time, and each replacement is serving before the old task stops.
 

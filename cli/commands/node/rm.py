@@ -4,20 +4,21 @@ from __future__ import annotations
 
 from functools import partial
 
+import click
+
 from cli.api.urls import object_path
 from cli.data_loss import run_with_data_loss_check, yes_option
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import names_argument
+from cli.flags.command import ShoalCommand
+from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.show.objects import for_each_name
 
 
-@command(usage="NODE [NODE...]")
-@grammar.option("-f", "--force", is_flag=True, help="Remove the node even if it is not down")
+@click.command(cls=ShoalCommand, usage="NODE [NODE...]")
+@click.option("-f", "--force", is_flag=True, help="Remove the node even if it is not down")
 @yes_option
 @names_argument("NODE")
-@grammar.pass_session
+@click.pass_obj
 def rm(session: CliSession, force: bool, yes: bool, names: tuple[str, ...]) -> None:
     """Names the volumes whose data only the node has. On a terminal, asks for confirmation if there are any."""
 

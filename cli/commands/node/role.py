@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path
 from cli.commands.node.inspect import fetch_node
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import name_argument, names_argument
+from cli.flags.command import ShoalCommand
 from cli.flags.types import LABEL
+from cli.names.arguments import name_argument, names_argument
 from cli.provision.saved_context import refresh_context
 from cli.session import CliSession
 from cli.show.objects import for_each_name
@@ -20,20 +21,21 @@ from cli.show.objects import for_each_name
 Spec = dict[str, Any]
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="NODE",
     examples=["shoal node update --availability drain node1", "shoal node update --label-add zone=a node1"],
 )
-@grammar.option(
+@click.option(
     "--availability",
-    type=grammar.ChoiceType(["active", "pause", "drain"]),
+    type=click.Choice(["active", "pause", "drain"]),
     help="Availability of the node: active, pause or drain",
 )
-@grammar.option("--label-add", multiple=True, type=LABEL, help="Add or replace a label, key=value")
-@grammar.option("--label-rm", multiple=True, help="Remove a label")
-@grammar.option("--role", type=grammar.ChoiceType(["worker", "manager"]), help="Role of the node")
+@click.option("--label-add", multiple=True, type=LABEL, help="Add or replace a label, key=value")
+@click.option("--label-rm", multiple=True, help="Remove a label")
+@click.option("--role", type=click.Choice(["worker", "manager"]), help="Role of the node")
 @name_argument("NODE")
-@grammar.pass_session
+@click.pass_obj
 def update(
     session: CliSession,
     availability: str | None,
@@ -63,17 +65,17 @@ def _update_node_spec(client: DaemonClient, name: str, change: Callable[[Spec], 
     client.post(object_path("nodes", node["ID"], "update"), spec, version=node["Version"]["Index"])
 
 
-@command(usage="NODE [NODE...]")
+@click.command(cls=ShoalCommand, usage="NODE [NODE...]")
 @names_argument("NODE")
-@grammar.pass_session
+@click.pass_obj
 def promote(session: CliSession, names: tuple[str, ...]) -> None:
     for_each_name(names, lambda n: _set_role(session.client, n, "manager"), None)
     refresh_context(session.context_name)
 
 
-@command(usage="NODE [NODE...]")
+@click.command(cls=ShoalCommand, usage="NODE [NODE...]")
 @names_argument("NODE")
-@grammar.pass_session
+@click.pass_obj
 def demote(session: CliSession, names: tuple[str, ...]) -> None:
     for_each_name(names, lambda n: _set_role(session.client, n, "worker"), None)
 

@@ -5,10 +5,11 @@ from __future__ import annotations
 import sys
 from typing import Any, NamedTuple
 
+import click
+
 from cli.api.usage import NODES, fetch_cluster_usage
 from cli.commands.node.ls import node_hostname
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
@@ -33,9 +34,11 @@ class NodeUsage(NamedTuple):
     disk: ResourceUsage
 
 
-@command(examples=["shoal node stats", "shoal node stats --format '{{.Hostname}} {{.DiskPerc}}'"])
+@click.command(
+    cls=ShoalCommand, examples=["shoal node stats", "shoal node stats --format '{{.Hostname}} {{.DiskPerc}}'"]
+)
 @list_format_option
-@grammar.pass_session
+@click.pass_obj
 def stats(session: CliSession, form: str) -> None:
     """Usage covers the whole machine, not just containers.
 

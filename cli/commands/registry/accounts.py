@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.urls import object_path
 from cli.commands.login import prompt_credentials
 from cli.escape import escape_control_chars
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, names_argument, quiet_option
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import list_format_option, quiet_option
+from cli.flags.usage import as_usage_error
+from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.objects import for_each_name
@@ -19,7 +22,8 @@ from common.text.image_reference import registry_domain
 _CREDENTIALS_PATH = "shoal/v1/cluster/accounts"
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="[SERVER]",
     examples=[
         "shoal registry login registry.example.com",
@@ -27,18 +31,18 @@ _CREDENTIALS_PATH = "shoal/v1/cluster/accounts"
         "shoal registry login --helper ecr-login 123456789012.dkr.ecr.eu-central-1.amazonaws.com",
     ],
 )
-@grammar.option("-u", "--username", default="", help="Username")
-@grammar.option("--password-stdin", is_flag=True, help="Read the password or token from standard input")
-@grammar.option(
+@click.option("-u", "--username", default="", help="Username")
+@click.option("--password-stdin", is_flag=True, help="Read the password or token from standard input")
+@click.option(
     "--helper", default="", metavar="NAME", help="Get the credentials from docker-credential-NAME on the manager nodes"
 )
-@grammar.option(
+@click.option(
     "-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Environment variable for the helper; repeatable"
 )
-@grammar.option("--env-file", multiple=True, metavar="FILE", help="Read the helper's environment variables from a file")
-@grammar.option("--shared", is_flag=True, help="Also use the credentials for services of users with the deploy role")
-@grammar.argument("server", required=False, default="")
-@grammar.pass_session
+@click.option("--env-file", multiple=True, metavar="FILE", help="Read the helper's environment variables from a file")
+@click.option("--shared", is_flag=True, help="Also use the credentials for services of users with the deploy role")
+@click.argument("server", required=False, default="")
+@click.pass_obj
 def login(
     session: CliSession,
     username: str,
@@ -51,8 +55,8 @@ def login(
 ) -> None:
     """The credentials are stored encrypted and replace any that the cluster already has for this registry."""
     if helper and (username or password_stdin):
-        raise grammar.UsageError("--helper cannot be combined with --username or --password-stdin")
-    with grammar.as_usage_error():
+        raise click.UsageError("--helper cannot be combined with --username or --password-stdin")
+    with as_usage_error():
         variables = collect_credentials(env_file, env)
     password = ""
     if not helper:
@@ -81,10 +85,10 @@ COLUMNS: Columns = {
 }
 
 
-@command(examples=["shoal registry credentials", "shoal registry credentials --json"])
+@click.command(cls=ShoalCommand, examples=["shoal registry credentials", "shoal registry credentials --json"])
 @list_format_option
 @quiet_option
-@grammar.pass_session
+@click.pass_obj
 def accounts(session: CliSession, form: str, quiet: bool) -> None:
     """The leader verifies the credentials every hour. STATUS shows the result."""
     visible = ["Registry", "Username", "Helper", "Shared", "UpdatedAt", "Status"]
@@ -97,9 +101,9 @@ def accounts(session: CliSession, form: str, quiet: bool) -> None:
     )
 
 
-@command(usage="SERVER [SERVER...]", examples=["shoal registry logout registry.example.com"])
+@click.command(cls=ShoalCommand, usage="SERVER [SERVER...]", examples=["shoal registry logout registry.example.com"])
 @names_argument("SERVER")
-@grammar.pass_session
+@click.pass_obj
 def logout(session: CliSession, names: tuple[str, ...]) -> None:
     """Nodes discard the credentials immediately. Running tasks are not affected."""
     for_each_name(names, lambda server: session.client.delete(object_path(_CREDENTIALS_PATH, registry_domain(server))))

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
+import click
+
 from cli.api.errors import CliError
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name_argument, names_argument, no_trunc_option, quiet_option
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import list_format_option, no_trunc_option, quiet_option
+from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.objects import for_each_name
@@ -24,10 +26,10 @@ _REPOSITORY_COLUMNS: Columns = {
 }
 
 
-@command(examples=["shoal registry ls", "shoal registry ls --format '{{.Name}} {{.Size}}'"])
+@click.command(cls=ShoalCommand, examples=["shoal registry ls", "shoal registry ls --format '{{.Name}} {{.Size}}'"])
 @list_format_option
 @quiet_option
-@grammar.pass_session
+@click.pass_obj
 def ls(session: CliSession, form: str, quiet: bool) -> None:
     rows = session.client.get(f"{_REGISTRY_PATH}/usage")["repositories"]
     print_list(rows, _REPOSITORY_COLUMNS, [*_REPOSITORY_COLUMNS], form=form, quiet="Name" if quiet else "")
@@ -45,26 +47,29 @@ def _tag_columns(*, trunc: bool) -> Columns:
     }
 
 
-@command(
-    usage="REPOSITORY", examples=["shoal registry tags team/app", "shoal registry tags localhost:5000/team/app -q"]
+@click.command(
+    cls=ShoalCommand,
+    usage="REPOSITORY",
+    examples=["shoal registry tags team/app", "shoal registry tags localhost:5000/team/app -q"],
 )
 @name_argument("REPOSITORY", "repository")
 @list_format_option
 @no_trunc_option
 @quiet_option
-@grammar.pass_session
+@click.pass_obj
 def tags(session: CliSession, repository: str, form: str, no_trunc: bool, quiet: bool) -> None:
     columns = _tag_columns(trunc=not (no_trunc or form == "json"))
     rows = session.client.get(f"{_REGISTRY_PATH}/tags", repository=strip_registry_host(repository))
     print_list(rows, columns, [*columns], form=form, quiet="Tag" if quiet else "")
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="REPOSITORY:TAG|REPOSITORY@DIGEST [...]",
     examples=["shoal registry rm team/app:1.0", "shoal registry rm team/app@sha256:…", "shoal registry gc"],
 )
 @names_argument("REFERENCE")
-@grammar.pass_session
+@click.pass_obj
 def rm(session: CliSession, names: tuple[str, ...]) -> None:
     """Removes a tag, or a manifest and all of its tags. Unreferenced blobs are removed later, or when you run `shoal registry gc`."""
     for_each_name(names, lambda text: _remove_reference(session, text))

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+import click
+
 from cli.api.errors import CliError
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import force_option, list_format_option
 from cli.flags.types import DURATION
 from cli.session import CliSession
@@ -23,9 +24,9 @@ _NODE_COLUMNS: Columns = {
 }
 
 
-@command(examples=["shoal registry df", "shoal registry df --json"])
+@click.command(cls=ShoalCommand, examples=["shoal registry df", "shoal registry df --json"])
 @list_format_option
-@grammar.pass_session
+@click.pass_obj
 def df(session: CliSession, form: str) -> None:
     """PENDING is the number of blobs that have not yet been replicated to the node."""
     usage = session.client.get(f"{_REGISTRY_PATH}/usage")
@@ -47,11 +48,11 @@ def format_registry_usage(usage: dict[str, Any]) -> list[str]:
     return lines
 
 
-@command(examples=["shoal registry gc", "shoal registry gc --untagged --grace 1h"])
-@grammar.option("--untagged", is_flag=True, help="Also remove manifests that no tag, index or service uses")
-@grammar.option("--grace", type=DURATION, default="0s", help="Keep content newer than this (default 0s)")
+@click.command(cls=ShoalCommand, examples=["shoal registry gc", "shoal registry gc --untagged --grace 1h"])
+@click.option("--untagged", is_flag=True, help="Also remove manifests that no tag, index or service uses")
+@click.option("--grace", type=DURATION, default="0s", help="Keep content newer than this (default 0s)")
 @force_option
-@grammar.pass_session
+@click.pass_obj
 def gc(session: CliSession, untagged: bool, grace: int, force: bool) -> None:
     """Without --grace, a push in progress may lose blobs and have to be repeated."""
     what = "unreferenced blobs" + (" and manifests that no tag, index or service uses" if untagged else "")
@@ -62,12 +63,14 @@ def gc(session: CliSession, untagged: bool, grace: int, force: bool) -> None:
     )
 
 
-@command(examples=["shoal registry update --copies 3", "shoal registry update --replace-after 10m"])
-@grammar.option("--copies", type=int, help="Number of nodes that store each blob")
-@grammar.option(
+@click.command(
+    cls=ShoalCommand, examples=["shoal registry update --copies 3", "shoal registry update --replace-after 10m"]
+)
+@click.option("--copies", type=int, help="Number of nodes that store each blob")
+@click.option(
     "--replace-after", type=DURATION, help="How long a node can be down before its blobs are replicated elsewhere"
 )
-@grammar.pass_session
+@click.pass_obj
 def update(session: CliSession, copies: int | None, replace_after: int | None) -> None:
     if copies is None and replace_after is None:
         raise CliError("nothing to update: pass --copies or --replace-after")

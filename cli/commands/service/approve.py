@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.urls import object_path
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import detach_option, name_argument, no_progress_option
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import detach_option, no_progress_option
 from cli.names.actions import CLUSTER_PATH
+from cli.names.arguments import name_argument
 from cli.names.project_services import fetch_service
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
 
 
-@command(usage="SERVICE", examples=["shoal service approve web"])
+@click.command(cls=ShoalCommand, usage="SERVICE", examples=["shoal service approve web"])
 @detach_option
 @no_progress_option
 @name_argument("SERVICE")
-@grammar.pass_session
+@click.pass_obj
 def approve(session: CliSession, detach: bool, quiet: bool, name: str) -> None:
     service = fetch_service(session.client, name)
     session.client.post(

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from cli.flags import grammar
+import click
+
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
 from cli.flags.field import request_field_option
-from cli.flags.grammar import command, trailing_args
 from cli.flags.shared import detach_option, no_progress_option
+from cli.names.arguments import complete_argument
 from cli.service import collections, scalars
 from cli.service.compat import check_daemon_features
 from cli.service.pinning import pin_image_digest, service_registry_auth_headers
@@ -15,7 +18,8 @@ from cli.service.watch import wait_for_service
 from cli.session import CliSession
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="IMAGE [COMMAND] [ARG...]",
     interspersed=False,
     examples=[
@@ -25,24 +29,24 @@ from cli.session import CliSession
         "shoal service create --with-registry-auth --name app registry.example.com/app:2",
     ],
 )
-@grammar.option("--cap-add", multiple=True, help="Add a Linux capability")
-@grammar.option("--cap-drop", multiple=True, help="Drop a Linux capability")
+@click.option("--cap-add", multiple=True, help="Add a Linux capability")
+@click.option("--cap-drop", multiple=True, help="Drop a Linux capability")
 @detach_option
-@grammar.option("--env-file", multiple=True, metavar="FILE", help="Read environment variables from a file")
-@grammar.option("--mode", type=grammar.ChoiceType(MODES), help="Service mode (default replicated)")
+@click.option("--env-file", multiple=True, metavar="FILE", help="Read environment variables from a file")
+@click.option("--mode", type=click.Choice(MODES), help="Service mode (default replicated)")
 @request_field_option("Name", "--name", help="Service name")
-@grammar.option("--no-resolve-image", is_flag=True, help="Do not query the registry to resolve the image digest")
+@click.option("--no-resolve-image", is_flag=True, help="Do not query the registry to resolve the image digest")
 @no_progress_option
-@grammar.option("--with-registry-auth", is_flag=True, help="Send your registry credentials to the service's nodes")
+@click.option("--with-registry-auth", is_flag=True, help="Send your registry credentials to the service's nodes")
 @scalars.options
 @collections.create_options
-@grammar.argument("image", metavar="IMAGE")
-@trailing_args()
-@grammar.pass_session
+@click.argument("image", metavar="IMAGE", shell_complete=complete_argument)
+@click.argument("words", nargs=-1)
+@click.pass_obj
 def create(
     session: CliSession, /, detach: bool, quiet: bool, no_resolve_image: bool, with_registry_auth: bool, **_: object
 ) -> None:
-    spec = build_service_spec(grammar.current_invocation())
+    spec = build_service_spec(click.get_current_context())
     check_daemon_features(session.client, spec)
     resolve_spec_references(session.client, spec)
     if not no_resolve_image:
@@ -50,6 +54,6 @@ def create(
     headers = service_registry_auth_headers(spec) if with_registry_auth else {}
     created = session.client.post("/services/create", spec, headers)
     for warning in created.get("Warnings") or []:
-        grammar.echo(f"WARNING: {warning}", err=True)
+        echo(f"WARNING: {warning}", err=True)
     print(created["ID"], flush=True)
     wait_for_service(session.client, created["ID"], detach=detach, quiet=quiet)

@@ -5,9 +5,12 @@ from __future__ import annotations
 import shlex
 from typing import Any
 
+import click
+
 from cli.escape import escape_control_chars
-from cli.flags.grammar import command, pass_session
-from cli.flags.shared import list_format_option, name_argument
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import list_format_option
+from cli.names.arguments import name_argument
 from cli.names.project_services import fetch_service
 from cli.service.runs import job_runs
 from cli.session import CliSession
@@ -19,10 +22,12 @@ from common.notation.units import duration_text
 DEFAULT_COLUMNS = ["Run", "Due", "Started", "Took", "State", "ExitCode", "Error"]
 
 
-@command(usage="JOB", examples=["shoal service history backup", "shoal service logs --run 7 backup"])
+@click.command(
+    cls=ShoalCommand, usage="JOB", examples=["shoal service history backup", "shoal service logs --run 7 backup"]
+)
 @list_format_option
 @name_argument("JOB")
-@pass_session
+@click.pass_obj
 def history(session: CliSession, form: str, name: str) -> None:
     service = fetch_service(session.client, name)
     print_list(list(reversed(job_runs(service))), COLUMNS, DEFAULT_COLUMNS, form=form)

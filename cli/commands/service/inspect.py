@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+import click
+
 from cli.commands.service.ls import service_image_name, service_mode
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import format_option, names_argument
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import format_option
+from cli.names.arguments import names_argument
 from cli.names.project_services import fetch_service
 from cli.service.canary import format_canary_comparison
 from cli.service.runs import job_runs
@@ -20,14 +22,14 @@ from common.notation.units import duration_text
 from common.text.sizes import format_binary_size
 
 
-@command(usage="SERVICE [SERVICE...]", examples=["shoal service inspect --pretty web"])
+@click.command(cls=ShoalCommand, usage="SERVICE [SERVICE...]", examples=["shoal service inspect --pretty web"])
 @format_option
-@grammar.option("--pretty", is_flag=True, help="Print the information in a human-friendly format")
+@click.option("--pretty", is_flag=True, help="Print the information in a human-friendly format")
 @names_argument("SERVICE")
-@grammar.pass_session
+@click.pass_obj
 def inspect(session: CliSession, form: str, pretty: bool, names: tuple[str, ...]) -> None:
     if pretty and form:
-        raise grammar.UsageError("conflicting options: --format and --pretty")
+        raise click.UsageError("conflicting options: --format and --pretty")
 
     def summary(service: dict[str, Any]) -> Iterator[str]:
         yield from format_service_pretty(service)

@@ -4,36 +4,38 @@ from __future__ import annotations
 
 from typing import Any
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import name_argument, no_trunc_option
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import no_trunc_option
 from cli.flags.types import TIMESTAMP, UINT
+from cli.names.arguments import name_argument
 from cli.names.project_services import fetch_service
 from cli.session import CliSession
 from cli.show.logs import LogPrefixer, stream_logs
 from cli.show.tasks import IdToNameResolver
 
 
-@command(usage="SERVICE|TASK", examples=["shoal service logs -f --tail 20 web"])
-@grammar.option("--details", is_flag=True, help="Show extra details provided by the log driver")
-@grammar.option("-f", "--follow", is_flag=True, help="Follow log output")
-@grammar.option("--no-resolve", is_flag=True, help="Do not map IDs to names")
-@grammar.option("--no-task-ids", is_flag=True, help="Do not include task IDs")
+@click.command(cls=ShoalCommand, usage="SERVICE|TASK", examples=["shoal service logs -f --tail 20 web"])
+@click.option("--details", is_flag=True, help="Show extra details provided by the log driver")
+@click.option("-f", "--follow", is_flag=True, help="Follow log output")
+@click.option("--no-resolve", is_flag=True, help="Do not map IDs to names")
+@click.option("--no-task-ids", is_flag=True, help="Do not include task IDs")
 @no_trunc_option
-@grammar.option("--raw", is_flag=True, help="Do not prefix log lines")
-@grammar.option("--run", type=UINT, help="Only show logs from this run of a job")
-@grammar.option(
+@click.option("--raw", is_flag=True, help="Do not prefix log lines")
+@click.option("--run", type=UINT, help="Only show logs from this run of a job")
+@click.option(
     "--since",
     type=TIMESTAMP,
     help="Show logs since a timestamp (2026-01-02T15:04:05Z or UNIX time) or a relative time (42m)",
 )
-@grammar.option("-n", "--tail", default="all", help="Number of lines to show from the end of each task's log")
-@grammar.option("-t", "--timestamps", is_flag=True, help="Show timestamps")
+@click.option("-n", "--tail", default="all", help="Number of lines to show from the end of each task's log")
+@click.option("-t", "--timestamps", is_flag=True, help="Show timestamps")
 @name_argument("SERVICE|TASK")
-@grammar.pass_session
+@click.pass_obj
 def logs(session: CliSession, /, name: str, no_resolve: bool, raw: bool, **given: Any) -> None:
     path, tty = _resolve_log_source(session.client, name)
     pretty = not raw and not tty

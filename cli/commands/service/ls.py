@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.flags import grammar
-from cli.flags.grammar import command
+import click
+
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, list_format_option, quiet_option
 from cli.service.schedule import format_next_run
 from cli.session import CliSession
@@ -15,13 +16,13 @@ from cli.show.units import short_id
 DEFAULT_COLUMNS = ["ID", "Name", "Mode", "Replicas", "Image", "Ports"]
 
 
-@command(examples=["shoal service ls -f mode=global", "shoal service ls -f secret=db_password"])
+@click.command(cls=ShoalCommand, examples=["shoal service ls -f mode=global", "shoal service ls -f secret=db_password"])
 @filter_option(
     "name=web, mode=replicated, label=key, secret=NAME, config=NAME, network=NAME, volume=NAME, publish=8080, ancestor=IMAGE"
 )
 @list_format_option
 @quiet_option
-@grammar.pass_session
+@click.pass_obj
 def ls(session: CliSession, filters: dict[str, list[str]], form: str, quiet: bool) -> None:
     services = session.client.get("/services", filters=filters, status=True)
     print_services(services, form=form, quiet=quiet)

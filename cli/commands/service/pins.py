@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.urls import object_path
-from cli.escape import escape_control_chars
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name_argument
+from cli.escape import echo, escape_control_chars
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import list_format_option
+from cli.names.arguments import complete_argument, name_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.stack.pins import PINS_PATH
@@ -19,27 +21,26 @@ _COLUMNS: Columns = {
 }
 
 
-@command(examples=["shoal service pins"])
+@click.command(cls=ShoalCommand, examples=["shoal service pins"])
 @list_format_option
-@grammar.pass_session
+@click.pass_obj
 def pins(session: CliSession, form: str) -> None:
     """Pins are kept after `shoal down`, so the list includes services that no longer exist."""
     listing = session.client.get(PINS_PATH)
     print_list(listing["Pins"], _COLUMNS, [*_COLUMNS], form=form, quiet="")
     if listing["SharedPaths"]:
-        grammar.echo(f"Shared by all nodes: {escape_control_chars(', '.join(listing['SharedPaths']))}", err=True)
+        echo(f"Shared by all nodes: {escape_control_chars(', '.join(listing['SharedPaths']))}", err=True)
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="SERVICE NODE",
     examples=["shoal service repin shop_db node2", "shoal service repin --from node1 shop_web node3"],
 )
-@grammar.option(
-    "--from", "source", metavar="NODE", default="", help="Repin only the tasks that are pinned to this node"
-)
+@click.option("--from", "source", metavar="NODE", default="", help="Repin only the tasks that are pinned to this node")
 @name_argument("SERVICE")
-@grammar.argument("node", metavar="NODE")
-@grammar.pass_session
+@click.argument("node", metavar="NODE", shell_complete=complete_argument)
+@click.pass_obj
 def repin(session: CliSession, name: str, node: str, source: str) -> None:
     """The service restarts on NODE, together with the services that share its host paths. Nothing is copied or deleted.
 
@@ -47,6 +48,6 @@ def repin(session: CliSession, name: str, node: str, source: str) -> None:
     """
     result = session.client.post(object_path(PINS_PATH.removeprefix("/"), name), {"Node": node, "Source": source})
     for warning in result["Warnings"]:
-        grammar.echo(f"WARNING: {escape_control_chars(warning)}", err=True)
+        echo(f"WARNING: {escape_control_chars(warning)}", err=True)
     moved = ", ".join(result["Services"])
     print(escape_control_chars(f"Pinned to {node}: {moved}" if moved else f"{name} is already pinned to {node}"))

@@ -5,11 +5,13 @@ from __future__ import annotations
 import sys
 from typing import Any
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import filter_option, names_argument, task_list_options
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import filter_option, task_list_options
+from cli.names.arguments import names_argument
 from cli.names.project_services import fetch_service
 from cli.session import CliSession
 from cli.show.tasks import print_tasks
@@ -18,14 +20,16 @@ from cli.show.units import format_timestamp_age
 Service = dict[str, Any]
 
 
-@command(
-    usage="SERVICE [SERVICE...]", examples=["shoal service ps web", "shoal service ps -f desired-state=running -q web"]
+@click.command(
+    cls=ShoalCommand,
+    usage="SERVICE [SERVICE...]",
+    examples=["shoal service ps web", "shoal service ps -f desired-state=running -q web"],
 )
 @filter_option("name=web.1, node=NODE, desired-state=running")
 @task_list_options
 @names_argument("SERVICE")
-@grammar.pass_session
-def ps(session: CliSession, filters: dict[str, list[str]], names: tuple[str, ...], **shown: Any) -> None:
+@click.pass_obj
+def ps(session: CliSession, /, filters: dict[str, list[str]], names: tuple[str, ...], **shown: Any) -> None:
     services, errors = _fetch_services(session.client, names)
     if services:
         tasks = session.client.get("/tasks", filters={**filters, "service": [service["ID"] for service in services]})

@@ -2,24 +2,26 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.errors import SilentExit
 from cli.api.urls import object_path
-from cli.flags import grammar
-from cli.flags.grammar import command, trailing_args
+from cli.flags.command import ShoalCommand
 from cli.names.project_services import fetch_service
 from cli.service.runs import follow_job_run
 from cli.session import CliSession
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="JOB [ARG...]",
     interspersed=False,
     examples=["shoal service run backup", "shoal service run -d migrate --dry-run"],
 )
-@grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the run to finish")
-@grammar.argument("name", metavar="JOB")
-@trailing_args()
-@grammar.pass_session
+@click.option("-d", "--detach", is_flag=True, help="Do not wait for the run to finish")
+@click.argument("name", metavar="JOB")
+@click.argument("words", nargs=-1)
+@click.pass_obj
 def run(session: CliSession, detach: bool, name: str, words: tuple[str, ...]) -> None:
     """Streams the job's output and exits with its exit code. ARGs replace the job's configured arguments."""
     service = fetch_service(session.client, name)

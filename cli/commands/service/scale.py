@@ -2,25 +2,27 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.commands.service.update import update_service
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import names_argument
+from cli.flags.command import ShoalCommand
+from cli.names.arguments import names_argument
 from cli.names.project_services import fetch_service
 from cli.service.spec import set_replicas as set_scale
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="SERVICE=REPLICAS [SERVICE=REPLICAS...]",
     examples=["shoal service scale web=5", "shoal service scale web=5 api=2"],
 )
-@grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the services to converge")
+@click.option("-d", "--detach", is_flag=True, help="Do not wait for the services to converge")
 @names_argument("SERVICE=REPLICAS")
-@grammar.pass_session
+@click.pass_obj
 def scale(session: CliSession, detach: bool, names: tuple[str, ...]) -> None:
     scale_services(session.client, dict(map(parse_scale, names)), detach=detach)
 
@@ -43,7 +45,7 @@ def scale_services(client: DaemonClient, targets: dict[str, int], *, detach: boo
 def parse_scale(text: str) -> tuple[str, int]:
     name, _, count = text.partition("=")
     if not name or not count.isdigit():
-        raise grammar.UsageError(f"invalid scale specifier {text!r}: expected SERVICE=REPLICAS")
+        raise click.UsageError(f"invalid scale specifier {text!r}: expected SERVICE=REPLICAS")
     return name, int(count)
 
 

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from typing import Any
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.urls import object_path
-from cli.flags import grammar
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
 from cli.flags.field import request_field_option
-from cli.flags.grammar import command
-from cli.flags.shared import detach_option, name_argument, no_progress_option
+from cli.flags.shared import detach_option, no_progress_option
+from cli.names.arguments import name_argument
 from cli.names.project_services import fetch_service
 from cli.service import collections, scalars
 from cli.service.collections import get_dotted_path
@@ -22,7 +25,8 @@ from cli.service.watch import wait_for_service
 from cli.session import CliSession
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="SERVICE",
     examples=[
         "shoal service update --image web:1.3 --update-parallelism 2 web",
@@ -32,19 +36,19 @@ from cli.session import CliSession
 @request_field_option(
     f"{CONTAINER_SPEC}.Args", "--args", callback=split_shell_command, help="Service command arguments"
 )
-@grammar.option("--cap-add", multiple=True, help="Add a Linux capability, or undo --cap-drop")
-@grammar.option("--cap-drop", multiple=True, help="Drop a Linux capability, or undo --cap-add")
+@click.option("--cap-add", multiple=True, help="Add a Linux capability, or undo --cap-drop")
+@click.option("--cap-drop", multiple=True, help="Drop a Linux capability, or undo --cap-add")
 @detach_option
-@grammar.option("--force", is_flag=True, help="Replace the tasks even if nothing changed")
+@click.option("--force", is_flag=True, help="Replace the tasks even if nothing changed")
 @request_field_option(f"{CONTAINER_SPEC}.Image", "--image", help="Service image")
-@grammar.option("--no-resolve-image", is_flag=True, help="Do not query the registry to resolve the image digest")
+@click.option("--no-resolve-image", is_flag=True, help="Do not query the registry to resolve the image digest")
 @no_progress_option
-@grammar.option("--rollback", is_flag=True, help="Roll back to the previous specification")
-@grammar.option("--with-registry-auth", is_flag=True, help="Send your registry credentials to the service's nodes")
+@click.option("--rollback", is_flag=True, help="Roll back to the previous specification")
+@click.option("--with-registry-auth", is_flag=True, help="Send your registry credentials to the service's nodes")
 @scalars.options
 @collections.update_options
 @name_argument("SERVICE")
-@grammar.pass_session
+@click.pass_obj
 def update(
     session: CliSession, /, detach: bool, quiet: bool, rollback: bool, with_registry_auth: bool, name: str, **_: object
 ) -> None:
@@ -57,7 +61,7 @@ def update(
 
 
 def _build_updated_spec(client: DaemonClient, old: dict[str, Any]) -> dict[str, Any]:
-    ctx = grammar.current_invocation()
+    ctx = click.get_current_context()
     names = ctx.params["network_rm"]
     if names:
         ctx.params["network_rm"] = (*names, *(resolve_network_id(client, network) for network in names))
@@ -90,5 +94,5 @@ def update_service(
         rollback="previous" if rollback else None,
     )
     for warning in (response or {}).get("Warnings") or []:
-        grammar.echo(f"WARNING: {warning}", err=True)
+        echo(f"WARNING: {warning}", err=True)
     return str(found["ID"])

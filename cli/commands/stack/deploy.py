@@ -5,13 +5,15 @@ from __future__ import annotations
 import os
 from typing import Any
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.compose.diagnostics import print_compose_warnings, reporting_compose_errors
 from cli.compose.find import ComposeProject, ProjectFiles
 from cli.compose.render import render_compose_sections
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import name_argument, no_progress_option
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import no_progress_option
+from cli.names.arguments import name_argument
 from cli.service.pinning import warn_unpinned_image
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
@@ -31,7 +33,7 @@ from common.composefile.normalize import apply_profiles, normalize_project
 RESOLVE_IMAGE_MODES = ("always", "changed", "never")
 Service = dict[str, Any]  # API representation
 _ACTION_VERBS = {"create": "Creating", "remove": "Removing"}
-_FILES_OPTION = grammar.option(
+_FILES_OPTION = click.option(
     "-c",
     "--compose-file",
     "files",
@@ -41,7 +43,8 @@ _FILES_OPTION = grammar.option(
 )
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="STACK",
     examples=[
         "shoal stack deploy -c compose.yml shop",
@@ -49,20 +52,20 @@ _FILES_OPTION = grammar.option(
     ],
 )
 @_FILES_OPTION
-@grammar.option(
+@click.option(
     "-d", "--detach", is_flag=True, default=True, help="Do not wait for the services to converge (default true)"
 )
-@grammar.option("--prune", is_flag=True, help="Remove services that are no longer in the file")
+@click.option("--prune", is_flag=True, help="Remove services that are no longer in the file")
 @no_progress_option
-@grammar.option(
+@click.option(
     "--resolve-image",
-    type=grammar.ChoiceType(RESOLVE_IMAGE_MODES),
+    type=click.Choice(RESOLVE_IMAGE_MODES),
     default=RESOLVE_IMAGE_MODES[0],
     help="When to query the registry to resolve image digests (default always)",
 )
-@grammar.option("--with-registry-auth", is_flag=True, help="Send your registry credentials to the nodes")
+@click.option("--with-registry-auth", is_flag=True, help="Send your registry credentials to the nodes")
 @name_argument("STACK")
-@grammar.pass_session
+@click.pass_obj
 def deploy(
     session: CliSession,
     files: tuple[str, ...],
@@ -139,10 +142,10 @@ def _report_steps(plan: Plan, present: list[Service]) -> list[Service]:
     return defined
 
 
-@command()
+@click.command(cls=ShoalCommand)
 @_FILES_OPTION
-@grammar.option("--skip-interpolation", is_flag=True, help="Do not interpolate variables")
-@grammar.pass_session
+@click.option("--skip-interpolation", is_flag=True, help="Do not interpolate variables")
+@click.pass_obj
 def config(session: CliSession, files: tuple[str, ...], skip_interpolation: bool) -> None:
     """Without -c, shows the project in the current directory, as `shoal up` reads it."""
     if files or skip_interpolation:
@@ -161,5 +164,5 @@ def _load_compose(files: tuple[str, ...], *, variables: bool = True) -> MergedCo
 def _compose_paths(files: tuple[str, ...]) -> list[str]:
     """Expand the -c options, each of which is a file or a comma-separated list of files."""
     if not files:
-        raise grammar.UsageError("no compose file specified: pass -c FILE")
+        raise click.UsageError("no compose file specified: pass -c FILE")
     return [path for value in files for path in ([value] if os.path.exists(value) else value.split(",")) if path]

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
+import click
+
 from cli.api.errors import ApiError, CliError
 from cli.compose.find import directory_scope, find_project_files, project_name
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import names_argument, stop_timeout_option
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import stop_timeout_option
+from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.stack.current import select_stack_services
 from cli.stack.image_removal import list_project_images, remove_project_images
@@ -17,21 +20,24 @@ from cli.stack.target import announce_target, confirm_origin
 from cli.stack.teardown import remove_stack, remove_with_dependents
 
 
-@command(usage="[SERVICE...]", examples=["shoal down", "shoal down -v -p shop", "shoal down worker"])
+@click.command(
+    cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal down", "shoal down -v -p shop", "shoal down worker"]
+)
 @project_options
-@grammar.option("-v", "--volumes", is_flag=True, help="Also remove the stack's volumes on all nodes")
-@grammar.option(
+@click.option("-v", "--volumes", is_flag=True, help="Also remove the stack's volumes on all nodes")
+@click.option(
     "--rmi",
-    type=grammar.ChoiceType(("local", "all")),
+    type=click.Choice(("local", "all")),
     help="Also remove images from this node: those built without an image name (local), or all",
 )
 @stop_timeout_option
 @remove_orphans_option
 @origin_yes_option
 @names_argument("SERVICE", required=False)
-@grammar.pass_session
+@click.pass_obj
 def down(
     session: CliSession,
+    /,
     volumes: bool,
     rmi: str | None,
     timeout: int | None,
@@ -59,7 +65,7 @@ def down(
         if selected := select_stack_services(session, options, names, skip_undeployed=True):
             remove_with_dependents(session.client, name, selected, volumes=volumes, timeout=timeout)
         else:
-            grammar.echo(f"Nothing to remove: stack {name} has not deployed {', '.join(names)}", err=True)
+            echo(f"Nothing to remove: stack {name} has not deployed {', '.join(names)}", err=True)
         return
 
     images = list_project_images(session.client, options, only_unnamed=rmi == "local") if rmi else []
@@ -68,5 +74,5 @@ def down(
     except ApiError as error:
         if error.status != 404:
             raise
-        grammar.echo(f"Nothing to remove: stack {name} does not exist", err=True)
+        echo(f"Nothing to remove: stack {name} does not exist", err=True)
     remove_project_images(session.client, name, images)

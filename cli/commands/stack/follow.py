@@ -4,17 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import click
+
 from cli.api.errors import CliError
 from cli.compose.find import stack_name
 from cli.credentials import CredentialStore, RegistryAuth, encode_auth_header, registry_key_for_image
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.flags.types import DURATION
+from cli.flags.usage import warn_ignored
 from cli.session import CliSession
 from cli.stack.request import stack_api_path
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="REPOSITORY",
     examples=[
         "shoal stack follow --path deploy/compose.yaml --branch main https://git.example.com/shop.git",
@@ -23,32 +26,32 @@ from cli.stack.request import stack_api_path
         "shoal stack follow --stop shop",
     ],
 )
-@grammar.option(
+@click.option(
     "--registry-auth",
     "registries",
     multiple=True,
     metavar="REGISTRY",
     help="Send your stored credentials for this registry to the stack's services",
 )
-@grammar.option(
+@click.option(
     "--branch", default="", metavar="NAME", help="Branch to deploy (default: the repository's default branch)"
 )
-@grammar.option("--every", type=DURATION, default="1m", help="How often to poll for new commits (default 1m)")
-@grammar.option(
+@click.option("--every", type=DURATION, default="1m", help="How often to poll for new commits (default 1m)")
+@click.option(
     "--path",
     default="compose.yaml",
     metavar="FILE",
     help="Path of the compose file in the repository (default compose.yaml)",
 )
-@grammar.option(
+@click.option(
     "-p", "--project-name", "project", default="", metavar="NAME", help="Stack name (default: the repository name)"
 )
-@grammar.option(
+@click.option(
     "--secret", default="", metavar="NAME", help="Secret that holds [USER:]TOKEN or an SSH key for the repository"
 )
-@grammar.option("--stop", default="", metavar="STACK", help="Stop following the repository; the stack keeps running")
-@grammar.argument("repository", required=False, default="", metavar="REPOSITORY")
-@grammar.pass_session
+@click.option("--stop", default="", metavar="STACK", help="Stop following the repository; the stack keeps running")
+@click.argument("repository", required=False, default="", metavar="REPOSITORY")
+@click.pass_obj
 def follow(
     session: CliSession,
     registries: Sequence[str],
@@ -62,10 +65,10 @@ def follow(
 ) -> None:
     """The leader deploys the latest commit immediately, and then each new commit that it finds."""
     if bool(stop) == bool(repository):
-        raise grammar.UsageError("specify either a repository or --stop STACK")
+        raise click.UsageError("specify either a repository or --stop STACK")
     if stop:
         ignored = {"--registry-auth": registries, "--branch": branch, "--project-name": project, "--secret": secret}
-        grammar.warn_ignored(ignored, "with --stop")
+        warn_ignored(ignored, "with --stop")
         session.client.delete(stack_api_path(stop, "follow"))
         print(f"Stack {stop} no longer follows a repository")
         return

@@ -7,13 +7,14 @@ from collections.abc import Callable, Sequence
 from queue import SimpleQueue
 from typing import Any
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.flags.logs import log_options
-from cli.flags.shared import name_argument
+from cli.names.arguments import name_argument
 from cli.names.services import Service, ServiceOrStackMatch, has_tty
 from cli.session import CliSession
 from cli.show.logs import stream_logs
@@ -26,10 +27,10 @@ SEARCH_PATH = "/shoal/v1/cluster/logs"
 _SEARCH_UNSUPPORTED_STATUSES = (403, 404, 409)  # how managers of an earlier release respond
 
 
-@command(usage="STACK", examples=["shoal stack logs -f --tail 20 shop"])
+@click.command(cls=ShoalCommand, usage="STACK", examples=["shoal stack logs -f --tail 20 shop"])
 @log_options
 @name_argument("STACK")
-@grammar.pass_session
+@click.pass_obj
 def logs(session: CliSession, /, name: str, **query: Any) -> None:
     """Lines from all services are merged in chronological order."""
     services = session.client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})

@@ -5,19 +5,14 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any
 
+import click
+
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.commands.service.ls import print_services
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import (
-    filter_option,
-    list_format_option,
-    name_argument,
-    names_argument,
-    quiet_option,
-    task_list_options,
-)
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import filter_option, list_format_option, quiet_option, task_list_options
+from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.tasks import print_tasks
@@ -32,9 +27,9 @@ _COLUMNS: Columns = {
 }
 
 
-@command()
+@click.command(cls=ShoalCommand)
 @list_format_option
-@grammar.pass_session
+@click.pass_obj
 def ls(session: CliSession, form: str) -> None:
     all_services = session.client.get("/services", filters={"label": [STACK_LABEL]})
     counts = Counter(service["Spec"]["Labels"][STACK_LABEL] for service in all_services)
@@ -46,12 +41,12 @@ def _with_stack_filter(filters: dict[str, list[str]], stack: str) -> dict[str, l
     return {**filters, "label": [*filters.get("label", []), f"{STACK_LABEL}={stack}"]}
 
 
-@command(usage="[STACK]")
+@click.command(cls=ShoalCommand, usage="[STACK]")
 @filter_option("name=shop_web, mode=replicated")
 @list_format_option
 @quiet_option
 @name_argument("STACK", required=False)
-@grammar.pass_session
+@click.pass_obj
 def services(session: CliSession, filters: dict[str, list[str]], form: str, quiet: bool, name: str | None) -> None:
     name = require_current_project(session, "STACK") if name is None else name
     matches = session.client.get("/services", filters=_with_stack_filter(filters, name), status=True)
@@ -60,12 +55,12 @@ def services(session: CliSession, filters: dict[str, list[str]], form: str, quie
     print_services(matches, form=form, quiet=quiet)
 
 
-@command(usage="[STACK]")
+@click.command(cls=ShoalCommand, usage="[STACK]")
 @filter_option("name=shop_web.1, desired-state=running")
 @task_list_options
 @name_argument("STACK", required=False)
-@grammar.pass_session
-def ps(session: CliSession, filters: dict[str, list[str]], name: str | None, **shown: Any) -> None:
+@click.pass_obj
+def ps(session: CliSession, /, filters: dict[str, list[str]], name: str | None, **shown: Any) -> None:
     name = require_current_project(session, "STACK") if name is None else name
     tasks = session.client.get("/tasks", filters=_with_stack_filter(filters, name))
     if not tasks:
@@ -73,9 +68,9 @@ def ps(session: CliSession, filters: dict[str, list[str]], name: str | None, **s
     print_tasks(session.client, tasks, **shown)
 
 
-@command(usage="STACK [STACK...]")
+@click.command(cls=ShoalCommand, usage="STACK [STACK...]")
 @names_argument("STACK")
-@grammar.pass_session
+@click.pass_obj
 def rm(session: CliSession, names: tuple[str, ...]) -> None:
     missing = []
     for stack in names:

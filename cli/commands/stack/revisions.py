@@ -5,13 +5,16 @@ from __future__ import annotations
 import difflib
 from typing import Any
 
+import click
+import yaml
+
 from cli.api.errors import CliError
 from cli.api.urls import with_query
 from cli.commands.stack.up import wait_for_stack
-from cli.escape import escape_control_chars, escape_controls_keep_newlines
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name_argument
+from cli.escape import echo, escape_control_chars, escape_controls_keep_newlines
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import list_format_option
+from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.status_area import StatusLines
@@ -40,10 +43,10 @@ _DEFAULT_COLUMNS = ["Number", "At", "By", "Services", "Status", "Note", "Changes
 _DIFF_COLORS = {"+": "green", "-": "red", "@": "cyan"}
 
 
-@command(usage="[STACK]", examples=["shoal stack history shop"])
+@click.command(cls=ShoalCommand, usage="[STACK]", examples=["shoal stack history shop"])
 @list_format_option
 @name_argument("STACK", required=False, default=None)
-@grammar.pass_session
+@click.pass_obj
 def history(session: CliSession, form: str, name: str | None) -> None:
     """Shows the last 10 revisions, newest first, with their status and what they changed.
 
@@ -55,27 +58,36 @@ def history(session: CliSession, form: str, name: str | None) -> None:
     for revision in reversed(revisions):
         if not form and (message := revision.get("Message")):
             line = f"Revision {revision['Number']} ({revision['Status']}): {message}"
-            grammar.echo(escape_control_chars(line), err=True)
+            echo(escape_control_chars(line), err=True)
     if follow := stack.get("Follow"):
-        grammar.echo(escape_control_chars(f"Following {follow['Path']} in {follow['URL']}"), err=True)
+        echo(escape_control_chars(f"Following {follow['Path']} in {follow['URL']}"), err=True)
     if error := stack.get("Trouble"):
-        grammar.echo(escape_controls_keep_newlines(f"Deployment failed and will be retried: {error}"), err=True)
+        echo(escape_controls_keep_newlines(f"Deployment failed and will be retried: {error}"), err=True)
 
 
-@command(
-    usage="[STACK]", examples=["shoal rollback", "shoal rollback shop", "shoal stack rollback --to 4 --dry-run shop"]
+@click.command(
+    cls=ShoalCommand,
+    usage="[STACK]",
+    examples=["shoal rollback", "shoal rollback shop", "shoal stack rollback --to 4 --dry-run shop"],
 )
 @project_options
-@grammar.option(
+@click.option(
     "--to", type=int, metavar="REVISION", help="Revision to roll back to (default: the last one that succeeded)"
 )
-@grammar.option("--dry-run", is_flag=True, help="Only show what would change")
+@click.option("--dry-run", is_flag=True, help="Only show what would change")
 @show_values_option
-@grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the services to converge")
+@click.option("-d", "--detach", is_flag=True, help="Do not wait for the services to converge")
 @name_argument("STACK", required=False, default=None)
-@grammar.pass_session
+@click.pass_obj
 def rollback(
-    session: CliSession, to: int | None, dry_run: bool, show_values: bool, detach: bool, name: str | None, **given: Any
+    session: CliSession,
+    /,
+    to: int | None,
+    dry_run: bool,
+    show_values: bool,
+    detach: bool,
+    name: str | None,
+    **given: Any,
 ) -> None:
     """Without STACK, rolls back the project in the current directory.
 
@@ -83,7 +95,7 @@ def rollback(
     """
     name = select_stack(session, name, given)
     if not name:
-        raise grammar.UsageError("Missing argument 'STACK', and there is no compose file in this directory")
+        raise click.UsageError("Missing argument 'STACK', and there is no compose file in this directory")
     query = {"to": to, "by": deploying_user(), "dry-run": dry_run or None}
     plan = session.client.post(with_query(stack_api_path(name, "rollback"), query))
     print(*format_deploy_plan(plan if show_values else mask_plan_values(plan)), sep="\n")
@@ -92,11 +104,15 @@ def rollback(
         wait_for_stack(session.client, plan, StatusLines(step["Key"].partition(".")[2] for step in steps))
 
 
-@command(usage="STACK REVISION [REVISION]", examples=["shoal stack diff shop 4 5", "shoal stack diff shop 4"])
+@click.command(
+    cls=ShoalCommand,
+    usage="STACK REVISION [REVISION]",
+    examples=["shoal stack diff shop 4 5", "shoal stack diff shop 4"],
+)
 @name_argument("STACK")
-@grammar.argument("old", type=int, metavar="REVISION")
-@grammar.argument("new", type=int, metavar="[REVISION]", required=False, default=None)
-@grammar.pass_session
+@click.argument("old", type=int, metavar="REVISION")
+@click.argument("new", type=int, metavar="[REVISION]", required=False, default=None)
+@click.pass_obj
 def diff(session: CliSession, name: str, old: int, new: int | None) -> None:
     """If the second revision is omitted, compares with the current one."""
     revisions = {
@@ -121,8 +137,6 @@ def _require_revisions(stack: dict[str, Any]) -> list[Revision]:
 
 def _revision_lines(revision: Revision) -> list[str]:
     """Render a revision as YAML lines, with image digests and a content fingerprint for each secret and config."""
-    import yaml
-
     project = {
         section: {**entries} for section, entries in with_current_key_names(revision["Project"]).items() if entries
     }

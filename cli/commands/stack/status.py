@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import click
+
 from cli.api.errors import ApiError, SilentExit, StackNotDeployed
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import name_argument
+from cli.flags.command import ShoalCommand
+from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.show.status_report import StatusReport
 from cli.show.style import should_use_color
@@ -21,15 +22,19 @@ from cli.stack.status import STATUS_PATH
 _EXIT_CODES = {"error": 1, "warning": 2}
 
 
-@command(usage="[STACK]", examples=["shoal status", "shoal status --all", "shoal status --json shop | jq .Problems"])
+@click.command(
+    cls=ShoalCommand,
+    usage="[STACK]",
+    examples=["shoal status", "shoal status --all", "shoal status --json shop | jq .Problems"],
+)
 @project_options
-@grammar.option("-a", "--all", "whole_cluster", is_flag=True, help="Show the whole cluster, even inside a project")
-@grammar.option("--no-trunc", is_flag=True, help="Show everything, even if it does not fit one screen")
-@grammar.option("--json", "as_json", is_flag=True, help="Print the status as JSON")
+@click.option("-a", "--all", "whole_cluster", is_flag=True, help="Show the whole cluster, even inside a project")
+@click.option("--no-trunc", is_flag=True, help="Show everything, even if it does not fit one screen")
+@click.option("--json", "as_json", is_flag=True, help="Print the status as JSON")
 @name_argument("STACK", required=False, default=None)
-@grammar.pass_session
+@click.pass_obj
 def status(
-    session: CliSession, whole_cluster: bool, no_trunc: bool, as_json: bool, name: str | None, **given: Any
+    session: CliSession, /, whole_cluster: bool, no_trunc: bool, as_json: bool, name: str | None, **given: Any
 ) -> None:
     """Shows the services and their addresses, the last deploy, replication lag, backups, and problems with their remedies.
 
@@ -37,7 +42,7 @@ def status(
     something does not, and 2 if there are only warnings or a service is still starting.
     """
     if whole_cluster and (name or given["project"]):
-        raise grammar.UsageError("--all cannot be combined with a stack name")
+        raise click.UsageError("--all cannot be combined with a stack name")
     stack = "" if whole_cluster else select_stack(session, name, given)
     try:
         report = session.client.get(STATUS_PATH, stack=stack)

@@ -7,17 +7,21 @@ import math
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+import click
 
 from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_INTERRUPTED, CliError, SilentExit
 from cli.compose.find import ComposeProject
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
+from cli.flags.usage import warn_ignored
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.stack.addresses import print_service_addresses
 from cli.stack.build_flags import BuildFlags
+from cli.stack.failure_report import format_failure_report
 from cli.stack.logs import StackLogs
 from cli.stack.monitor import SHORT_MONITOR_PERIOD, DeployFailed, DeploymentMonitor
 from cli.stack.node import DeployTargetNode
@@ -33,6 +37,7 @@ from cli.stack.plan_masking import mask_plan_values, show_values_option
 from cli.stack.request import build_deployment
 from cli.stack.status import warn_about_unreachable_services, warn_once_started
 from cli.stack.target import confirm_project_origin, load_and_announce_project
+from cli.stack.teardown import remove_stack
 from cli.stack.up_flags import (
     PULL_POLICIES,
     deploy_project,
@@ -42,14 +47,15 @@ from cli.stack.up_flags import (
     stop_after_exit,
 )
 
-TYPE_CHECKING = False
 if TYPE_CHECKING:
     from cli.develop.session import FileWatchSession
+
 
 EXIT_CHANGES_PENDING = 2  # returned by `shoal plan` if anything would change
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="[SERVICE...]",
     examples=[
         "shoal up",
@@ -61,50 +67,49 @@ EXIT_CHANGES_PENDING = 2  # returned by `shoal plan` if anything would change
 )
 @project_options
 @service_options
-@grammar.option("--build", is_flag=True, help="Build images even if a published one exists")
-@grammar.option("--no-build", is_flag=True, help="Do not build; use published or previously built images")
-@grammar.option("--no-deps", is_flag=True, help="Do not deploy the dependencies of the named services")
-@grammar.option("--pull", type=grammar.ChoiceType(PULL_POLICIES), help="Override the pull_policy of the services")
-@grammar.option(
-    "--quiet-pull", is_flag=True, expose_value=False, help="Accepted for compatibility: nodes pull silently"
-)
-@grammar.option("--force-recreate", is_flag=True, help="Replace tasks even if nothing has changed")
-@grammar.option("--no-recreate", is_flag=True, help="Do not change services that are already deployed; only start them")
-@grammar.option("--no-start", is_flag=True, help="Deploy services without starting them")
-@grammar.option("--abort-on-container-exit", "abort", is_flag=True, help="Stop all services when one of them exits")
-@grammar.option(
+@click.option("--build", is_flag=True, help="Build images even if a published one exists")
+@click.option("--no-build", is_flag=True, help="Do not build; use published or previously built images")
+@click.option("--no-deps", is_flag=True, help="Do not deploy the dependencies of the named services")
+@click.option("--pull", type=click.Choice(PULL_POLICIES), help="Override the pull_policy of the services")
+@click.option("--quiet-pull", is_flag=True, expose_value=False, help="Accepted for compatibility: nodes pull silently")
+@click.option("--force-recreate", is_flag=True, help="Replace tasks even if nothing has changed")
+@click.option("--no-recreate", is_flag=True, help="Do not change services that are already deployed; only start them")
+@click.option("--no-start", is_flag=True, help="Deploy services without starting them")
+@click.option("--abort-on-container-exit", "abort", is_flag=True, help="Stop all services when one of them exits")
+@click.option(
     "--exit-code-from",
     default="",
     metavar="SERVICE",
     help="Stop all services when this one exits, and use its exit code",
 )
-@grammar.option(
+@click.option(
     "-t", "--timeout", type=int, metavar="SECONDS", help="With --abort-on-container-exit, kill tasks after this time"
 )
 @remove_orphans_option
-@grammar.option(
+@click.option(
     "-V", "--renew-anon-volumes", "renew", is_flag=True, help="Recreate the anonymous volumes of replaced tasks"
 )
-@grammar.option("-d", "--detach", is_flag=True, help="Run in the background without following the logs")
-@grammar.option("--wait", is_flag=True, help="Wait for all services to converge, without following the logs")
-@grammar.option(
+@click.option("-d", "--detach", is_flag=True, help="Run in the background without following the logs")
+@click.option("--wait", is_flag=True, help="Wait for all services to converge, without following the logs")
+@click.option(
     "--wait-timeout",
     type=int,
     default=0,
     metavar="SECONDS",
     help="Fail if the services do not converge within this time",
 )
-@grammar.option("--rm", is_flag=True, help="Remove the stack on Ctrl-C")
-@grammar.option("--dry-run", is_flag=True, help="Only show what would change")
-@grammar.option("--json", "as_json", is_flag=True, help="Print the plan as JSON instead of showing progress")
+@click.option("--rm", is_flag=True, help="Remove the stack on Ctrl-C")
+@click.option("--dry-run", is_flag=True, help="Only show what would change")
+@click.option("--json", "as_json", is_flag=True, help="Print the plan as JSON instead of showing progress")
 @show_values_option
-@grammar.option(
+@click.option(
     "-w", "--watch", "develop", is_flag=True, help="Watch files and apply the develop.watch rules when they change"
 )
 @origin_yes_option
-@grammar.pass_session
+@click.pass_obj
 def up(
     session: CliSession,
+    /,
     build: bool,
     no_build: bool,
     no_deps: bool,
@@ -150,17 +155,17 @@ def up(
         raise CliError("--no-start cannot be combined with --force-recreate, --dry-run or flags that wait for services")
     project, client = load_and_announce_project(session, project_options_from(session, given)), session.client
     if abort:
-        grammar.warn_ignored({"--wait-timeout": wait_timeout}, "while waiting for a service to exit")
+        warn_ignored({"--wait-timeout": wait_timeout}, "while waiting for a service to exit")
     else:
-        grammar.warn_ignored({"--timeout": timeout is not None}, "for updates: set stop_grace_period instead")
+        warn_ignored({"--timeout": timeout is not None}, "for updates: set stop_grace_period instead")
     if not (dry_run or as_json):
-        grammar.warn_ignored({"--show-values": show_values}, "unless you also pass --dry-run or --json")
+        warn_ignored({"--show-values": show_values}, "unless you also pass --dry-run or --json")
     if dry_run:
-        grammar.warn_ignored({"--force-recreate": force_recreate}, "with --dry-run")
+        warn_ignored({"--force-recreate": force_recreate}, "with --dry-run")
     if detach and not wait:
-        grammar.warn_ignored({"--rm": rm, "--wait-timeout": wait_timeout}, "with --detach unless you also pass --wait")
+        warn_ignored({"--rm": rm, "--wait-timeout": wait_timeout}, "with --detach unless you also pass --wait")
     if develop:
-        grammar.warn_ignored({"--wait-timeout": wait_timeout}, "with --watch")
+        warn_ignored({"--wait-timeout": wait_timeout}, "with --watch")
     project = project._replace(keep_orphans=project.keep_orphans and not remove_orphans)
     if no_deps and given["names"]:
         project = select_without_dependencies(client, project, given["names"])
@@ -217,13 +222,9 @@ def up(
     except KeyboardInterrupt:
         lines.finish()
         if rm:
-            from cli.stack.teardown import remove_stack
-
             remove_stack(client, project.name, scope=_removal_scope(project))
         else:
-            grammar.echo(
-                f"\nStack {project.name} is still running. Run `shoal down -p {project.name}` to remove it.", err=True
-            )
+            echo(f"\nStack {project.name} is still running. Run `shoal down -p {project.name}` to remove it.", err=True)
         raise SilentExit(EXIT_INTERRUPTED) from None
 
 
@@ -269,21 +270,20 @@ def _explaining_failure(client: DaemonClient) -> Iterator[None]:
     try:
         yield
     except DeployFailed as failed:
-        from cli.stack.failure_report import format_failure_report
-
         raise CliError(format_failure_report(client, failed)) from None
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="[SERVICE...]",
     examples=["shoal plan", "shoal plan --json", "shoal plan; [ $? = 2 ] && echo 'shoal up would change something'"],
 )
 @project_options
 @service_options
-@grammar.option("--json", "as_json", is_flag=True, help="Print the plan as JSON")
+@click.option("--json", "as_json", is_flag=True, help="Print the plan as JSON")
 @show_values_option
-@grammar.pass_session
-def plan(session: CliSession, as_json: bool, show_values: bool, **given: Any) -> None:
+@click.pass_obj
+def plan(session: CliSession, /, as_json: bool, show_values: bool, **given: Any) -> None:
     """Does not build or change anything. Exits with 2 if there are pending changes."""
     project = load_and_announce_project(session, project_options_from(session, given))
     confirm_project_origin(session.client, project, prompt=False)

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
+import click
+
 from cli.api.errors import EXIT_INTERRUPTED, SilentExit
 from cli.compose.find import load_compose_project
 from cli.develop.session import FileWatchSession
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.stack.images import build_project_images
@@ -19,14 +20,14 @@ from cli.stack.request import build_deployment, send_deployment
 from cli.stack.target import confirm_project_origin
 
 
-@command(usage="[SERVICE...]", examples=["shoal watch", "shoal watch --no-up web"])
+@click.command(cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal watch", "shoal watch --no-up web"])
 @project_options
 @service_options
-@grammar.option("--no-up", is_flag=True, help="Do not build and deploy the services first")
-@grammar.option("--prune", is_flag=True, default=True, help="Remove replaced images (default true)")
-@grammar.option("--quiet", is_flag=True, help="Hide build output")
-@grammar.pass_session
-def watch(session: CliSession, no_up: bool, prune: bool, quiet: bool, **given: Any) -> None:
+@click.option("--no-up", is_flag=True, help="Do not build and deploy the services first")
+@click.option("--prune", is_flag=True, default=True, help="Remove replaced images (default true)")
+@click.option("--quiet", is_flag=True, help="Hide build output")
+@click.pass_obj
+def watch(session: CliSession, /, no_up: bool, prune: bool, quiet: bool, **given: Any) -> None:
     """Builds and deploys the services like `shoal up`, then applies the develop.watch rules whenever files change.
 
     Ctrl-C leaves the stack running.

@@ -8,12 +8,13 @@ import time
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+import click
+
 from cli.api.errors import CliError
 from cli.commands.swarm.current import update_swarm
 from cli.commands.swarm.member import parse_external_ca, root_ca_options
-from cli.flags import grammar
+from cli.flags.command import ShoalCommand
 from cli.flags.field import build_request_body, request_field_list_option, request_field_option
-from cli.flags.grammar import command
 from cli.flags.shared import no_progress_option
 from cli.flags.types import DURATION, OptionValueType
 from cli.session import CliSession
@@ -23,18 +24,19 @@ POLL_INTERVAL = 0.2  # seconds
 Json = dict[str, Any]
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     examples=[
         "shoal swarm ca > ca.pem",
         "shoal swarm ca --rotate",
         "shoal swarm ca --rotate --ca-cert ca.pem --ca-key ca-key.pem",
-    ]
+    ],
 )
 @root_ca_options("")
 @request_field_option(
     "CAConfig.NodeCertExpiry", "--cert-expiry", type=DURATION, help="Validity period for node certificates"
 )
-@grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the rotation to complete")
+@click.option("-d", "--detach", is_flag=True, help="Do not wait for the rotation to complete")
 @request_field_list_option(
     "CAConfig.ExternalCAs",
     "--external-ca",
@@ -42,18 +44,18 @@ Json = dict[str, Any]
     help="External certificate signing endpoint, as protocol=cfssl,url=URL",
 )
 @no_progress_option
-@grammar.option("--rotate", is_flag=True, help="Rotate the root CA; a new one is generated unless --ca-cert is given")
-@grammar.pass_session
+@click.option("--rotate", is_flag=True, help="Rotate the root CA; a new one is generated unless --ca-cert is given")
+@click.pass_obj
 def ca(session: CliSession, /, detach: bool, quiet: bool, rotate: bool, **_: object) -> None:
-    changes = build_request_body(grammar.current_invocation())
+    changes = build_request_body(click.get_current_context())
     if not rotate:
         if changes:
-            raise grammar.UsageError("--ca-cert, --ca-key, --cert-expiry and --external-ca require --rotate")
+            raise click.UsageError("--ca-cert, --ca-key, --cert-expiry and --external-ca require --rotate")
         print(_fetch_trust_root(session), end="")
         return
     config = changes.setdefault("CAConfig", {})
     if "SigningCAKey" in config and "SigningCACert" not in config:
-        raise grammar.UsageError("--ca-key requires --ca-cert")
+        raise click.UsageError("--ca-key requires --ca-cert")
     config["ForceRotate"] = _next_rotation_counter(session)
     update_swarm(session, changes)
     if not detach:

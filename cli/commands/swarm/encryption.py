@@ -5,12 +5,15 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
-from cli.flags import grammar
+from cli.escape import echo
+from cli.flags.field import Decorator
 
 if TYPE_CHECKING:
-    from cli.flags.grammar import Decorator
+    pass
 
 ENCRYPTION_PATH = "/shoal/v1/cluster/encryption"
 _SWITCH_TIMEOUT = 120.0  # seconds
@@ -18,19 +21,19 @@ _POLL_INTERVAL = 0.5  # seconds
 
 
 def encryption_option(remark: str) -> Decorator:
-    return grammar.option(
+    return click.option(
         "--data-path-encryption",
         "encryption",
-        type=grammar.ChoiceType(["on", "off"]),
+        type=click.Choice(["on", "off"]),
         help=f"Encrypt all container traffic between nodes with WireGuard: on or off ({remark})",
     )
 
 
 def switch_encryption(client: DaemonClient, *, enabled: bool) -> None:
     """Switch all overlay networks, and wait until the nodes have applied the change. Raises CliError."""
-    grammar.echo(f"Testing {'WireGuard' if enabled else 'VXLAN'} between the nodes", err=True)
+    echo(f"Testing {'WireGuard' if enabled else 'VXLAN'} between the nodes", err=True)
     for warning in client.post(ENCRYPTION_PATH, {"Enabled": enabled})["Warnings"]:
-        grammar.echo(f"WARNING: {warning}", err=True)
+        echo(f"WARNING: {warning}", err=True)
 
     deadline = time.monotonic() + _SWITCH_TIMEOUT
     reported = ""
@@ -41,6 +44,6 @@ def switch_encryption(client: DaemonClient, *, enabled: bool) -> None:
                 "`journalctl -u shoald` there, then run this command again"
             )
         if pending != reported:
-            grammar.echo(f"Waiting for {pending} to switch", err=True)
+            echo(f"Waiting for {pending} to switch", err=True)
             reported = pending
         time.sleep(_POLL_INTERVAL)

@@ -6,10 +6,11 @@ import getpass
 import sys
 import time
 
+import click
+
 from cli.api.errors import CliError
 from cli.commands.swarm.current import manager_address, print_unlock_key, update_swarm
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.membership_target import select_own_node
 from cli.session import CliSession
 from cli.show.files import read_stdin_text
@@ -22,13 +23,15 @@ WAIT_NOTICE_DELAY, WAIT_HINT_DELAY = (
 )
 
 
-@command(
-    usage="worker|manager", examples=["shoal swarm join-token worker", "shoal swarm join-token --rotate -q manager"]
+@click.command(
+    cls=ShoalCommand,
+    usage="worker|manager",
+    examples=["shoal swarm join-token worker", "shoal swarm join-token --rotate -q manager"],
 )
-@grammar.option("-q", "--quiet", is_flag=True, help="Only show the token")
-@grammar.option("--rotate", is_flag=True, help="Rotate the join token, invalidating the old one")
-@grammar.argument("role", type=grammar.ChoiceType(["worker", "manager"]))
-@grammar.pass_session
+@click.option("-q", "--quiet", is_flag=True, help="Only show the token")
+@click.option("--rotate", is_flag=True, help="Rotate the join token, invalidating the old one")
+@click.argument("role", type=click.Choice(["worker", "manager"]))
+@click.pass_obj
 def join_token(session: CliSession, quiet: bool, rotate: bool, role: str) -> None:
     if rotate:
         name = "rotateWorkerToken" if role == "worker" else "rotateManagerToken"
@@ -45,10 +48,10 @@ def join_token(session: CliSession, quiet: bool, rotate: bool, role: str) -> Non
     print(f"    shoal swarm join --token {token} {manager_address(session)}\n")
 
 
-@command()
-@grammar.option("-q", "--quiet", is_flag=True, help="Only show the key")
-@grammar.option("--rotate", is_flag=True, help="Rotate the unlock key")
-@grammar.pass_session
+@click.command(cls=ShoalCommand)
+@click.option("-q", "--quiet", is_flag=True, help="Only show the key")
+@click.option("--rotate", is_flag=True, help="Rotate the unlock key")
+@click.pass_obj
 def unlock_key(session: CliSession, quiet: bool, rotate: bool) -> None:
     if rotate:
         update_swarm(session, {}, rotateManagerUnlockKey=True)
@@ -61,8 +64,8 @@ def unlock_key(session: CliSession, quiet: bool, rotate: bool) -> None:
         print_unlock_key(key)
 
 
-@command()
-@grammar.pass_session
+@click.command(cls=ShoalCommand)
+@click.pass_obj
 def unlock(session: CliSession) -> None:
     select_own_node(session)
     _check_locked(session.client.get("/info")["Swarm"]["LocalNodeState"])
@@ -78,8 +81,8 @@ def _check_locked(state: str) -> None:
         raise CliError("Error: swarm is not locked")
 
 
-@command(examples=["shoal swarm rotate-key"])
-@grammar.pass_session
+@click.command(cls=ShoalCommand, examples=["shoal swarm rotate-key"])
+@click.pass_obj
 def rotate_key(session: CliSession) -> None:
     """Re-encrypts the secrets and keys in the cluster state with a new key that former managers do not have.
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+import click
+
 from cli.api.errors import CliError
 from cli.commands.node.rebalance import BALANCE_PATH as BALANCE
 from cli.commands.swarm.current import manager_address, show_unlock_key, update_swarm
@@ -12,27 +14,23 @@ from cli.commands.swarm.encryption import encryption_option, switch_encryption
 from cli.commands.web import WEB_PATH as WEB
 from cli.commands.web import route_labels_option, route_labels_setting
 from cli.data_loss import run_with_data_loss_check, yes_option
-from cli.flags import grammar
+from cli.flags.command import ShoalCommand
 from cli.flags.field import (
+    Decorator,
     build_request_body,
     option_group,
     request_field_flag,
     request_field_list_option,
     request_field_option,
 )
-from cli.flags.grammar import command
-from cli.flags.types import DURATION, UINT, OptionValueType
+from cli.flags.types import DURATION, UINT, OptionValueType, RenamedChoice
 from cli.membership_target import changing_cluster
 from cli.session import CliSession
 from common.fs.textfiles import read_text
 from common.notation.fields import parse_csv_options
 from common.notation.renamed import VOLUME_POLICIES
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from cli.flags.grammar import Decorator
-
-AVAILABILITY = grammar.ChoiceType(["active", "pause", "drain"])
+AVAILABILITY = click.Choice(["active", "pause", "drain"])
 
 
 def read_pem(path: str) -> str:
@@ -143,7 +141,7 @@ def _node_options() -> Sequence[Decorator]:
     )
 
 
-@command(examples=["shoal swarm init --advertise-addr 192.168.1.10"])
+@click.command(cls=ShoalCommand, examples=["shoal swarm init --advertise-addr 192.168.1.10"])
 @option_group(*_node_options())
 @request_field_option(
     "DataPathPort", "--data-path-port", type=UINT, help="UDP port to use for data path traffic (default 4789)"
@@ -160,13 +158,11 @@ def _node_options() -> Sequence[Decorator]:
 @encryption_option("default off")
 @swarm_spec_options("Spec.")
 @root_ca_options("Spec.")
-@grammar.pass_session
+@click.pass_obj
 def init(session: CliSession, /, encryption: str | None, **_: object) -> None:
-    request = {"Spec": {}, **build_request_body(grammar.current_invocation())}
+    request = {"Spec": {}, **build_request_body(click.get_current_context())}
     if encryption and request.get("ForceNewCluster"):
-        raise grammar.UsageError(
-            "--force-new-cluster keeps the encryption setting: change it with `shoal swarm update`"
-        )
+        raise click.UsageError("--force-new-cluster keeps the encryption setting: change it with `shoal swarm update`")
     if encryption:
         request["DataPathEncryption"] = encryption == "on"
     with changing_cluster(session):
@@ -185,26 +181,22 @@ def init(session: CliSession, /, encryption: str | None, **_: object) -> None:
         show_unlock_key(session)
 
 
-@command(usage="HOST:PORT", examples=["shoal swarm join --token SWMTKN-1-… 192.168.1.10:2377"])
+@click.command(cls=ShoalCommand, usage="HOST:PORT", examples=["shoal swarm join --token SWMTKN-1-… 192.168.1.10:2377"])
 @option_group(*_node_options())
 @request_field_option("JoinToken", "--token", help="Join token, as shown by `shoal swarm join-token` on a manager")
-@grammar.argument("remote", metavar="HOST:PORT")
-@grammar.pass_session
+@click.argument("remote", metavar="HOST:PORT")
+@click.pass_obj
 def join(session: CliSession, /, remote: str, **_: object) -> None:
     with changing_cluster(session):
-        session.client.post(
-            "/swarm/join", {"RemoteAddrs": [remote], **build_request_body(grammar.current_invocation())}
-        )
+        session.client.post("/swarm/join", {"RemoteAddrs": [remote], **build_request_body(click.get_current_context())})
     info = session.client.get("/info")["Swarm"]
     print(f"This node joined a swarm as a {'manager' if info.get('ControlAvailable') else 'worker'}.")
 
 
-@command()
-@grammar.option(
-    "-f", "--force", is_flag=True, help="Leave even if this node is a manager; the swarm may lose its quorum"
-)
+@click.command(cls=ShoalCommand)
+@click.option("-f", "--force", is_flag=True, help="Leave even if this node is a manager; the swarm may lose its quorum")
 @yes_option
-@grammar.pass_session
+@click.pass_obj
 def leave(session: CliSession, force: bool, yes: bool) -> None:
     """Names the volumes whose data only this node has. On a terminal, asks for confirmation if there are any."""
     with changing_cluster(session):
@@ -215,14 +207,16 @@ def leave(session: CliSession, force: bool, yes: bool) -> None:
     print("Node left the swarm.")
 
 
-@command(examples=["shoal swarm update --task-history-limit 2", "shoal swarm update --volumes pinned"])
+@click.command(
+    cls=ShoalCommand, examples=["shoal swarm update --task-history-limit 2", "shoal swarm update --volumes pinned"]
+)
 @swarm_spec_options("")
-@grammar.option(
+@click.option(
     "--volumes",
-    type=grammar.ChoiceType(["pinned", "any"], VOLUME_POLICIES),
+    type=RenamedChoice(["pinned", "any"], VOLUME_POLICIES),
     help="Which services are scheduled on their volumes' primary node: pinned (all) or any (only those deployed with `shoal up`)",
 )
-@grammar.option(
+@click.option(
     "--shared-paths",
     metavar="PATH,...",
     help='Host directories that all nodes share, such as NFS mounts, and that therefore pin no task; "" for none',
@@ -234,7 +228,7 @@ def leave(session: CliSession, force: bool, yes: bool) -> None:
 )
 @route_labels_option("--web-labels")
 @encryption_option("tests the nodes first, and restarts no task")
-@grammar.pass_session
+@click.pass_obj
 def update(
     session: CliSession,
     /,
@@ -244,10 +238,10 @@ def update(
     encryption: str | None,
     **_: object,
 ) -> None:
-    changes, web = build_request_body(grammar.current_invocation()), route_labels_setting(web_labels)
+    changes, web = build_request_body(click.get_current_context()), route_labels_setting(web_labels)
     rebalance = changes.pop("Rebalance", None)
     if not changes and not volumes and shared_paths is None and rebalance is None and not web and not encryption:
-        raise grammar.UsageError("nothing to update: specify at least one option")
+        raise click.UsageError("nothing to update: specify at least one option")
     if encryption:
         switch_encryption(session.client, enabled=encryption == "on")
     if changes:

@@ -4,22 +4,23 @@ from __future__ import annotations
 
 from typing import Any
 
+import click
+
 from cli.commands.container.ls import container_list_columns as container_columns
 from cli.commands.image.ls import image_list_columns as image_columns
 from cli.commands.image.ls import image_rows
 from cli.commands.volume.manage import COLUMNS as VOLUME_COLUMNS
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from common.text.sizes import format_size
 
 
-@command(examples=["shoal system df", "shoal system df -v"])
+@click.command(cls=ShoalCommand, examples=["shoal system df", "shoal system df -v"])
 @list_format_option
-@grammar.option("-v", "--verbose", is_flag=True, help="Show detailed information on space usage")
-@grammar.pass_session
+@click.option("-v", "--verbose", is_flag=True, help="Show detailed information on space usage")
+@click.pass_obj
 def df(session: CliSession, form: str, verbose: bool) -> None:
     usage = session.client.get("/system/df", all=True)
     if verbose and not form:

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from typing import Any
+
+import click
+
 from cli.api.errors import SilentExit
 from cli.escape import escape_control_chars
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.style import colorize, should_use_color
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from typing import Any
 
 CHECKUP_PATH = "/shoal/v1/checkup"
 FINDING_COLUMNS: Columns = {
@@ -29,14 +28,16 @@ _MAX_LISTED_NODES = 5  # nodes listed per finding
 _LEVEL_WIDTH = max(map(len, _LEVEL_COLORS))
 
 
-@command(examples=["shoal doctor", "shoal doctor --repair", "shoal doctor --format '{{.Node}}: {{.Text}}'"])
-@grammar.option(
+@click.command(
+    cls=ShoalCommand, examples=["shoal doctor", "shoal doctor --repair", "shoal doctor --format '{{.Node}}: {{.Text}}'"]
+)
+@click.option(
     "--repair",
     is_flag=True,
     help="Apply safe repairs to node networks and required kernel settings",
 )
 @list_format_option
-@grammar.pass_session
+@click.pass_obj
 def doctor(session: CliSession, repair: bool, form: str) -> None:
     """Checks clocks, disks, memory, firewalls, ports, required programs, versions, certificates, managers, cgroups, kernels,
     networks, services, routes and the registry. Nodes send test packets to each other to find NAT, firewall and MTU problems.

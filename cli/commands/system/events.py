@@ -7,9 +7,10 @@ from collections.abc import Callable
 from datetime import datetime
 from typing import Any
 
+import click
+
 from cli.escape import escape_control_chars
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, list_format_option
 from cli.flags.types import TIMESTAMP
 from cli.session import CliSession
@@ -17,25 +18,24 @@ from cli.session import CliSession
 AUDIT_PATH = "/shoal/v1/cluster/audit"
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     examples=[
         "shoal events --since 10m",
         "shoal events -f type=container -f event=die --format '{{json .}}'",
         "shoal events --audit --since 24h --until 0s -f type=service",
-    ]
+    ],
 )
 @filter_option("type=container, event=die, container=web, label=key; with --audit: user, type, event or name")
 @list_format_option
-@grammar.option(
+@click.option(
     "--since",
     type=TIMESTAMP,
     help="Show events since a timestamp (2026-01-02T15:04:05Z or UNIX time) or a relative time (42m)",
 )
-@grammar.option("--until", type=TIMESTAMP, help="Stream events until a timestamp or a relative time")
-@grammar.option(
-    "--audit", is_flag=True, help="Show the audit log: each change to the cluster, with its user and origin"
-)
-@grammar.pass_session
+@click.option("--until", type=TIMESTAMP, help="Stream events until a timestamp or a relative time")
+@click.option("--audit", is_flag=True, help="Show the audit log: each change to the cluster, with its user and origin")
+@click.pass_obj
 def events(
     session: CliSession, filters: dict[str, list[str]], form: str, since: str | None, until: str | None, audit: bool
 ) -> None:

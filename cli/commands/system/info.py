@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.escape import escape_control_chars
-from cli.flags import grammar
-from cli.flags.grammar import command
+import click
+
+from cli.escape import echo, escape_control_chars
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import format_option
 from cli.session import CliSession
 from cli.show.objects import print_object
@@ -14,9 +15,9 @@ from common.text.sizes import format_binary_size
 from common.version import VERSION
 
 
-@command(examples=["shoal info", "shoal info -f '{{.Swarm.LocalNodeState}}'"])
+@click.command(cls=ShoalCommand, examples=["shoal info", "shoal info -f '{{.Swarm.LocalNodeState}}'"])
 @format_option
-@grammar.pass_session
+@click.pass_obj
 def info(session: CliSession, form: str) -> None:
     system = session.client.get("/info")
     if form:
@@ -26,7 +27,7 @@ def info(session: CliSession, form: str) -> None:
     for name, value in system_info_fields(system):
         print(escape_control_chars(f" {name}: {value}".rstrip()))
     for warning in system.get("Warnings") or []:
-        grammar.echo(f"WARNING: {warning}", err=True)
+        echo(f"WARNING: {warning}", err=True)
 
 
 def system_info_fields(system: dict[str, Any]) -> list[tuple[str, Any]]:

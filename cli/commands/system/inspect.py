@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import image_api_path, object_path
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import format_option, names_argument
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import format_option
+from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.show.objects import print_objects
 
@@ -27,17 +29,16 @@ _PATH_BUILDERS = {
 _NOT_FOUND_STATUSES = (404, 400, 406, 503)  # unknown name, or the node is not in a swarm
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="NAME|ID [NAME|ID...]",
     examples=["shoal inspect web", "shoal inspect --type volume -f '{{.Mountpoint}}' data"],
 )
 @format_option
-@grammar.option("-s", "--size", "sizes", is_flag=True, help="Show total file sizes of containers")
-@grammar.option(
-    "--type", "kind", type=grammar.ChoiceType(list(_PATH_BUILDERS)), help="Only inspect objects of this type"
-)
+@click.option("-s", "--size", "sizes", is_flag=True, help="Show total file sizes of containers")
+@click.option("--type", "kind", type=click.Choice(list(_PATH_BUILDERS)), help="Only inspect objects of this type")
 @names_argument("NAME|ID")
-@grammar.pass_session
+@click.pass_obj
 def inspect(session: CliSession, form: str, sizes: bool, kind: str | None, names: tuple[str, ...]) -> None:
     kinds = [kind] if kind else list(_PATH_BUILDERS)
     print_objects(names, lambda n: _find_object(session.client, n, kinds, sizes), form)

@@ -4,22 +4,23 @@ from __future__ import annotations
 
 from typing import Any
 
+import click
+
 from cli.api.errors import CliError
 from cli.commands.image.rm import print_removed_images
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, force_option
 from cli.session import CliSession
 from cli.show.prompt import confirm
 from common.text.sizes import format_size
 
 
-@command(examples=["shoal system prune -f", "shoal system prune -af --volumes"])
-@grammar.option("-a", "--all", "everything", is_flag=True, help="Remove all unused images, not just dangling ones")
+@click.command(cls=ShoalCommand, examples=["shoal system prune -f", "shoal system prune -af --volumes"])
+@click.option("-a", "--all", "everything", is_flag=True, help="Remove all unused images, not just dangling ones")
 @filter_option("until=24h, label=key", "--filter")
 @force_option
-@grammar.option("--volumes", is_flag=True, help="Also remove anonymous volumes")
-@grammar.pass_session
+@click.option("--volumes", is_flag=True, help="Also remove anonymous volumes")
+@click.pass_obj
 def prune(session: CliSession, everything: bool, filters: dict[str, list[str]], force: bool, volumes: bool) -> None:
     if volumes and "until" in filters:
         raise CliError('the "until" filter is not supported with "--volumes"')

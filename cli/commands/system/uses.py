@@ -7,13 +7,15 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
+import click
+
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import image_api_path, object_path
 from cli.escape import escape_control_chars
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name_argument, quiet_option
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import list_format_option, quiet_option
+from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 
@@ -62,15 +64,16 @@ _INCOMPLETE_SEARCH_NOTE = (
 )
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="NAME|PORT",
     examples=["shoal who-uses db_password", "shoal who-uses 8080", "shoal who-uses --type image nginx:1.27"],
 )
-@grammar.option("--type", "kind", type=grammar.ChoiceType([*_KINDS]), help="Only search for resources of this type")
+@click.option("--type", "kind", type=click.Choice([*_KINDS]), help="Only search for resources of this type")
 @list_format_option
 @quiet_option
 @name_argument("SECRET|CONFIG|NETWORK|VOLUME|IMAGE|PORT", "thing")
-@grammar.pass_session
+@click.pass_obj
 def who_uses(session: CliSession, thing: str, kind: str | None, form: str, quiet: bool) -> None:
     """Lists the services and standalone containers that use the resource. Stopped ones are included, except when searching for a port.
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import sys
 
+import click
+
 from cli.api.errors import CliError
 from cli.escape import escape_control_chars
-from cli.flags import grammar
-from cli.flags.grammar import command
+from cli.flags.command import ShoalCommand
 from cli.flags.shared import format_option
 from cli.session import CliSession
 from cli.show.objects import print_object
@@ -16,9 +17,9 @@ from common.version import VERSION
 CLIENT_API_VERSION = "1.51"
 
 
-@command(examples=["shoal version", "shoal version --format '{{.Server.Version}}'"])
+@click.command(cls=ShoalCommand, examples=["shoal version", "shoal version --format '{{.Server.Version}}'"])
 @format_option
-@grammar.pass_session
+@click.pass_obj
 def version(session: CliSession, form: str) -> None:
     client = {"Version": VERSION, "ApiVersion": CLIENT_API_VERSION, "Os": sys.platform, "Host": session.endpoint.url}
     try:

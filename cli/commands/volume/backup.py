@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import json
+from typing import Any
+
+import click
 
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.escape import escape_control_chars
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name_argument, no_progress_option, quiet_option
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import list_format_option, no_progress_option, quiet_option
+from cli.names.arguments import complete_argument, name_argument
 from cli.session import CliSession
 from cli.show.files import read_input_text
 from cli.show.listing import Columns, print_list
@@ -17,18 +20,14 @@ from cli.show.progress import print_progress_messages
 from cli.show.tasks import IdToNameResolver
 from cli.show.units import format_timestamp_age
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
-
 VOLUMES_PATH = "/shoal/v1/volumes"
-key_file_option = grammar.option(
+key_file_option = click.option(
     "--key-file",
     default="",
     metavar="FILE",
     help="Read the repository key from a file, or - for STDIN, if this node does not have it",
 )
-on_node_option = grammar.option(
+on_node_option = click.option(
     "--on", default="", metavar="NODE", help="Node to run on (default: the node that holds the volume)"
 )
 
@@ -62,11 +61,12 @@ def _post_with_progress(
     return result
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="VOLUME [--to TARGET]",
     examples=["shoal volume backup data --to offsite", "shoal volume backup data --to /mnt/backups"],
 )
-@grammar.option(
+@click.option(
     "--to",
     "target",
     default="",
@@ -77,7 +77,7 @@ def _post_with_progress(
 @key_file_option
 @no_progress_option
 @name_argument("VOLUME", "volume")
-@grammar.pass_session
+@click.pass_obj
 def backup(session: CliSession, volume: str, target: str, on: str, key_file: str, quiet: bool) -> None:
     """Containers that write to the volume are paused for up to 10 seconds.
 
@@ -100,14 +100,14 @@ COLUMNS: Columns = {
 DEFAULT_COLUMNS = ("ID", "Volume", "Hostname", "Time", "Age")
 
 
-@command(usage="TARGET [VOLUME]", examples=["shoal volume snapshots /mnt/backups data"])
+@click.command(cls=ShoalCommand, usage="TARGET [VOLUME]", examples=["shoal volume snapshots /mnt/backups data"])
 @list_format_option
 @on_node_option
 @key_file_option
 @quiet_option
-@grammar.argument("target", metavar="TARGET")
-@grammar.argument("volume", required=False, default="", metavar="[VOLUME]")
-@grammar.pass_session
+@click.argument("target", metavar="TARGET")
+@click.argument("volume", required=False, default="", metavar="[VOLUME]", shell_complete=complete_argument)
+@click.pass_obj
 def snapshots(session: CliSession, target: str, volume: str, form: str, on: str, key_file: str, quiet: bool) -> None:
     rows = session.client.post(
         f"{VOLUMES_PATH}/snapshots", {"Target": target, "Volume": volume, "On": on, **read_backup_key_file(key_file)}
@@ -129,47 +129,46 @@ def _resolve_node_id(session: CliSession, name: str) -> str:
         return name
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="VOLUME [--from TARGET]",
     examples=[
         "shoal volume restore data --from offsite --to data-before",
         "shoal volume restore data --from offsite --at 2026-05-01T12:00:00Z --on node3",
     ],
 )
-@grammar.option(
+@click.option(
     "--from",
     "target",
     default="",
     metavar="TARGET",
     help="Backup target to restore from (default: the target of the volume's backup schedule)",
 )
-@grammar.option("--to", default="", metavar="NAME", help="Name of the new volume (default: the original name)")
-@grammar.option(
-    "--rename-existing", "set_aside", is_flag=True, help="If a volume with that name exists, rename it first"
-)
-@grammar.option(
+@click.option("--to", default="", metavar="NAME", help="Name of the new volume (default: the original name)")
+@click.option("--rename-existing", "set_aside", is_flag=True, help="If a volume with that name exists, rename it first")
+@click.option(
     "--at",
     default="",
     metavar="TIME",
     help="Point in time to restore, as a date or a duration before now (default: the latest backup)",
 )
-@grammar.option(
+@click.option(
     "--snapshot", default="", metavar="ID", help="Restore this snapshot, as listed by `shoal volume snapshots`"
 )
-@grammar.option(
+@click.option(
     "--from-node",
     "node",
     default="",
     metavar="NODE",
     help="Restore a backup taken on this node (default: prefer backups of the existing volume)",
 )
-@grammar.option(
+@click.option(
     "--on", default="", metavar="NODE", help="Node to create the volume on (default: the node that holds the original)"
 )
 @key_file_option
 @no_progress_option
 @name_argument("VOLUME", "volume")
-@grammar.pass_session
+@click.pass_obj
 def restore(
     session: CliSession,
     volume: str,
@@ -185,7 +184,7 @@ def restore(
 ) -> None:
     """Always creates a new volume and never overwrites an existing one."""
     if snapshot and at:
-        raise grammar.UsageError("--snapshot and --at are mutually exclusive")
+        raise click.UsageError("--snapshot and --at are mutually exclusive")
     request = {
         "Volume": volume,
         "Target": target,
@@ -199,7 +198,8 @@ def restore(
     _post_with_progress(session, "restore", request, quiet=quiet)
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="TARGET [VOLUME]",
     examples=[
         "shoal volume check /mnt/backups",
@@ -207,23 +207,23 @@ def restore(
         "shoal volume check --restore offsite shop_data",
     ],
 )
-@grammar.option("--read-data", is_flag=True, help="Also verify all data, which takes as long as downloading it")
-@grammar.option(
+@click.option("--read-data", is_flag=True, help="Also verify all data, which takes as long as downloading it")
+@click.option(
     "--restore",
     is_flag=True,
     help="Restore the newest backup of VOLUME, or of every volume, to a temporary directory and verify it",
 )
-@grammar.option("--on", default="", metavar="NODE", help="Node to run on (default: this node)")
+@click.option("--on", default="", metavar="NODE", help="Node to run on (default: this node)")
 @key_file_option
 @name_argument("TARGET", "target")
-@grammar.argument("volume", required=False, default="", metavar="[VOLUME]")
-@grammar.pass_session
+@click.argument("volume", required=False, default="", metavar="[VOLUME]", shell_complete=complete_argument)
+@click.pass_obj
 def check(
     session: CliSession, target: str, volume: str, read_data: bool, restore: bool, on: str, key_file: str
 ) -> None:
     """Fails if any data is missing or corrupt. Never changes a volume."""
     if volume and not restore:
-        raise grammar.UsageError("a volume name requires --restore: without it, the whole repository is checked")
+        raise click.UsageError("a volume name requires --restore: without it, the whole repository is checked")
     request = {"Target": target, "Data": read_data, "On": on, **read_backup_key_file(key_file)}
     result = _post_with_progress(
         session, "check", {**request, "Restore": True, "Volume": volume} if restore else request

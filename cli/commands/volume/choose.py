@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.urls import object_path
 from cli.commands.volume.manage import CLUSTER_VOLUMES_PATH
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import name_argument
+from cli.flags.command import ShoalCommand
+from cli.names.arguments import complete_argument, name_argument
 from cli.session import CliSession
 
 
-@command(
-    usage="VOLUME NODE", examples=["shoal volume choose shop_data node2", "shoal volume choose --empty shop_data node3"]
+@click.command(
+    cls=ShoalCommand,
+    usage="VOLUME NODE",
+    examples=["shoal volume choose shop_data node2", "shoal volume choose --empty shop_data node3"],
 )
-@grammar.option("--empty", is_flag=True, help="Start with an empty volume on a node that has no data")
+@click.option("--empty", is_flag=True, help="Start with an empty volume on a node that has no data")
 @name_argument("VOLUME")
-@grammar.argument("node", metavar="NODE")
-@grammar.pass_session
+@click.argument("node", metavar="NODE", shell_complete=complete_argument)
+@click.pass_obj
 def choose(session: CliSession, name: str, node: str, empty: bool) -> None:
     """Use this when a task waits because it is unclear which node has the current data.
 

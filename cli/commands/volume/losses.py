@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.urls import object_path
 from cli.commands.volume.manage import CLUSTER_VOLUMES_PATH
 from cli.commands.volume.move import find_cluster_volume, wait_for_move
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import name_argument, names_argument
+from cli.flags.command import ShoalCommand
+from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
 
 
-@command(usage="VOLUME [VOLUME...]", examples=["shoal volume ack shop_data"])
+@click.command(cls=ShoalCommand, usage="VOLUME [VOLUME...]", examples=["shoal volume ack shop_data"])
 @names_argument("VOLUME")
-@grammar.pass_session
+@click.pass_obj
 def ack(session: CliSession, names: tuple[str, ...]) -> None:
     """No data is deleted. Set-aside volumes stay until you remove them, and `shoal volume revert` can still switch to them."""
     for name in names:
@@ -22,14 +23,16 @@ def ack(session: CliSession, names: tuple[str, ...]) -> None:
         print("\n".join(f"acknowledged: {loss['Message']}" for loss in losses) or f"{name} has no loss to acknowledge")
 
 
-@command(
-    usage="VOLUME", examples=["shoal volume revert shop_data", "shoal volume revert --to shop_data.before-2 shop_data"]
+@click.command(
+    cls=ShoalCommand,
+    usage="VOLUME",
+    examples=["shoal volume revert shop_data", "shoal volume revert --to shop_data.before-2 shop_data"],
 )
-@grammar.option("--to", default="", metavar="NAME", help="Set-aside volume to use (default: that of the latest loss)")
-@grammar.option("--on", default="", metavar="NODE", help="Node that has the set-aside volume")
-@grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the switch to complete")
+@click.option("--to", default="", metavar="NAME", help="Set-aside volume to use (default: that of the latest loss)")
+@click.option("--on", default="", metavar="NODE", help="Node that has the set-aside volume")
+@click.option("-d", "--detach", is_flag=True, help="Do not wait for the switch to complete")
 @name_argument("VOLUME")
-@grammar.pass_session
+@click.pass_obj
 def revert(session: CliSession, name: str, to: str, on: str, detach: bool) -> None:
     """The services stop and restart on the node that has the set-aside data.
 

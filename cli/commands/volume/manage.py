@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
+from typing import Any
+
+import click
 
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
-from cli.flags import grammar
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
 from cli.flags.field import build_request_body, pairs_to_dict, request_field_list_option, request_field_option
-from cli.flags.grammar import command
-from cli.flags.shared import filter_option, force_option, format_option, list_format_option, names_argument
+from cli.flags.shared import filter_option, force_option, format_option, list_format_option
 from cli.flags.types import DRIVER_OPTION, LABEL
+from cli.names.arguments import complete_argument, names_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, format_labels, print_list
 from cli.show.objects import print_objects, remove_each
@@ -18,15 +23,11 @@ from cli.show.prompt import confirm
 from cli.show.units import format_timestamp_age
 from common.text.sizes import format_size
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from typing import Any
-
 CLUSTER_VOLUMES_PATH = "shoal/v1/cluster/volumes"
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="[VOLUME]",
     examples=["shoal volume create data", "shoal volume create -o type=tmpfs -o device=tmpfs -o o=size=64m scratch"],
 )
@@ -36,27 +37,27 @@ CLUSTER_VOLUMES_PATH = "shoal/v1/cluster/volumes"
     "DriverOpts", "-o", "--opt", type=DRIVER_OPTION, shape=pairs_to_dict, help="Driver option: type, device or o"
 )
 @request_field_option("Name", "--name", help="Volume name, in place of the argument")
-@grammar.argument("volume", required=False, default="", metavar="[VOLUME]")
-@grammar.pass_session
+@click.argument("volume", required=False, default="", metavar="[VOLUME]", shell_complete=complete_argument)
+@click.pass_obj
 def create(session: CliSession, /, volume: str, **_: object) -> None:
-    request = build_request_body(grammar.current_invocation())
+    request = build_request_body(click.get_current_context())
     if volume and request.get("Name"):
-        raise grammar.UsageError("specify the name either with --name or as an argument, not both")
+        raise click.UsageError("specify the name either with --name or as an argument, not both")
     if volume:
         request["Name"] = volume
     print(session.client.post("/volumes/create", request)["Name"])
 
 
-@command(examples=["shoal volume ls -f dangling=true -q", "shoal volume ls --cluster"])
+@click.command(cls=ShoalCommand, examples=["shoal volume ls -f dangling=true -q", "shoal volume ls --cluster"])
 @filter_option("dangling=true, driver=local, label=key, name=data")
 @list_format_option
-@grammar.option("-q", "--quiet", is_flag=True, help="Only show volume names")
-@grammar.option("--cluster", is_flag=True, help="Show volumes on all nodes, with their primary node")
-@grammar.pass_session
+@click.option("-q", "--quiet", is_flag=True, help="Only show volume names")
+@click.option("--cluster", is_flag=True, help="Show volumes on all nodes, with their primary node")
+@click.pass_obj
 def ls(session: CliSession, filters: dict[str, list[str]], form: str, quiet: bool, cluster: bool) -> None:
     if cluster:
         if filters:
-            raise grammar.UsageError("--filter cannot be combined with --cluster")
+            raise click.UsageError("--filter cannot be combined with --cluster")
         rows = session.client.get(f"/{CLUSTER_VOLUMES_PATH}")
         visible = [
             name
@@ -67,7 +68,7 @@ def ls(session: CliSession, filters: dict[str, list[str]], form: str, quiet: boo
         return
     response = session.client.get("/volumes", filters=filters)
     for warning in response.get("Warnings") or []:
-        grammar.echo(f"WARNING: {warning}", err=True)
+        echo(f"WARNING: {warning}", err=True)
     volumes = sorted(response.get("Volumes") or [], key=lambda v: v["Name"])
     print_list(volumes, COLUMNS, ["Driver", "Name"], form=form, quiet="Name" if quiet else "")
     if not (quiet or form):
@@ -78,7 +79,7 @@ def _warn_about_losses(session: CliSession) -> None:
     with suppress(ApiError):  # only managers know about losses
         for volume in session.client.get(f"/{CLUSTER_VOLUMES_PATH}", lost=True):
             for loss in volume.get("Losses") or ():
-                grammar.echo(f"WARNING: {loss['Message']}", err=True)
+                echo(f"WARNING: {loss['Message']}", err=True)
 
 
 def _usage_value(volume: dict[str, dict[str, int]], name: str) -> int:
@@ -142,19 +143,19 @@ COLUMNS: Columns = {
 }
 
 
-@command(usage="VOLUME [VOLUME...]")
+@click.command(cls=ShoalCommand, usage="VOLUME [VOLUME...]")
 @format_option
 @names_argument("VOLUME")
-@grammar.pass_session
+@click.pass_obj
 def inspect(session: CliSession, form: str, names: tuple[str, ...]) -> None:
     print_objects(names, lambda n: session.client.get(object_path("volumes", n)), form)
 
 
-@command(usage="VOLUME [VOLUME...]")
-@grammar.option("-f", "--force", is_flag=True, help="Do not fail if the volume does not exist")
-@grammar.option("--cluster", is_flag=True, help="Remove the volume and its replicas from all nodes")
+@click.command(cls=ShoalCommand, usage="VOLUME [VOLUME...]")
+@click.option("-f", "--force", is_flag=True, help="Do not fail if the volume does not exist")
+@click.option("--cluster", is_flag=True, help="Remove the volume and its replicas from all nodes")
 @names_argument("VOLUME")
-@grammar.pass_session
+@click.pass_obj
 def rm(session: CliSession, force: bool, cluster: bool, names: tuple[str, ...]) -> None:
     def remove(name: str) -> None:
         if cluster:
@@ -165,11 +166,11 @@ def rm(session: CliSession, force: bool, cluster: bool, names: tuple[str, ...]) 
     remove_each(names, remove, force)
 
 
-@command(examples=["shoal volume prune -af"])
-@grammar.option("-a", "--all", "everything", is_flag=True, help="Remove all unused volumes, not just anonymous ones")
+@click.command(cls=ShoalCommand, examples=["shoal volume prune -af"])
+@click.option("-a", "--all", "everything", is_flag=True, help="Remove all unused volumes, not just anonymous ones")
 @filter_option("label=key", "--filter")
 @force_option
-@grammar.pass_session
+@click.pass_obj
 def prune(session: CliSession, everything: bool, filters: dict[str, list[str]], force: bool) -> None:
     confirm(
         force,

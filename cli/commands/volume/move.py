@@ -3,28 +3,26 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
+from typing import Any
+
+import click
 
 from cli.api.errors import CliError
 from cli.api.urls import object_path
 from cli.commands.volume.manage import CLUSTER_VOLUMES_PATH
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import name_argument
+from cli.flags.command import ShoalCommand
+from cli.names.arguments import complete_argument, name_argument
 from cli.session import CliSession
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from typing import Any
 
 POLL_INTERVAL = 0.5  # seconds
 
 
-@command(usage="VOLUME NODE", examples=["shoal volume move shop_data node3"])
-@grammar.option("-d", "--detach", is_flag=True, help="Do not wait for the move to complete")
+@click.command(cls=ShoalCommand, usage="VOLUME NODE", examples=["shoal volume move shop_data node3"])
+@click.option("-d", "--detach", is_flag=True, help="Do not wait for the move to complete")
 @name_argument("VOLUME")
-@grammar.argument("node", metavar="NODE")
-@grammar.pass_session
+@click.argument("node", metavar="NODE", shell_complete=complete_argument)
+@click.pass_obj
 def move(session: CliSession, name: str, node: str, detach: bool) -> None:
     """The data is copied while the services keep running.
 

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import click
+
 from cli.api.urls import object_path
 from cli.commands.volume.backup import VOLUMES_PATH, key_file_option, read_backup_key_file
-from cli.escape import escape_control_chars
-from cli.flags import grammar
-from cli.flags.grammar import command
-from cli.flags.shared import list_format_option, name_argument, names_argument, quiet_option
+from cli.escape import echo, escape_control_chars
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import list_format_option, quiet_option
+from cli.flags.usage import as_usage_error
+from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.objects import for_each_name
 from common.notation.pairs import collect_credentials
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="NAME REPOSITORY",
     examples=[
         "shoal volume target add nas sftp:backup@nas:/srv/shoal",
@@ -22,23 +26,23 @@ from common.notation.pairs import collect_credentials
         "shoal volume target add spare nodes:node2,node3",
     ],
 )
-@grammar.option(
+@click.option(
     "-e",
     "--env",
     multiple=True,
     metavar="NAME[=VALUE]",
     help="Environment variable for restic (e.g. AWS_ACCESS_KEY_ID); repeatable",
 )
-@grammar.option("--env-file", multiple=True, metavar="FILE", help="Read restic's environment variables from a file")
+@click.option("--env-file", multiple=True, metavar="FILE", help="Read restic's environment variables from a file")
 @key_file_option
 @name_argument("NAME")
-@grammar.argument("repository", metavar="REPOSITORY")
-@grammar.pass_session
+@click.argument("repository", metavar="REPOSITORY")
+@click.pass_obj
 def add(
     session: CliSession, name: str, repository: str, env: tuple[str, ...], env_file: tuple[str, ...], key_file: str
 ) -> None:
     """The target is available on all nodes. If the repository does not exist, it is created and its key is shown once."""
-    with grammar.as_usage_error():
+    with as_usage_error():
         variables = collect_credentials(env_file, env)
     _warn_about_overridden_variables(variables, repository)
     response = session.client.post(
@@ -46,30 +50,31 @@ def add(
         {"Name": name, "Repository": repository, "Env": variables, **read_backup_key_file(key_file)},
     )
     if response["Warning"]:
-        grammar.echo(f"WARNING: this node cannot use the target yet: {response['Warning']}", err=True)
+        echo(f"WARNING: this node cannot use the target yet: {response['Warning']}", err=True)
     if response["Key"]:
-        grammar.echo(
+        echo(
             "Store this repository key outside the cluster. The backups cannot be read without it.",
             err=True,
         )
         print(response["Key"])
 
 
-@command(
+@click.command(
+    cls=ShoalCommand,
     usage="NAME",
     examples=[
         "shoal volume target update offsite --env-file new.env",
         "shoal volume target update nas --repository rest:https://backup:new-password@nas/",
     ],
 )
-@grammar.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Add or replace a variable; repeatable")
-@grammar.option("--env-file", multiple=True, metavar="FILE", help="Add or replace the variables in a file")
-@grammar.option("--env-rm", multiple=True, metavar="NAME", help="Remove a variable; repeatable")
-@grammar.option("--repository", default="", metavar="REPOSITORY", help="New address of the repository")
+@click.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Add or replace a variable; repeatable")
+@click.option("--env-file", multiple=True, metavar="FILE", help="Add or replace the variables in a file")
+@click.option("--env-rm", multiple=True, metavar="NAME", help="Remove a variable; repeatable")
+@click.option("--repository", default="", metavar="REPOSITORY", help="New address of the repository")
 @key_file_option
-@grammar.option("--no-verify", is_flag=True, help="Skip the test, if this node cannot reach the repository")
+@click.option("--no-verify", is_flag=True, help="Skip the test, if this node cannot reach the repository")
 @name_argument("NAME")
-@grammar.pass_session
+@click.pass_obj
 def update(
     session: CliSession,
     name: str,
@@ -81,10 +86,10 @@ def update(
     no_verify: bool,
 ) -> None:
     """The new settings are stored only if they open the repository. Schedules use them from their next backup on."""
-    with grammar.as_usage_error():
+    with as_usage_error():
         variables = collect_credentials(env_file, env)
     if not (variables or env_rm or repository or key_file):
-        raise grammar.UsageError("nothing to update: pass --env, --env-file, --env-rm, --repository or --key-file")
+        raise click.UsageError("nothing to update: pass --env, --env-file, --env-rm, --repository or --key-file")
     _warn_about_overridden_variables(variables, repository)
     request = {"Name": name, "Repository": repository, "Env": variables, "RemoveEnv": env_rm, "NoVerify": no_verify}
     session.client.post(f"{VOLUMES_PATH}/targets/update", {**request, **read_backup_key_file(key_file)})
@@ -94,9 +99,9 @@ def update(
 def _warn_about_overridden_variables(variables: list[str], repository: str) -> None:
     for name, _, value in (variable.partition("=") for variable in variables):
         if name == "RESTIC_REPOSITORY" and value != repository:
-            grammar.echo(f"WARNING: {name} is ignored in favor of the REPOSITORY argument", err=True)
+            echo(f"WARNING: {name} is ignored in favor of the REPOSITORY argument", err=True)
         elif name in ("RESTIC_PASSWORD_FILE", "RESTIC_PASSWORD_COMMAND"):
-            grammar.echo(
+            echo(
                 f"WARNING: {name} overrides the target's key and must work on every node: use --key-file instead",
                 err=True,
             )
@@ -110,10 +115,10 @@ COLUMNS: Columns = {
 }
 
 
-@command()
+@click.command(cls=ShoalCommand)
 @list_format_option
 @quiet_option
-@grammar.pass_session
+@click.pass_obj
 def ls(session: CliSession, form: str, quiet: bool) -> None:
     print_list(
         session.client.get(f"{VOLUMES_PATH}/targets"),
@@ -124,9 +129,9 @@ def ls(session: CliSession, form: str, quiet: bool) -> None:
     )
 
 
-@command(usage="NAME [NAME...]")
+@click.command(cls=ShoalCommand, usage="NAME [NAME...]")
 @names_argument("NAME")
-@grammar.pass_session
+@click.pass_obj
 def rm(session: CliSession, names: tuple[str, ...]) -> None:
     """Make sure that you have saved the repository key first. The backups cannot be read without it."""
     for_each_name(

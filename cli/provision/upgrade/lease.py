@@ -11,8 +11,7 @@ from contextlib import contextmanager, suppress
 from datetime import datetime
 
 from cli.api.errors import EXIT_INTERRUPTED, ApiError, CliError, ConnectError
-from cli.escape import escape_control_chars
-from cli.flags import grammar
+from cli.escape import echo, escape_control_chars
 from cli.provision.progress import RESUME_HINT, wait_until
 from cli.provision.upgrade.cluster import UpgradingCluster
 from common.upgrade_lease import (
@@ -86,7 +85,7 @@ class UpgradeLeaseHolder:
                 if first_seen is None:
                     first_seen = error.lease
                     holder = escape_control_chars(first_seen.holder)
-                    grammar.echo(
+                    echo(
                         f"Waiting up to {LEASE_DURATION.seconds}s for the upgrade lease of {holder} to expire", err=True
                     )
                 elif error.lease != first_seen:
@@ -106,7 +105,7 @@ class UpgradeLeaseHolder:
         try:
             wait_until(try_release, "a manager to end the upgrade lease", lambda _: None, _RENEWAL_INTERVAL)
         except CliError as error:
-            grammar.echo(f"WARNING: {error.message}. `shoal doctor` shows whether it has expired.", err=True)
+            echo(f"WARNING: {error.message}. `shoal doctor` shows whether it has expired.", err=True)
 
     def _find_other_lease(self, labels: dict[str, str], now: datetime) -> UpgradeLease | None:
         lease = find_active_lease(labels, now)

@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial
 
 from cli.api.errors import ApiError, CliError, ConnectError
-from cli.flags import grammar
+from cli.escape import echo
 from cli.provision.bundle import ReleaseBundle
 from cli.provision.progress import RESUME_HINT, HostProgress, Report, wait_until
 from cli.provision.upgrade.cluster import UpgradingCluster
@@ -27,7 +27,7 @@ def recover_stranded_hosts(hosts: Sequence[NodeHost], timeout: float) -> None:
 
     The lease is unreadable without a manager, so only waiting distinguishes a broken release from another client's restart.
     """
-    grammar.echo(f"Waiting up to {timeout:.0f}s for a manager that an unfinished upgrade restarted", err=True)
+    echo(f"Waiting up to {timeout:.0f}s for a manager that an unfinished upgrade restarted", err=True)
     with suppress(CliError):
         wait_until(UpgradingCluster([host.daemon for host in hosts]).has_leader, "a leader", lambda _: None, timeout)
         return

@@ -1,22 +1,11 @@
-"""Parses arguments as the CLI does: with the fast parser, falling back to click."""
+"""Parses arguments as the CLI does, without running the command."""
 
 import click
 
-from cli.click_parser import ClickCommand
-from cli.flags import fast_parser
-from cli.flags.grammar import CliCommand, CommandContext, UsageError
 
-
-def parse_args(command: CliCommand, *args: str) -> CommandContext:
-    """Parse the arguments of `command`. Raises UsageError."""
+def parse_args(command: click.Command, *args: str) -> click.Context:
+    """Parse the arguments of `command`. Raises UsageError with the message that the user would see."""
     try:
-        return fast_parser.parse_command(command, [*args], None, "x")
-    except fast_parser.FallbackToClick:
-        return parse_with_click(command, *args)
-
-
-def parse_with_click(command: CliCommand, *args: str) -> CommandContext:
-    try:
-        return CommandContext(command, ClickCommand("x", command).make_context("x", [*args]).params, None, "x")
+        return command.make_context("x", [*args])
     except click.UsageError as error:
-        raise UsageError(error.format_message()) from None
+        raise click.UsageError(error.format_message()) from None

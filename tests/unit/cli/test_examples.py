@@ -5,12 +5,12 @@ import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
+import click
 import pytest
 
 from cli import catalog
 from cli.catalog import CommandEntry, load_command
-from cli.flags import fast_parser
-from cli.main import options
+from cli.main import shoal
 
 
 def examples(table: dict[str, CommandEntry]) -> Iterator[str]:
@@ -39,8 +39,9 @@ def test_help_example_parses(example: str, tmp_path: Path, monkeypatch: pytest.M
     commands = [*shoal_commands(example)]
     assert commands or not example.startswith("shoal")
     for args in commands:
-        _, args = fast_parser.split_options_and_arguments(options, args)
-        table = catalog.ROOT
-        while isinstance(target := table[args[0]].target, dict):
-            table, args = target, args[1:]
-        fast_parser.parse_command(load_command(table[args[0]]), args[1:], None, "shoal")
+        command = shoal
+        while isinstance(command, click.Group):
+            ctx = command.make_context("shoal", args)
+            name_index = len(args) - len(ctx.args) - 1
+            _, command, args = command.resolve_command(ctx, args[name_index:])
+        command.make_context("shoal", args)

@@ -5,11 +5,11 @@ import json
 from collections.abc import Iterator
 from pathlib import Path
 
+import click
 import pytest
 
 from cli import catalog
 from cli.catalog import CommandEntry
-from cli.flags.grammar import CliCommand
 from cli.main import run_command_line
 from tests.unit.cli.fake import FakeDaemon, chunked_response, error_response, fake_daemon, frame, json_response
 
@@ -178,7 +178,7 @@ def test_context_create_use_list_and_remove(daemon: FakeDaemon, capsys: pytest.C
 
 def _all_commands(
     table: dict[str, CommandEntry], path: tuple[str, ...] = ()
-) -> Iterator[tuple[tuple[str, ...], CliCommand]]:
+) -> Iterator[tuple[tuple[str, ...], click.Command]]:
     for name, entry in table.items():
         if isinstance(entry.target, dict):
             yield from _all_commands(entry.target, (*path, name))
@@ -194,7 +194,7 @@ def test_every_command_has_help(path: tuple[str, ...], capsys: pytest.CaptureFix
     assert run_command_line([*path, "--help"]) == 0
     text = capsys.readouterr().out
     assert text.startswith(f"Usage: shoal {' '.join(path)}")
-    names = [name for parameter in ALL_COMMANDS[path].parameters for name in parameter.names]
+    names = [name for parameter in ALL_COMMANDS[path].params for name in parameter.opts]
     assert len(names) == len(set(names)), "an option is declared twice"
 
 
@@ -205,7 +205,7 @@ def test_every_catalog_entry_resolves_to_a_command() -> None:
             entries.extend(entry.target.values())
         else:
             module, _, attribute = entry.target.partition(":")
-            assert isinstance(getattr(importlib.import_module(module), attribute), CliCommand)
+            assert isinstance(getattr(importlib.import_module(module), attribute), click.Command)
 
 
 def test_credentials_in_invalid_url_are_masked(daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]) -> None:

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import click
 import pytest
 
 from cli.catalog import ROOT, load_command
 from cli.commands.service.create import create
 from cli.commands.service.update import update
-from cli.flags.grammar import UsageError
 from cli.main import run_command_line
 from cli.service.spec import apply_update_options, build_service_spec
 from tests.unit.cli.fake import FakeDaemon, json_response
@@ -67,7 +67,7 @@ def test_old_command_is_equivalent_and_hidden() -> None:
 
 
 def test_both_spellings_of_a_flag_are_rejected() -> None:
-    with pytest.raises(UsageError, match=r"--patience and --replace-after .* keep only --replace-after"):
+    with pytest.raises(click.UsageError, match=r"--patience and --replace-after .* keep only --replace-after"):
         parse_params("registry update", "--patience 1m --replace-after=2m")
 
 
@@ -125,7 +125,7 @@ def test_fields_and_labels_are_sent_with_old_names() -> None:
     ],
 )
 def test_both_spellings_of_a_field_or_label_are_rejected(args: str) -> None:
-    with pytest.raises(UsageError, match="two names for one setting"):
+    with pytest.raises(click.UsageError, match="two names for one setting"):
         spec_from_create(args)
 
 

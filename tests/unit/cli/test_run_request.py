@@ -4,10 +4,10 @@ import json
 from pathlib import Path
 from typing import Any
 
+import click
 import pytest
 
 from cli.commands.container.run import run
-from cli.flags.grammar import UsageError
 from cli.run.request import container_create_body
 from tests.unit.cli.parsing import parse_args
 
@@ -273,7 +273,7 @@ def test_flags_map_to_request_fields(args: str, expected: dict[str, Any]) -> Non
     ],
 )
 def test_invalid_flags_are_rejected_with_reason(args: str, message: str) -> None:
-    with pytest.raises(UsageError) as caught:
+    with pytest.raises(click.UsageError) as caught:
         request_body(*args.split())
     assert message in caught.value.message
 

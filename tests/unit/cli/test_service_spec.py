@@ -2,11 +2,11 @@
 
 from typing import Any
 
+import click
 import pytest
 
 from cli.commands.service.create import create
 from cli.commands.service.update import update
-from cli.flags.grammar import UsageError
 from cli.service.spec import apply_update_options, build_service_spec, set_replicas
 from common.notation.service import parse_service_ports
 from tests.unit.cli.parsing import parse_args
@@ -130,7 +130,7 @@ def test_create_flags_map_to_task_template() -> None:
     ],
 )
 def test_invalid_create_flags_are_rejected(args: str, message: str) -> None:
-    with pytest.raises(UsageError) as caught:
+    with pytest.raises(click.UsageError) as caught:
         spec_from_create(*args.split())
     assert message in caught.value.message
 

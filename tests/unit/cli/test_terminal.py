@@ -4,13 +4,11 @@ import os
 import socket
 import threading
 
-import click
 import pytest
 
 from cli.api.address import Endpoint
 from cli.api.connection import DaemonConnection
 from cli.api.errors import CliError
-from cli.flags.bool_flags import extract_bool_flags
 from cli.show.log_details import parse_log_details
 from cli.terminal.attached import DetachKeyDetector, parse_detach_keys
 from cli.terminal.frames import StdioFrameDecoder
@@ -48,33 +46,6 @@ def test_detach_keys() -> None:
     assert detector.matched
     detector.feed(b"y")
     assert not detector.matched
-
-
-OPTIONS = [
-    click.Option(["-d", "--detach"], is_flag=True),
-    click.Option(["-i"], is_flag=True),
-    click.Option(["-n", "--name"]),
-]
-
-
-@pytest.mark.parametrize(
-    ("args", "interspersed", "rest", "flags"),
-    [
-        ("--detach=false img", False, ["img"], {"detach": False}),
-        ("-d=1 -i=f", False, [], {"detach": True, "i": False}),
-        ("--name --detach=false img", False, ["--name", "--detach=false", "img"], {}),
-        ("-in --detach=false", False, ["-in", "--detach=false"], {}),
-        ("-nx --detach=false", False, ["-nx"], {"detach": False}),
-        ("img --detach=false", False, ["img", "--detach=false"], {}),
-        ("img --detach=false", True, ["img"], {"detach": False}),
-        ("-- --detach=false", True, ["--", "--detach=false"], {}),
-        ("--name=a=b --detach=T", False, ["--name=a=b"], {"detach": True}),
-    ],
-)
-def test_boolean_flags_accept_explicit_values(
-    args: str, interspersed: bool, rest: list[str], flags: dict[str, bool]
-) -> None:
-    assert extract_bool_flags(args.split(), OPTIONS, interspersed) == (rest, flags)
 
 
 def test_attached_streams_are_copied_in_both_directions(capfd: pytest.CaptureFixture[str]) -> None:

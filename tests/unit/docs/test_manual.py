@@ -8,11 +8,11 @@ from functools import cache
 from pathlib import Path
 from urllib.parse import unquote
 
+import click
 import pytest
 
 from cli.catalog import ROOT, CommandEntry, load_command
-from cli.flags.grammar import CliCommand
-from cli.main import options
+from cli.main import shoal
 from shoal.settings import build_parser
 
 REPO = Path(__file__).parents[3]
@@ -80,15 +80,18 @@ def test_every_flag_and_setting_is_documented() -> None:
     commands, settings = ((REPO / "docs" / "reference" / name).read_text() for name in ("commands.md", "settings.md"))
     assert [flag for flag in re.findall(r"--[a-z0-9-]+", build_parser().format_help()) if flag not in settings] == []
     sections = dict(re.findall(r"^### (.+)\n((?:(?!^##).*\n)*)", commands, re.MULTILINE))
-    for path, command in [("shoal", options), *_commands(ROOT, "shoal")]:
+    for path, command in [("shoal", shoal), *_commands(ROOT, "shoal")]:
         section = sections.get(path) or next(text for text in sections.values() if f"Short: `{path}`." in text)
         flags = [
-            name for parameter in command.parameters if "hidden" not in parameter.attrs for name in parameter.names
+            name
+            for parameter in command.params
+            if isinstance(parameter, click.Option) and not parameter.hidden
+            for name in parameter.opts
         ]
         assert [flag for flag in flags if flag not in section] == [], path
 
 
-def _commands(table: Mapping[str, CommandEntry], path: str) -> Iterator[tuple[str, CliCommand]]:
+def _commands(table: Mapping[str, CommandEntry], path: str) -> Iterator[tuple[str, click.Command]]:
     """Yield every command except aliases."""
     for name, entry in table.items():
         if isinstance(entry.target, dict):

@@ -8,11 +8,6 @@ result to stdout, in the format of worker/images/child.py.
 from __future__ import annotations
 
 import codecs
-import csv
-import difflib
-import encodings.idna
-import hashlib
-import ipaddress
 import json
 import os
 import resource
@@ -23,13 +18,10 @@ from copy import copy
 from typing import Any
 
 import msgspec
-import yaml
 
-import common.masking
 from common.compose.errors import ComposeError
 from common.compose.names import is_external_resource
 from common.compose.project import translate_project
-from common.composefile import yaml_hints
 from common.composefile.bind_mounts import bound_device, first_relative_bind_source, resolve_mounts, resolve_volumes
 from common.composefile.contents import SECTIONS, read_secrets_and_configs
 from common.composefile.dotenv import read_dotenv
@@ -37,23 +29,10 @@ from common.composefile.load import MergedComposeFiles, load_compose
 from common.composefile.normalize import apply_profiles, legacy_normalized_services, normalize_project
 from common.composefile.project_paths import ProjectPaths, find_project_paths
 from common.errors import InvalidArgument
-from common.fs import textfiles
 from common.model import Deployment
 from worker.runtime.syscalls import die_with_parent
 
 _UNPRIVILEGED_ID = 65534
-# Other modules import these lazily, which would fail after the chroot.
-_PRELOADED_MODULES = (
-    csv,
-    difflib,
-    encodings.idna,
-    hashlib,
-    ipaddress,
-    yaml,
-    common.masking,
-    textfiles,
-    yaml_hints,
-)
 _PRELOADED_ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be", "idna", "punycode")
 
 

@@ -1,0 +1,28 @@
+"""Declares positional arguments that name objects, with shell completion."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from cli.flags.field import Decorator
+from cli.names.complete import complete_names
+
+
+def complete_argument(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Complete the name of an object whose kind is the argument's metavar."""
+    root = ctx.find_root()
+    root.forward(root.command)  # creates the session: click runs no commands during completion
+    return complete_names(root.obj, param.metavar or "", incomplete)
+
+
+def names_argument(metavar: str, *, required: bool = True) -> Decorator:
+    """Declare one or more object names, passed as the parameter `names`."""
+    return click.argument(
+        "names", nargs=-1, required=required, metavar=f"{metavar} [{metavar}...]", shell_complete=complete_argument
+    )
+
+
+def name_argument(metavar: str, parameter: str = "name", **attrs: Any) -> Decorator:
+    return click.argument(parameter, metavar=metavar, shell_complete=complete_argument, **attrs)
