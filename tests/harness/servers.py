@@ -216,10 +216,10 @@ class Servers:
 
 
 @contextmanager
-def bare_servers(count: int) -> Iterator[Servers]:
+def bare_servers(count: int, *, disk: int = _DISK_SIZE, disks: str = "") -> Iterator[Servers]:
     """Boot hosts named worker1, worker2 and so on. The names do not determine their roles."""
     folder = Folder(Path("/dev/shm") / f"shoal-lab-{os.urandom(3).hex()}")
-    lab = Lab.up(folder, Blueprint(managers=0, workers=count, disk=_DISK_SIZE), start=False)
+    lab = Lab.up(folder, Blueprint(managers=0, workers=count, disk=disk, disks=disks), start=False)
     try:
         servers = Servers(lab, Laptop(lab))
         lab.each(servers.boot)
