@@ -22,6 +22,7 @@ _FREEZE_FACTOR = 50
 _FREEZE_FACTOR_WITH_EXPLICIT_INTERVAL = 10
 _HOOK_FACTOR = 20
 _CPU_FACTOR = 20
+_CPU_FACTOR_WITH_SHADOWS = 3  # the work follows the change, so waiting mostly makes the next sync larger
 _IDLE_CPU_FACTOR = 200
 
 
@@ -32,6 +33,7 @@ class VolumeSyncCost:
     frozen_seconds: float = 0.0
     hook_seconds: float = 0.0
     cpu_seconds: float | None = None
+    has_shadows: bool = False
 
 
 def sync_interval(spec: VolumePlacementSpec) -> float:
@@ -71,7 +73,8 @@ class VolumeSyncSchedule:
         if spec.every:
             cooldown = cost.frozen_seconds * _FREEZE_FACTOR_WITH_EXPLICIT_INTERVAL
         else:
-            cpu_cooldown = min((cost.cpu_seconds or 0.0) * _CPU_FACTOR, SLOW_SYNC_INTERVAL)
+            cpu_factor = _CPU_FACTOR_WITH_SHADOWS if cost.has_shadows else _CPU_FACTOR
+            cpu_cooldown = min((cost.cpu_seconds or 0.0) * cpu_factor, SLOW_SYNC_INTERVAL)
             cooldown = max(cost.frozen_seconds * _FREEZE_FACTOR, cpu_cooldown)
         cooldown = max(cooldown, cost.hook_seconds * _HOOK_FACTOR)
         self.cooldown_until = max(self.cooldown_until, started - _BURST_ALLOWANCE) + cooldown

@@ -104,8 +104,9 @@ class ShadowStore:
 
     def discard(self, path: bytes) -> None:
         name = _shadow_name(path)
-        (self._directory / name).unlink(missing_ok=True)
-        (self._pending_dir / name).unlink(missing_ok=True)
+        with suppress(FileNotFoundError):  # most files have no shadow
+            os.unlink(f"{self._directory}/{name}")
+            os.unlink(f"{self._pending_dir}/{name}")
 
     def commit(self) -> None:
         """Clear the pending ranges after the index was committed, and delete the shadows that an interrupted pass left over."""

@@ -19,6 +19,7 @@ from worker.storage.replication.manifest import FileManifestEntry
 from worker.volumes.pool.space import measure_filesystem
 
 SEGMENT_SIZE = 64 << 20  # bytes
+MAX_SEGMENT_STEPS = 10_000  # a new replica must apply each segment before its request times out
 MAX_PENDING_SEGMENTS = 4  # backpressure limit for the writer
 _LENGTH = struct.Struct(">I")
 _DISK_RESERVE = 1 << 30  # bytes kept free, capped at 5% of the disk
@@ -90,7 +91,7 @@ class ReplicationSegmentWriter:
         if data is not None:
             file.write(data)
             self._size += len(data)
-        if self._size >= SEGMENT_SIZE:
+        if self._size >= SEGMENT_SIZE or self.step_count % MAX_SEGMENT_STEPS == 0:
             self.flush()
 
     def flush(self) -> None:

@@ -185,6 +185,7 @@ class VolumeSync:
         else:
             await remove_shadows(self._data_dir)  # they would no longer match the index
         self._history.is_slow_path = shadows is None
+        self.cost.has_shadows = shadows is not None
         return VolumeScanJob(
             data_dir=self._data_dir,
             index=self._index_dir / _INDEX_FILE,

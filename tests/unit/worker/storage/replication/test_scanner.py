@@ -62,6 +62,16 @@ def test_all_file_types_and_metadata_are_replicated(pair: ReplicaPair) -> None:
     assert pair.scan_passes() == [[]]
 
 
+def test_many_small_files_are_split_into_segments(pair: ReplicaPair, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("worker.storage.replication.steps.MAX_SEGMENT_STEPS", 5)
+    for name in range(10):
+        (pair.source / str(name)).touch()
+    (segments,) = pair.scan_passes()
+    assert len(segments) == 5
+    pair.apply([[segment] for segment in segments])
+    assert describe_tree(pair.replica) == describe_tree(pair.source)
+
+
 def test_symlink_in_replica_is_not_followed(pair: ReplicaPair, tmp_path: Path) -> None:
     outside = tmp_path / "outside"
     outside.mkdir()

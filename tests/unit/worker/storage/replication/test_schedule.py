@@ -32,6 +32,7 @@ def intervals_after(spec: VolumePlacementSpec, costs: list[VolumeSyncCost | None
         (DEFAULT, VolumeSyncCost(frozen_seconds=0.05, cpu_seconds=0.1), 5),
         (DEFAULT, VolumeSyncCost(frozen_seconds=2), 100),
         (DEFAULT, VolumeSyncCost(cpu_seconds=1), 20),
+        (DEFAULT, VolumeSyncCost(cpu_seconds=1, has_shadows=True), 5),
         (DEFAULT, VolumeSyncCost(cpu_seconds=30), 60),
         (WITH_HOOK, VolumeSyncCost(hook_seconds=0.1), 60),
         (WITH_HOOK, VolumeSyncCost(hook_seconds=10), 200),
