@@ -21,6 +21,7 @@ from bench.replicated_volume import DISK, ReplicatedVolume, SyncFigures, deploy_
 MB = 10**6
 OBSERVED_SECONDS = 90
 PGBENCH_SECONDS = 40
+WARMUP_SECONDS = 330  # until its first checkpoint, PostgreSQL may write nothing but its log
 AGING_SECONDS = 1800
 _FILL_FACTOR = 20  # percent; fewer rows per page make a large database faster to create
 _MB_PER_SCALE = 70.5
@@ -66,7 +67,7 @@ def measure_files(filesystem: str, count: int) -> Measurement:
         return (yield from _report(f"{filesystem}_{count}_files", volume.observe(OBSERVED_SECONDS)))
 
 
-def measure_database(filesystem: str, megabytes: int, aging_seconds: float = 0) -> Measurement:
+def measure_database(filesystem: str, megabytes: int, aging_seconds: float = WARMUP_SECONDS) -> Measurement:
     name = f"{filesystem}_{megabytes}mb"
     with deploy_database(filesystem, megabytes) as volume:
         with steady_load(volume):
