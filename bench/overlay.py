@@ -63,10 +63,11 @@ def _measure_unencrypted(testbed: ClusterLab) -> tuple[list[float], list[float]]
     return measure_throughput((one, two), paths), measure_round_trip((one, two), paths)
 
 
-def _deploy_pair(cluster: Cluster[Host], network: str, *names: str) -> tuple[str, str]:
+def _deploy_pair(cluster: Cluster[Host], network: str, *names: str, encrypted: bool = False) -> tuple[str, str]:
     """Create a network with one named service on each host, and return their network namespaces."""
     manager = cluster.managers[0]
-    manager.docker("network", "create", "-d", "overlay", network)
+    options = ["--opt", "encrypted"] if encrypted else []
+    manager.docker("network", "create", "-d", "overlay", *options, network)
     words = ("service", "create", "--detach", "--no-resolve-image", "--network", network, "--constraint")
     for name, host in zip(names, cluster.machines, strict=True):
         manager.docker(*words, f"node.hostname=={host.name}", "--name", name, "busybox", *SLEEP)
@@ -76,10 +77,9 @@ def _deploy_pair(cluster: Cluster[Host], network: str, *names: str) -> tuple[str
 
 
 def measure_encrypted(cluster: Cluster[Host]) -> Iterator[BenchResult]:
-    """Turn on the encryption of a two-node cluster, and compare its throughput with that of manual tunnels."""
+    """Compare the throughput of an encrypted network between two nodes with that of manual tunnels."""
     one, two = cluster.machines
-    client, server = _deploy_pair(cluster, "app", "client", "server")
-    one.shoal("swarm", "update", "--data-path-encryption=on", timeout=120 * cluster.pace)
+    client, server = _deploy_pair(cluster, "app", "client", "server", encrypted=True)
     _set_up_wireguard(one, two)
     _set_up_vxlan({one: "10.201.0.1", two: "10.201.0.2"}, "hwg")
     paths = (

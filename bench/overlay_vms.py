@@ -6,13 +6,15 @@ import base64
 import os
 import shutil
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from bench.figure import BenchResult
 from bench.overlay import measure_encrypted
 from examples.lab.cluster import Cluster
+from examples.lab.host import Host
 from examples.lab.hosts import Lab
-from examples.lab.layout import Blueprint, Folder
+from examples.lab.layout import Blueprint, Folder, LabError
 from examples.lab.vms import image
 from tests.harness.images import busybox_archive
 
@@ -29,10 +31,21 @@ def main() -> Iterator[BenchResult]:
         for host in lab.hosts:
             host.run("modprobe", "wireguard")
             host.run("sh", "-ec", "base64 -d >/usr/bin/wg; chmod +x /usr/bin/wg", stdin=wg_program)
-            host.docker("load", "--quiet", "-i", str(busybox_archive()), timeout=_LOAD_TIMEOUT)
+        archive = str(busybox_archive())
+        lab.each(lambda host: host.docker("load", "--quiet", "-i", archive, timeout=_LOAD_TIMEOUT))
         cluster = Cluster(lab.hosts, pace=20)
-        cluster.form()
-        cluster.managers[0].docker("swarm", "update", "--dispatcher-heartbeat", "120s")  # emulated CPUs are slow
+        _form_slow_cluster(cluster)
         yield from measure_encrypted(cluster)
     finally:
         lab.down()
+
+
+def _form_slow_cluster(cluster: Cluster[Host]) -> None:
+    """Form the cluster. On emulated CPUs, `init` and `join` can time out while the operation continues."""
+    manager, worker = cluster.machines
+    with suppress(LabError):
+        manager.docker("swarm", "init", "--advertise-addr", manager.ip, "--dispatcher-heartbeat", "120s")
+    cluster.until_ready(1)
+    with suppress(LabError):
+        cluster.join(worker, manager)
+    cluster.until_ready()

@@ -160,7 +160,7 @@ class Cluster(Generic[M]):
                 return False
 
         try:
-            wait_for_condition(check_condition, what, timeout=timeout * self.pace, every=0.05)
+            wait_for_condition(check_condition, what, timeout=timeout * self.pace, every=0.05 * self.pace)
         except LabError as error:
             raise LabError(f"{error}\n{last}\n{self.picture()}".rstrip()) from None
         return time.monotonic() - started
