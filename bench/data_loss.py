@@ -43,6 +43,7 @@ def main() -> Iterator[BenchResult]:
 def measure(event: str) -> Iterator[BenchResult]:
     with TemporaryDirectory(dir="/var/tmp", prefix="shoal-loss-") as directory, lab(1, 2) as testbed:
         shared = Path(directory)
+        testbed.managers[0].shoal("swarm", "update", "--shared-paths", directory)  # otherwise it would pin the tasks
         _set_availability(testbed, "worker2", "pause")
         for name in SERVICES:
             _deploy(testbed, shared, name, copies=0)

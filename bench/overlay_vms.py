@@ -41,11 +41,11 @@ def main() -> Iterator[BenchResult]:
 
 
 def _form_slow_cluster(cluster: Cluster[Host]) -> None:
-    """Form the cluster. On emulated CPUs, `init` and `join` can time out while the operation continues."""
+    """Form the cluster. On emulated CPUs, `swarm init` can time out while the operation continues."""
     manager, worker = cluster.machines
+    cluster.until(lambda: all(map(cluster.manages, cluster.machines)), "both daemons have started")
     with suppress(LabError):
         manager.docker("swarm", "init", "--advertise-addr", manager.ip, "--dispatcher-heartbeat", "120s")
     cluster.until_ready(1)
-    with suppress(LabError):
-        cluster.join(worker, manager)
+    cluster.join(worker, manager)
     cluster.until_ready()
