@@ -55,6 +55,11 @@ def listen_tcp(host: str, port: int) -> socket.socket:
     return socket.create_server((host, port), family=family, backlog=BACKLOG, dualstack_ipv6=dual_stack)
 
 
+def client_address(request: web.BaseRequest) -> str:
+    """Return the client's IP address, without the prefix that a dual-stack socket adds to an IPv4 one."""
+    return (request.remote or "").removeprefix("::ffff:")
+
+
 async def listen_unix(runner: web.BaseRunner, path: Path) -> None:
     """Serve `runner` on a UNIX socket that only the current user can access. Raises OSError."""
     listener = socket.socket(socket.AF_UNIX)

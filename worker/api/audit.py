@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 from aiohttp import web
 
-from common.api.http import Handler
+from common.api.http import Handler, client_address
 from common.auth import caller
 from common.errors import InvalidArgument
 from common.masking import mask_credentials
@@ -87,7 +87,7 @@ class AuditLog:
             "node": self._membership.node_id,
             "user": user.name,
             "role": user.role,
-            "address": user.address or request.remote or "",
+            "address": user.address or client_address(request),
             "method": request.method,
             "path": mask_credentials(path)[:MAX_FIELD_LENGTH],
             **{

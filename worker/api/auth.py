@@ -16,7 +16,7 @@ from collections.abc import Iterable
 
 from aiohttp import web
 
-from common.api.http import Handler
+from common.api.http import Handler, client_address
 from common.auth import caller, route_policy, tickets
 from common.auth.caller import Caller
 from common.auth.redaction import redact_response
@@ -56,7 +56,7 @@ class ApiAuthenticator:
         if credential is None:
             subject = connection.getpeercert()["subject"]
             caller.set_caller(
-                Caller(", ".join(sorted(_subject_values(subject, "commonName"))), address=request.remote or "")
+                Caller(", ".join(sorted(_subject_values(subject, "commonName"))), address=client_address(request))
             )
             if METRICS_OU in _subject_values(subject, "organizationalUnitName") and not _is_metrics_request(request):
                 raise Forbidden(
@@ -64,7 +64,7 @@ class ApiAuthenticator:
                 )
             return await handler(request)
         user = credential.user
-        identity = Caller(user.name, user.role, user.stacks, request.remote or "")
+        identity = Caller(user.name, user.role, user.stacks, client_address(request))
         caller.set_caller(identity)
         method, _, path = route_name(request).partition(" ")
         if path:
@@ -96,7 +96,7 @@ class ApiAuthenticator:
 async def _local_caller(request: web.Request) -> Caller:
     connection = request.get_extra_info("socket")
     if connection is None or connection.family != socket.AF_UNIX:
-        return Caller(address=request.remote or "")
+        return Caller(address=client_address(request))
     _, uid, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
     return Caller(_user_name_cache.get(uid) or await asyncio.to_thread(_look_up_user_name, uid))
 
