@@ -16,7 +16,7 @@ from examples.lab.host import Host
 
 _SAMPLE_SECONDS = 2.0  # per path and connection
 _CONNECTIONS = 4
-_BULK_SIZE = 16 << 20
+BULK_SIZE = 16 << 20
 _SCRIPT_PRELUDE = """
 import ctypes, os, socket, sys, time
 def enter(namespace):
@@ -75,9 +75,9 @@ class NetworkPath(NamedTuple):
     address: str
 
 
-def measure_throughput(ends: tuple[Host, Host], paths: Sequence[NetworkPath]) -> list[float]:
+def measure_throughput(ends: tuple[Host, Host], paths: Sequence[NetworkPath], size: int = BULK_SIZE) -> list[float]:
     """Return the bits per second of one TCP stream over each path."""
-    return [_BULK_SIZE * 8 / seconds for seconds in _exchange(ends, paths, _BULK_SIZE)]
+    return [size * 8 / seconds for seconds in _exchange(ends, paths, size)]
 
 
 def measure_round_trip(ends: tuple[Host, Host], paths: Sequence[NetworkPath]) -> list[float]:

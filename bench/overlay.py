@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping
 from ipaddress import ip_address, ip_network
 
 from bench.figure import BenchResult
-from bench.network_paths import NetworkPath, measure_round_trip, measure_throughput
+from bench.network_paths import BULK_SIZE, NetworkPath, measure_round_trip, measure_throughput
 from common.ids import random_object_id
 from common.model import Network, NetworkSpec
 from common.model.network import IPAM, IPAMPool
@@ -76,7 +76,7 @@ def _deploy_pair(cluster: Cluster[Host], network: str, *names: str, encrypted: b
     return first, second
 
 
-def measure_encrypted(cluster: Cluster[Host]) -> Iterator[BenchResult]:
+def measure_encrypted(cluster: Cluster[Host], transfer_size: int = BULK_SIZE) -> Iterator[BenchResult]:
     """Compare the throughput of an encrypted network between two nodes with that of manual tunnels."""
     one, two = cluster.machines
     client, server = _deploy_pair(cluster, "app", "client", "server", encrypted=True)
@@ -87,7 +87,7 @@ def measure_encrypted(cluster: Cluster[Host]) -> Iterator[BenchResult]:
         NetworkPath("/proc/1/ns/net", "/proc/1/ns/net", "10.201.0.2"),
         NetworkPath("/run/netns/a", "/run/netns/b", "10.200.0.2"),
     )
-    ours, tunnel, overlay = (rate / 1e6 for rate in measure_throughput((one, two), paths))
+    ours, tunnel, overlay = (rate / 1e6 for rate in measure_throughput((one, two), paths, transfer_size))
     yield BenchResult(name="encrypted_ratio", value=ours, unit="Mbit/s", peer="tunnel by hand", peer_value=tunnel)
     yield BenchResult(
         name="encrypted_vxlan_ratio", value=ours, unit="Mbit/s", peer="VXLAN in tunnel", peer_value=overlay

@@ -19,6 +19,7 @@ from examples.lab.vms import image
 from tests.harness.images import busybox_archive
 
 _MEMORY = 512  # MiB
+_TRANSFER_SIZE = 1 << 20  # bytes
 _LOAD_TIMEOUT = 600  # seconds
 
 
@@ -35,7 +36,7 @@ def main() -> Iterator[BenchResult]:
         lab.each(lambda host: host.docker("load", "--quiet", "-i", archive, timeout=_LOAD_TIMEOUT))
         cluster = Cluster(lab.hosts, pace=20)
         _form_slow_cluster(cluster)
-        yield from measure_encrypted(cluster)
+        yield from measure_encrypted(cluster, _TRANSFER_SIZE)
     finally:
         lab.down()
 
