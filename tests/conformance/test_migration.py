@@ -201,7 +201,7 @@ async def test_migration_from_raft_to_etcd_and_back_keeps_all_writes(
         # The previously used prefix is not reused by accident.
         status, body = await first.migrate(etcd_store(), str(tmp_path))
         assert status == 409
-        assert "is already in use: choose another prefix" in body
+        assert "is already in use, possibly by another cluster: choose another prefix" in body
         async with EtcdClient(shared_etcd_cluster().urls) as client:
             keys = EtcdKeyLayout(str(tmp_path))
             await client.txn([], [delete_op(keys.all, prefix_end(keys.all))])
