@@ -49,9 +49,8 @@ def mounted_filesystem(directory: Path, kind: str, size: int = 320 * MIB) -> Ite
         try:
             if kind == "xfs":
                 devices.unmount_pool(mount_point)
-            else:
-                devices.run_tool("umount", mount_point)
         finally:
+            # The mount namespace of a concurrent test can inherit a pool on this file system, and keep it busy.
             if mount_point.is_mount():
                 subprocess.run(["umount", "--lazy", mount_point], check=True)
             image.unlink()
