@@ -13,6 +13,7 @@ from manager.state.scoped_view import view_for_caller
 from manager.store.base import Change, Store, StoreView
 from manager.store.retry import commit_with_retry
 from manager.validation.confinement import authorize_changes
+from manager.validation.operations import check_operations_undisturbed
 from manager.web_dns import HostnameChecker
 
 if TYPE_CHECKING:
@@ -61,6 +62,7 @@ class Context:
         def build_and_authorize(view: StoreView) -> Sequence[Change]:
             changes, result = build(view)
             authorize_changes(view, changes, caller.current_caller())
+            check_operations_undisturbed(view, changes)
             results[:] = [result]
             return changes
 

@@ -6,6 +6,7 @@ import asyncio
 import io
 import time
 from pathlib import Path
+from urllib.parse import quote
 
 import aiohttp
 import msgspec
@@ -19,6 +20,7 @@ from common.protocol.gitops_api import REPOSITORY_PATH, FetchGitProjectRequest, 
 FETCH_TIMEOUT = 1800.0  # seconds
 BACKUP_TIMEOUT = 6 * 3600.0  # seconds; the first backup uploads all images
 LOGIN_TIMEOUT = 60.0  # seconds
+KILL_TIMEOUT = 15.0  # seconds
 STARTUP_TIMEOUT = 30.0  # seconds to wait for the daemon to start listening
 RETRY_DELAY = 1.0
 
@@ -44,6 +46,10 @@ class LocalDaemonClient:
     async def save_cluster_backup(self, request: SaveBackupRequest) -> SaveBackupResponse:
         response = await self._post(SAVE_BACKUP_PATH, msgspec.json.encode(request), BACKUP_TIMEOUT)
         return msgspec.json.decode(response, type=SaveBackupResponse)
+
+    async def kill_container(self, id: str) -> None:
+        """Kill the container of a task on any node."""
+        await self._post(f"/containers/{quote(id, safe='')}/kill", b"", KILL_TIMEOUT)
 
     async def _post(self, path: str, body: bytes, timeout: float) -> bytes:
         headers = {"Content-Type": "application/json"}

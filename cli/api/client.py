@@ -19,7 +19,7 @@ from cli.api.urls import with_query
 Body = bytes | Iterable[bytes] | None
 
 USER_AGENT = "shoal"
-_UNKNOWN_ENDPOINT_MESSAGE = (
+UNKNOWN_ENDPOINT_MESSAGE = (
     "this command is not supported: the daemon is not a Shoal daemon, or it must be upgraded first"
 )
 _MIN_CHUNK_SIZE = 1 << 16  # minimum bytes per chunk of a streamed body, except the last
@@ -131,7 +131,7 @@ def _check_status(response: DaemonResponse, path: str) -> None:
         response.raise_for_status()
     except ApiError as error:
         if error.reason == "page not found" and path.startswith("/shoal/"):
-            raise ApiError(error.status, _UNKNOWN_ENDPOINT_MESSAGE) from None
+            raise ApiError(error.status, UNKNOWN_ENDPOINT_MESSAGE) from None
         raise
 
 

@@ -10,6 +10,8 @@ from cli.api.errors import CliError
 
 _UNRESERVED = frozenset(b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_.-~")
 
+CLUSTER_PATH = "/shoal/v1/cluster"
+
 
 def percent_encode(text: str, safe: bytes = b"") -> str:
     return "".join(chr(b) if b in _UNRESERVED or b in safe else f"%{b:02X}" for b in text.encode())

@@ -3,105 +3,112 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
-from cli.api.urls import object_path
+from cli.api.urls import CLUSTER_PATH, object_path
 from cli.names.containers import running_tasks, task_container_id
+from cli.names.dependencies import sort_by_dependencies
+from cli.names.older_managers import is_older_manager_error, start_one_by_one, stop_one_by_one
 from cli.names.services import Service, service_stack_name
-from cli.service.health import fetch_service_health
+from cli.service.health import ServiceHealth, fetch_service_health
 from cli.service.progress import LIVE_STATES, current_tasks
+from cli.show.status_area import StatusLines
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name
 from common.one_off import ONE_OFF_LABEL
 
 POLL_INTERVAL = 0.3  # seconds
-MAX_CONCURRENT_STOPS = 32  # services, whose IDs must fit into one query
-CLUSTER_PATH = "/shoal/v1/cluster"
+MAX_IDS_PER_QUERY = 32
+QUIET_WAIT = 2.0  # seconds before a command reports what it is waiting for
 
 
-def stop_services_in_order(
-    client: DaemonClient,
-    services: Iterable[Service],
-    timeout: int | None,
-    report: Callable[[str, str], None] = lambda name, status: None,
-) -> None:
-    """Stop each service after those that depend on it, and report its name with "stopping" and "stopped".
-
-    If `timeout` is given, kill tasks that still run that many seconds after their service's stop request.
-    """
-    pending = {service["ID"]: service for service in reversed(sort_by_dependencies(services))}
-    stopping: set[str] = set()
-    kills: dict[str, tuple[float, list[dict[str, object]]]] = {}  # deadline and tasks, by service ID
-    while pending:
-        for service in _without_dependents(pending.values()):
-            if (id := service["ID"]) not in stopping and len(stopping) < MAX_CONCURRENT_STOPS:
-                if timeout is not None and timeout >= 0:
-                    kills[id] = time.monotonic() + timeout, running_tasks(client, service)
-                _request_stop(client, id)
-                stopping.add(id)
-                report(service["Spec"]["Name"], "stopping")
-        states = fetch_service_health(client, id=sorted(stopping))
-        stopped = stopping - {service["ID"] for service, health in states if not health.is_healthy}
-        stopping -= stopped
-        for id in stopped:
-            report(pending.pop(id)["Spec"]["Name"], "stopped")
-        for id in stopping & kills.keys():
-            if time.monotonic() > kills[id][0]:
-                kill_tasks(client, kills.pop(id)[1], "KILL")
-        time.sleep(0 if stopped else POLL_INTERVAL)
+def stop_services_and_wait(client: DaemonClient, services: Iterable[Service], timeout: int | None) -> None:
+    """Have the managers stop each service after its dependents. They kill the tasks that take more than `timeout` seconds."""
+    services = [*services]
+    _request_stop(client, services, timeout)
+    for service, _ in _watch_unsettled(client, services, stopped=True):
+        if not service.get("Stopped"):
+            raise CliError(f"service {service['Spec']['Name']} was started again while it was stopping")
 
 
-def _request_stop(client: DaemonClient, id: str) -> None:
+def _request_stop(client: DaemonClient, services: list[Service], timeout: int | None) -> None:
     try:
-        client.post(CLUSTER_PATH + object_path("services", id, "stop"))
+        client.post(f"{CLUSTER_PATH}/services/stop", {"Services": _ids(services), "Timeout": timeout})
     except ApiError as error:
-        if error.status != 404:  # the job of a one-off command can disappear at any time
+        remaining = [service for service in services if service["ID"] not in error.reason]
+        if is_older_manager_error(error):
+            stop_one_by_one(client, services, timeout)
+        elif error.status == 404 and remaining != services:  # the job of a one-off command can disappear at any time
+            _request_stop(client, remaining, timeout)
+        else:
             raise
 
 
-def _without_dependents(dependents_first: Iterable[Service]) -> list[Service]:
-    """Return the services that no earlier one depends on. That includes the first, so a cycle cannot block."""
-    needed, free = set[str](), []
-    for service in dependents_first:
-        if service["Spec"]["Name"] not in needed:
-            free.append(service)
-        needed.update(_dependency_names(service))
-    return free
-
-
-def find_dependents(services: Iterable[Service], candidates: Iterable[Service]) -> list[Service]:
-    """Return the other `candidates` that depend on one of `services`, directly or indirectly."""
-    names = {service["Spec"]["Name"] for service in services}
-    dependents = []
-    for candidate in sort_by_dependencies(candidates):
-        name = candidate["Spec"]["Name"]
-        if name not in names and not names.isdisjoint(_dependency_names(candidate)):
-            names.add(name)
-            dependents.append(candidate)
-    return dependents
-
-
-def _dependency_names(service: Service) -> list[str]:
-    stack = service_stack_name(service)
-    keys = [dependency["Service"] for dependency in service["Spec"].get("DependsOn") or ()]
-    return [cluster_service_name(stack, key) for key in keys] if stack else keys
+def request_start(client: DaemonClient, services: list[Service]) -> None:
+    """Start all services or none. The managers enforce the start order."""
+    try:
+        client.post(f"{CLUSTER_PATH}/services/start", {"Services": _ids(services)})
+    except ApiError as error:
+        if not is_older_manager_error(error):
+            raise
+        start_one_by_one(client, services)
 
 
 def start_services_and_wait(client: DaemonClient, services: Iterable[Service]) -> None:
-    """Start all services and wait for them. The managers enforce the start order. Raises CliError if a service fails."""
-    services = sort_by_dependencies(_without_one_offs(services))
-    for service in services:
-        client.post(CLUSTER_PATH + object_path("services", service["ID"], "start"))
-    for service in services:
-        while True:
-            health = fetch_service_health(client, id=[service["ID"]])[0][1]
-            if health.is_healthy:
-                break
-            if health.state != "changing" or health.awaits_approval:
-                raise CliError(f"service {service['Spec']['Name']} was started but is not running: {health.reason}")
-            time.sleep(POLL_INTERVAL)
+    services = _without_one_offs(services)
+    request_start(client, services)
+    wait_until_started(client, services)
+
+
+def wait_until_started(client: DaemonClient, services: list[Service]) -> None:
+    """Wait until the services are healthy. Raises CliError if one fails, or is stopped or removed."""
+    for service, health in _watch_unsettled(client, sort_by_dependencies(services), stopped=False):
+        name = service["Spec"]["Name"]
+        if service.get("Stopped"):
+            raise CliError(f"service {name} was stopped again while it was starting")
+        if health.state != "changing" or health.awaits_approval:
+            raise CliError(f"service {name} was started but is not running: {health.reason}")
+
+
+def _watch_unsettled(
+    client: DaemonClient, services: list[Service], *, stopped: bool
+) -> Iterator[tuple[Service, ServiceHealth]]:
+    """Poll until all services have stopped, or are running. Yield each one that has not, and show what it waits for."""
+    pending = {service["ID"]: f"service {service['Spec']['Name']}" for service in services}
+    goal, activity = ("stopped", "stopping") if stopped else ("started", "starting")
+    shown: set[str] = set()
+    quiet_until = time.monotonic() + QUIET_WAIT
+
+    lines = StatusLines(pending.values())
+    with lines:
+        while pending:
+            ids = [*pending][:MAX_IDS_PER_QUERY]
+            states = {service["ID"]: (service, health) for service, health in fetch_service_health(client, id=ids)}
+            for id in ids:
+                if id not in states and not stopped:
+                    raise CliError(f"{pending[id]} was removed while it was starting")
+                if id not in states or _is_settled(*states[id], stopped=stopped):
+                    title = pending.pop(id)
+                    if id in shown:
+                        lines.set_status(title, goal, "green")
+                    continue
+
+                service, health = states[id]
+                yield service, health
+                if time.monotonic() >= quiet_until:
+                    shown.add(id)
+                    lines.set_status(pending[id], health.reason or activity, "yellow")
+            time.sleep(POLL_INTERVAL if pending else 0)
+
+
+def _is_settled(service: Service, health: ServiceHealth, *, stopped: bool) -> bool:
+    return health.is_healthy and bool(service.get("Stopped")) == stopped
+
+
+def _ids(services: list[Service]) -> list[str]:
+    return [service["ID"] for service in services]
 
 
 def restart_services_in_order(
@@ -165,26 +172,6 @@ def wait_task_exit_codes(client: DaemonClient, services: Iterable[Service]) -> I
 def kill_tasks(client: DaemonClient, tasks: Iterable[dict[str, object]], signal: str | None) -> None:
     for task in tasks:
         client.post(object_path("containers", task_container_id(task), "kill"), signal=signal)
-
-
-def sort_by_dependencies(services: Iterable[Service]) -> list[Service]:
-    """Sort services so that dependencies come first."""
-    by_name = {service["Spec"]["Name"]: service for service in services}
-    ordered: dict[str, Service] = {}
-    visited: set[str] = set()
-
-    def visit(name: str) -> None:
-        if name not in by_name or name in visited:
-            return
-        visited.add(name)
-        service = by_name[name]
-        for dependency in _dependency_names(service):
-            visit(dependency)
-        ordered[name] = service
-
-    for name in sorted(by_name):
-        visit(name)
-    return [*ordered.values()]
 
 
 def _wait_until_healthy(client: DaemonClient, service: Service, container: str) -> None:

@@ -13,6 +13,7 @@ Service = dict[str, Any]
 # in ServiceHealth's field order
 _HEALTH_KEYS = (
     "State", "Why", "Wanted", "Ready", "Done", "Running", "Started", "Outdated", "Unapproved", "DependencyFailed",
+    "DependencyStopped",
 )  # fmt: skip
 DEFAULT_MONITOR_PERIOD = 5.0  # seconds that all tasks must stay up
 
@@ -28,7 +29,7 @@ class ServiceHealth(NamedTuple):
     release do not report these two fields.
 
     `awaits_approval` means that the service waits until a user approves the canary of one of its dependencies.
-    `dependency_failed` means that it waits for a dependency that has failed.
+    `dependency_failed` means that it waits for a dependency that has failed, and `dependency_stopped` for one that is stopped.
     """
 
     state: str
@@ -41,6 +42,7 @@ class ServiceHealth(NamedTuple):
     outdated: int = 0
     awaits_approval: bool = False
     dependency_failed: bool = False
+    dependency_stopped: bool = False
 
     @property
     def is_healthy(self) -> bool:

@@ -41,9 +41,9 @@ class ServiceProgress:
             raise CliError(f"service {self._id} was removed")
         service, reported = results[0]
         health = self._convergence.assess(service, reported)
-        if health.failure_reason or health.dependency_failed:
+        if health.failure_reason or health.dependency_failed or (health.dependency_stopped and health.desired):
             raise CliError(f"service {service['Spec']['Name']}: {health.reason}")
-        if health.awaits_approval:
+        if health.awaits_approval or health.dependency_stopped:
             self._area.update([health.reason])
             return True
         if (next_run := format_next_run(service)) and not health.desired:

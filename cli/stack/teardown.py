@@ -1,16 +1,20 @@
-"""Removes a stack, stopping each service before its dependencies, and waits for its containers to stop."""
+"""Requests the removal of a stack or of some of its services, and shows the managers' progress."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError, CliError
+from cli.api.errors import ApiError
 from cli.api.urls import object_path
-from cli.names.actions import find_dependents, stop_services_in_order
+from cli.names.dependencies import find_dependents
+from cli.names.older_managers import is_older_manager_error
 from cli.names.services import Service, compose_service_name
+from cli.service.health import fetch_service_health
 from cli.show.status_area import StatusLines
+from cli.stack.older_teardown import remove_step_by_step
 from cli.stack.plan import Plan, Step, print_plan_notes
 from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL
@@ -33,11 +37,10 @@ def remove_stack(
     `scope` comes from `directory_scope`. If `timeout` is given, tasks are killed that many seconds after their stop signal.
     """
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
-    # The removal itself stops all services concurrently, and has no timeout.
-    if early := [service for service in listed if timeout is not None or service["Spec"].get("DependsOn")]:
-        _stop_services(client, _select_in_scope(client, name, early, scope) if scope else early, timeout)
-    plan = client.delete(stack_api_path(name), volumes=volumes or None, **(scope or {}))
-    _wait_for_removal(client, name, plan, listed)
+    body: dict[str, Any] = {"Volumes": volumes, "Timeout": timeout}
+    if scope:
+        body |= {"Directory": scope["directory"], "Declared": scope["services"].split(",")}
+    _remove_and_wait(client, name, body, listed)
 
 
 def remove_services(
@@ -47,22 +50,28 @@ def remove_services(
     *,
     volumes: bool = False,
     anonymous_volumes: bool = False,
+    dependents: Sequence[Service] = (),
     timeout: int | None = None,
 ) -> None:
     """Remove some of a stack's services and show the progress. `volumes` stands for the named ones that only they use."""
-    names = [service["Spec"]["Name"] for service in services]
-    if timeout is not None or any(service["Spec"].get("DependsOn") for service in services):
-        _stop_services(client, services, timeout)
-    query = {"service": names, "volumes": volumes, "anonymous-volumes": anonymous_volumes}
+    body = {
+        "Services": [service["Spec"]["Name"] for service in services],
+        "Dependents": [service["Spec"]["Name"] for service in dependents],
+        "Volumes": volumes,
+        "AnonymousVolumes": anonymous_volumes,
+        "Timeout": timeout,
+    }
+    _remove_and_wait(client, stack, body, [*services, *dependents])
+
+
+def _remove_and_wait(client: DaemonClient, stack: str, body: dict[str, Any], listed: list[Service]) -> None:
     try:
-        plan = client.delete(stack_api_path(stack, "services"), **query)
+        plan = client.post(stack_api_path(stack, "down"), body)
     except ApiError as error:
-        if error.status not in (403, 404, 405) or stack in error.reason:
+        if not is_older_manager_error(error):
             raise
-        raise CliError(
-            f"cannot remove single services: {error.reason}. If the cluster runs an older release, upgrade it or use `shoal service rm`"
-        ) from None
-    _wait_for_removal(client, stack, plan, services)
+        plan = remove_step_by_step(client, stack, body, listed)
+    _wait_for_removal(client, stack, plan, listed)
 
 
 def remove_with_dependents(
@@ -71,9 +80,10 @@ def remove_with_dependents(
     """Remove services, their `pre_start` jobs and, first, the services that depend on them. Those keep their volumes."""
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
     services = _with_pre_start_jobs(services, listed)
-    if dependents := find_dependents(services, listed):
-        remove_services(client, stack, dependents, timeout=timeout)
-    remove_services(client, stack, services, volumes=volumes, anonymous_volumes=volumes, timeout=timeout)
+    dependents = find_dependents(services, listed)
+    remove_services(
+        client, stack, services, volumes=volumes, anonymous_volumes=volumes, dependents=dependents, timeout=timeout
+    )
 
 
 def _with_pre_start_jobs(services: list[Service], listed: list[Service]) -> list[Service]:
@@ -108,37 +118,20 @@ def _wait_for_removal(client: DaemonClient, name: str, plan: Plan, listed: list[
 def _wait_for_tasks_to_stop(
     client: DaemonClient, stack: str, services: list[str], listed: list[Service], lines: StatusLines
 ) -> None:
-    """Wait until the services with these display names have no tasks."""
+    """Wait until the services with these display names, and their tasks, are deleted."""
     names = {service["ID"]: _display_name(service) for service in listed}  # by ID, since the names may be reused
     while services:
+        existing = fetch_service_health(client, label=[f"{STACK_LABEL}={stack}"])
         tasks = client.get("/tasks", filters={"label": [f"{STACK_LABEL}={stack}"]})
-        remaining = {names[task["ServiceID"]] for task in tasks if task["ServiceID"] in names}
+        reasons = {task["ServiceID"]: "" for task in tasks} | {each["ID"]: health.reason for each, health in existing}
+        remaining = {names[id]: reason for id, reason in reasons.items() if id in names}
         for service in services:
-            stopping = service in remaining
-            lines.set_status(
-                f"service {service}", "stopping" if stopping else "removed", "yellow" if stopping else "green"
-            )
+            if service in remaining:
+                lines.set_status(f"service {service}", remaining[service] or "stopping", "yellow")
+            else:
+                lines.set_status(f"service {service}", "removed", "green")
         services = [service for service in services if service in remaining]
         time.sleep(REMOVAL_POLL_INTERVAL if services else 0)
-
-
-def _select_in_scope(
-    client: DaemonClient, stack: str, services: list[Service], scope: Mapping[str, str]
-) -> list[Service]:
-    """Omit the services that the removal keeps because they came from another directory and are not in the file."""
-    origins = client.get(stack_api_path(stack)).get("Directories") or {}
-    foreign = {key for key, directory in origins.items() if directory != scope["directory"]}
-    foreign -= {*scope["services"].split(",")}
-    return [service for service in services if compose_service_name(service) not in foreign]
-
-
-def _stop_services(client: DaemonClient, services: list[Service], timeout: int | None) -> None:
-    titles = {service["Spec"]["Name"]: f"service {_display_name(service)}" for service in services}
-    lines = StatusLines(titles.values())
-    stop_services_in_order(
-        client, services, timeout, lambda name, status: lines.set_status(titles[name], status, "yellow")
-    )
-    lines.finish()
 
 
 def _display_name(service: Service) -> str:

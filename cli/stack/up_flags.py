@@ -10,7 +10,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path
 from cli.compose.find import ComposeProject
-from cli.names.actions import CLUSTER_PATH, stop_services_in_order, wait_task_exit_codes
+from cli.names.actions import request_start, stop_services_and_wait, wait_task_exit_codes
 from cli.names.services import compose_service_name
 from cli.service.health import ServiceHealth, fetch_service_health
 from cli.stack.logs import LOG_DRAIN_DELAY
@@ -68,8 +68,8 @@ def deploy_project(
             step |= {"Action": "update", "Fields": [{"Name": "state", "Old": "stopped", "New": "running"}]}
             plan["Changed"] = True
         plan["Steps"].append(step)
-        if not no_start:
-            node.client.post(CLUSTER_PATH + object_path("services", service["ID"], "start"))
+    if deployed and not no_start:
+        request_start(node.client, [*deployed.values()])
     return plan
 
 
@@ -122,7 +122,7 @@ def stop_after_exit(client: DaemonClient, plan: Plan, awaited: str, timeout: int
         return next(filter(None, wait_task_exit_codes(client, [services[name]])), 0)
     finally:
         running = [service for key, service in services.items() if not states[key].has_ended]
-        stop_services_in_order(client, running, timeout)
+        stop_services_and_wait(client, running, timeout)
         time.sleep(LOG_DRAIN_DELAY)
 
 

@@ -53,6 +53,7 @@ _LABELS_BY_SEGMENT = {  # for final segments that are not a suitable verb
     "collect": "clean up the registry",
     "connect": "connect containers to networks",
     "disconnect": "disconnect containers from networks",
+    "down": "remove stacks",
     "exec": "run commands in containers",
     "export": "export containers",
     "follow": "configure stacks to follow repositories",

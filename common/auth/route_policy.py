@@ -186,6 +186,8 @@ POST   /shoal/v1/cluster/receivers                                       manager
 DELETE /shoal/v1/cluster/receivers/{name}                                managers
 GET    /shoal/v1/cluster/receivers/{name}                                managers
 POST   /shoal/v1/cluster/receivers/{name}/test                           managers
+POST   /shoal/v1/cluster/services/start              deploy              managers
+POST   /shoal/v1/cluster/services/stop               deploy              managers
 POST   /shoal/v1/cluster/services/{id}/approve       deploy              managers
 POST   /shoal/v1/cluster/services/{id}/run           deploy              managers
 POST   /shoal/v1/cluster/services/{id}/start         deploy              managers
@@ -195,6 +197,7 @@ GET    /shoal/v1/cluster/stacks                      deploy view         manager
 DELETE /shoal/v1/cluster/stacks/{name}               deploy              managers
 GET    /shoal/v1/cluster/stacks/{name}               deploy view         managers
 POST   /shoal/v1/cluster/stacks/{name}               deploy
+POST   /shoal/v1/cluster/stacks/{name}/down          deploy              managers
 DELETE /shoal/v1/cluster/stacks/{name}/follow                            managers
 POST   /shoal/v1/cluster/stacks/{name}/follow                            managers
 GET    /shoal/v1/cluster/stacks/{name}/logs          deploy view         managers

@@ -40,6 +40,7 @@ USERS = "users"  # gates from here on apply to managers; an older manager cannot
 RECEIVERS = "receivers"  # an older manager cannot read receivers in the log
 TOKENS = "tokens"  # an older manager would drop users' additional tokens
 STOPPED = "stopped"  # an older manager would keep running the tasks of stopped services
+OPERATIONS = "managed operations"  # an older leader would stop services in any order, and never finish a restore
 WEB = "web"  # an older manager cannot read certificates in the log, and would drop routes
 BACKUP_TARGETS = "backup targets"  # an older manager cannot read targets in the log
 CANARY = "canary"  # an older manager would update the remaining tasks without waiting
@@ -83,6 +84,7 @@ SUPPORTED_FEATURES = [
     RECEIVERS,
     TOKENS,
     STOPPED,
+    OPERATIONS,
     WEB,
     VOLUME_PLACEMENTS,
     BACKUP_TARGETS,

@@ -518,6 +518,18 @@ class TargetPorts(Spec, frozen=True, kw_only=True):
     published: dict[str, int] = {}  # by ingress port, such as "8080/tcp"
 
 
+class StopProgress(Spec, frozen=True, kw_only=True):
+    """Tracks a stop until the service's tasks have exited (manager/state/stop_order.py).
+
+    - `after`: the IDs of the dependent services that have yet to stop. The tasks keep running until then.
+    - `timeout`: the seconds from then on after which tasks are killed. `kill_at` is the resulting time.
+    """
+
+    after: list[str] = []
+    timeout: int | None = None
+    kill_at: datetime | None = None
+
+
 class Service(Object, frozen=True, kw_only=True):
     """Stores a service.
 
@@ -531,6 +543,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `unblocked_generation`: the (spec version, job iteration) whose dependencies have been met (manager/state/slots.py).
     - `dependency_generations`: the same pair for each dependency with `restart`, as of that time.
     - `stopped`: a user has stopped all tasks, regardless of the spec. A new spec clears it.
+    - `stop`: set while an ordered stop is in progress. With `pending_delete`, the service is deleted afterward.
     - `canary_state`: the canary state, written only by manager/state/canary.py.
     - `fallback`: set while `previous_spec` is the last version that worked (manager/state/fallback.py).
     - `updated_by`: the deploy user who made the last update, or "" for an admin. An automatic rollback has that user's permissions.
@@ -553,6 +566,7 @@ class Service(Object, frozen=True, kw_only=True):
     credentials: bytes = field(name="Account", default=b"")
     previous_credentials: bytes = field(name="PreviousAccount", default=b"")
     stopped: bool = False
+    stop: StopProgress | None = None
     canary_state: CanaryState | None = field(name="Trial", default=None)
     fallback: UpdateFallback | None = None
     updated_by: str = ""

@@ -29,7 +29,7 @@ from manager.api.secrets_configs import ConfigsApi, SecretsApi
 from manager.api.service_plan import ServicePlanApi
 from manager.api.services import ServicesApi
 from manager.api.slot_pins import SlotPinsApi
-from manager.api.stack_services import StackServicesApi
+from manager.api.stack_removal import StackRemovalApi
 from manager.api.stacks import StacksApi
 from manager.api.start_stop import ServiceStartStopApi
 from manager.api.status import StatusApi
@@ -62,7 +62,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         SecretsApi,
         ConfigsApi,
         StacksApi,
-        StackServicesApi,
+        StackRemovalApi,
         StatusApi,
         NetworksApi,
         NetworkAttachmentsApi,

@@ -52,6 +52,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "past_ports",
         "respecified_at",
         "scaled_at",
+        "stop",
         "unblocked_generation",
         "dependency_generations",
     ),

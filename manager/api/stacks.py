@@ -1,4 +1,4 @@
-"""Endpoints that deploy, plan, roll back and remove stacks. A deploy is atomic. This is an extension to the Docker API."""
+"""Endpoints that deploy, plan and roll back stacks. A deploy is atomic. This is an extension to the Docker API."""
 
 from __future__ import annotations
 
@@ -31,11 +31,6 @@ from manager.stacks.one_off import OneOffOptions
 from manager.stacks.plan import DeployPlan, DeployRejected
 from manager.stacks.planner import PlannedDeploy, plan_deploy, plan_one_off
 from manager.stacks.ports import check_port_conflicts
-from manager.stacks.project_directories import (
-    describe_foreign_services,
-    describe_removed_foreign_services,
-    find_foreign_services,
-)
 from manager.stacks.project_paths import check_project_volumes_kept, describe_deployed_paths
 from manager.stacks.revisions import (
     default_rollback_revision,
@@ -46,7 +41,6 @@ from manager.stacks.revisions import (
     with_kept_contents,
 )
 from manager.stacks.services import VolumeMismatch
-from manager.stacks.teardown import describe_kept_volumes, plan_stack_removal
 from manager.stacks.translate import prepare_deployment
 from manager.state.volumes import find_volume_placement
 from manager.store.base import Change, PutObject, StoreView
@@ -68,7 +62,6 @@ class StacksApi(Endpoints):
             web.get(VOLUME_PRIMARY_PATH, self.locate_volume_primary),
             web.post(f"{PATH}/{{name}}/rollback", self.roll_back),
             web.post(f"{PATH}/{{name}}/run", self.run_one_off),
-            web.delete(f"{PATH}/{{name}}", self.remove),
             web.post(f"{PATH}/{{name}}/follow", self.enable_gitops),
             web.delete(f"{PATH}/{{name}}/follow", self.disable_gitops),
         ]
@@ -174,24 +167,6 @@ class StacksApi(Endpoints):
             return planned
 
         return await self._plan_or_apply(request, build)
-
-    async def remove(self, request: web.Request) -> web.Response:
-        """Remove a stack. With `volumes`, also remove its volumes from the nodes.
-
-        With `directory`, keep the services that were deployed from another directory, except those listed in `services`.
-        """
-        name, volumes = request.match_info["name"], http.query_bool(request, "volumes")
-        confinement.check_stack_access(name, caller.current_caller())
-        directory, own = request.query.get("directory", ""), request.query.get("services", "").split(",")
-
-        def build(view: StoreView) -> tuple[Sequence[Change], dict[str, Any]]:
-            foreign = find_foreign_services(view, name, directory, own) if directory else {}
-            changes, steps = plan_stack_removal(view, name, volumes=volumes, keep=foreign)
-            notes = [describe_foreign_services(name, foreign)] if foreign else []
-            notes += describe_removed_foreign_services(view, name, directory, foreign) if directory else ()
-            return changes, {"Steps": steps, "Notes": [*notes, *(describe_kept_volumes(view, name) if volumes else ())]}
-
-        return http.json_response(await self._context.transact(build))
 
     async def enable_gitops(self, request: web.Request) -> web.Response:
         """Enable GitOps sync: the leader deploys the stack from the repository."""

@@ -3,28 +3,73 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import Annotated
 
+import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
 from common.ids import random_object_id
 from common.model import Service
-from common.model.feature_gates import STOPPED
+from common.model.base import EngineSpec
+from common.model.feature_gates import OPERATIONS, STOPPED
+from common.one_off import ONE_OFF_LABEL
 from manager.api.base import Endpoints
 from manager.stacks.rerun import start_service
 from manager.state.lookup import require_object
+from manager.state.stop_order import mark_stopped_in_order
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/services/{id}"
+SERVICES_PATH = "/shoal/v1/cluster/services"
+
+StopTimeout = Annotated[int, msgspec.Meta(lt=2**31)]  # seconds; a negative value means none
+
+
+class StartServicesRequest(EngineSpec, frozen=True, kw_only=True):
+    services: list[str]  # IDs or names
+
+
+class StopServicesRequest(StartServicesRequest, frozen=True, kw_only=True):
+    timeout: StopTimeout | None = None
 
 
 class ServiceStartStopApi(Endpoints):
     """Stops and starts services without waiting for their tasks."""
 
     def routes(self) -> list[web.RouteDef]:
-        return [web.post(f"{PATH}/stop", self.stop), web.post(f"{PATH}/start", self.start)]
+        return [
+            web.post(f"{PATH}/stop", self.stop),
+            web.post(f"{PATH}/start", self.start),
+            web.post(f"{SERVICES_PATH}/stop", self.stop_in_order),
+            web.post(f"{SERVICES_PATH}/start", self.start_together),
+        ]
+
+    async def stop_in_order(self, request: web.Request) -> web.Response:
+        """Mark all services as stopped. The control loops stop each one after its dependents."""
+        body = await http.read_json(request, StopServicesRequest)
+
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
+            check_managers_support(view, OPERATIONS, "ordered stops")
+            stopped = mark_stopped_in_order(view, _require_services(view, body.services), body.timeout)
+            return [PutObject(service) for service in stopped], None
+
+        return await self._commit_and_respond(build)
+
+    async def start_together(self, request: web.Request) -> web.Response:
+        """Start all services or none. One-off commands are skipped, because they must not run twice."""
+        body = await http.read_json(request, StartServicesRequest)
+
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
+            changes: list[Change] = []
+            for service in _require_services(view, body.services):
+                if ONE_OFF_LABEL not in service.spec.labels:
+                    changes += start_service(view, service, random_object_id)
+            return changes, None
+
+        return await self._commit_and_respond(build)
 
     async def stop(self, request: web.Request) -> web.Response:
         def mark_stopped(view: StoreView, service: Service) -> Sequence[Change]:
@@ -44,3 +89,8 @@ class ServiceStartStopApi(Endpoints):
 
         await self._context.transact(build)
         return http.empty_response()
+
+
+def _require_services(view: StoreView, references: list[str]) -> list[Service]:
+    services = (require_object(view, Service, reference) for reference in dict.fromkeys(references))
+    return [*{service.id: service for service in services}.values()]

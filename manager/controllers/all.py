@@ -12,6 +12,7 @@ from manager.controllers.notifications.delivery import send_notification
 from manager.controllers.notifications.notifier import AlertNotifier, AlertRecorder
 from manager.controllers.registry_credentials.refresher import RegistryCredentialRefresher
 from manager.controllers.runner import Controller
+from manager.controllers.stop_timeouts import StopTimeoutController
 from manager.local_daemon import LocalDaemonClient
 from manager.state.rehearsal import is_rehearsal
 
@@ -23,6 +24,7 @@ def all_controllers(
         ManagerMembershipController(context.store, context.group, replace_managers_after),
         RegistryCredentialRefresher(context, daemon.log_in),
         Autoscaler(context.store, context.dispatcher.query_loads),
+        StopTimeoutController(context.store, daemon.kill_container),
     ]
     if is_rehearsal(context.store.view()):
         return essential  # the others deploy, or act on accounts and receivers that the real cluster uses

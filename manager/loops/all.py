@@ -18,6 +18,7 @@ from manager.loops.jobs import JobLoop
 from manager.loops.key_rotation import KeyRotationLoop
 from manager.loops.manifest_gc import ManifestGarbageCollector
 from manager.loops.one_offs import OneOffGarbageCollector
+from manager.loops.ordered_stop import OrderedStopLoop
 from manager.loops.orphans import OrphanedTaskLoop
 from manager.loops.reaper import TaskReaper
 from manager.loops.replicated import ReplicatedServiceLoop
@@ -55,6 +56,7 @@ def create_control_loops(
         VolumePlacementLoop(heartbeat_age),
         TraefikMiddlewareLoop(),
         ConstraintEnforcer(),
+        OrderedStopLoop(),
         ReplicatedServiceLoop(ids),
         GlobalServiceLoop(ids),
         CronLoop(),

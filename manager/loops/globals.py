@@ -21,6 +21,7 @@ from manager.state.slots import (
     task_lifecycle_changed,
 )
 from manager.state.specs import task_template_at_version
+from manager.state.stop_order import may_stop_tasks
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 
@@ -82,7 +83,8 @@ class GlobalServiceLoop(TaskCreatingLoop):
             if node is None or not alive or service.stopped or not _awaits_rollback(view, service):
                 yield from map(remove_task, alive)
         elif service.stopped:
-            yield from stop_slot(view, service, tasks)
+            if may_stop_tasks(service):
+                yield from stop_slot(view, service, tasks)
         elif not alive and accepts_tasks(node) and not (tasks and is_slot_finished(service, tasks)):
             must_wait = not all(is_task_stopped(view, task) for task in tasks)
             yield PutObject(

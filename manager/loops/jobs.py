@@ -23,6 +23,7 @@ from manager.state.slots import (
     task_lifecycle_changed,
     total_completions,
 )
+from manager.state.stop_order import may_stop_tasks
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 
@@ -62,7 +63,7 @@ class JobLoop(TaskCreatingLoop):
         drained = True  # False while a task of a finished run is still stopping
         for task in view.find(Task, "service", service.id):
             number = task.job_iteration.index if task.job_iteration else -1
-            if number not in recorded or (service.stopped and not task.status.state.terminal):
+            if number not in recorded or (may_stop_tasks(service) and not task.status.state.terminal):
                 if task.desired_state != TaskState.REMOVE:
                     yield remove_task(task)
             elif number in active:

@@ -69,7 +69,7 @@ class TaskReaper:
                 return [*_reap_slots(view, view.find(Task, "node", id))]
             case "service":
                 service = view.get(Service, id)
-                if service and service.pending_delete:
+                if service and service.pending_delete and service.stop is None:
                     return [*service_removal_changes(view, service)]
                 return (
                     [*_prune_templates(view, service)]
@@ -88,7 +88,10 @@ def service_removal_changes(view: StoreView, service: Service) -> list[Change]:
     tasks = [task for task in view.find(Task, "service", service.id) if task.desired_state != TaskState.REMOVE]
     is_last = len(tasks) <= REMOVAL_BATCH_SIZE
     removals = (remove_task(replace(task, spec=task_spec(view, task))) for task in tasks[:REMOVAL_BATCH_SIZE])
-    return [DeleteObject(service) if is_last else PutObject(replace(service, pending_delete=True)), *removals]
+    return [
+        DeleteObject(service) if is_last else PutObject(replace(service, pending_delete=True, stop=None)),
+        *removals,
+    ]
 
 
 def _reap_slots(view: StoreView, tasks: Iterable[Task]) -> Iterator[Change]:

@@ -26,6 +26,7 @@ from manager.state.slots import (
     stable_spec_version,
     task_lifecycle_changed,
 )
+from manager.state.stop_order import may_stop_tasks
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 Slots = dict[int, list[Task]]
@@ -64,7 +65,7 @@ class ReplicatedServiceLoop:
             return []
         if service.stopped:
             stops = stop_slots(view, service, group_by_slot(view.find(Task, "service", key)).values())
-            return [*islice(stops, MAX_TASKS_PER_RECONCILE)]
+            return [*islice(stops, MAX_TASKS_PER_RECONCILE)] if may_stop_tasks(service) else []
         if self._is_converged(view, service, desired):
             return []
         return self._scale(view, service, desired)

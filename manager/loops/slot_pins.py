@@ -73,7 +73,7 @@ class SlotPinLoop:
 
         service_id, _, slot = subject.partition(".")
         service = view.get(Service, service_id)
-        if service is None or not is_pinnable(service.spec):
+        if service is None or service.pending_delete or not is_pinnable(service.spec):
             return []
         slots = [int(slot)] if slot else known_slots(view, service)
         # Several slots may record the same path.

@@ -10,9 +10,8 @@ from common.errors import NotFound
 from common.ids import random_object_id
 from common.model import Service, Volume, VolumeSpec
 from common.specs.anonymous_volumes import service_anonymous_volume_pattern
-from manager.loops.reaper import service_removal_changes
 from manager.stacks.plan import DeployPlanStep
-from manager.stacks.teardown import plan_stack_removal
+from manager.stacks.teardown import RemoveServices, plan_stack_removal, remove_immediately
 from manager.state.volumes import mounted_volume_names
 from manager.store.base import Change, PutObject, StoreView
 
@@ -24,26 +23,31 @@ def plan_service_removal(
     *,
     volumes: bool = False,
     anonymous_volumes: bool = False,
+    dependents: Collection[str] = (),
+    remove: RemoveServices = remove_immediately,
     ids: Callable[[], str] = random_object_id,
 ) -> tuple[list[Change], list[DeployPlanStep]]:
     """Return the changes and plan steps that remove the services with these full names. Raises NotFound.
 
-    `volumes` also removes the named volumes that no other service needs.
+    `volumes` also removes the named volumes that no other service needs. `dependents` are removed too, but keep their own volumes.
     """
     deployed = {service.spec.name: service for service in view.find(Service, "stack", stack)}
-    changes: list[Change] = []
-    steps: list[DeployPlanStep] = []
-    for name in dict.fromkeys(names):
+    removed = dict.fromkeys((*dependents, *names))
+    for name in removed:
         if name not in deployed:
             raise NotFound(f"no such service in stack {stack}: {name}", ("service", name))
-        changes += service_removal_changes(view, deployed[name])
-        steps.append(DeployPlanStep(kind="service", name=name, action="remove"))
+    changes = remove(view, [deployed[name] for name in removed])
+    steps = [DeployPlanStep(kind="service", name=name, action="remove") for name in removed]
+
+    for name in dict.fromkeys(names):
         pattern = service_anonymous_volume_pattern(name)
         if anonymous_volumes and not view.find(Volume, "name", pattern):
             changes.append(PutObject(Volume(id=ids(), spec=VolumeSpec(name=pattern, labels={STACK_LABEL: stack}))))
 
     if volumes:
-        others = [compose_service_key(name, other.spec.labels) for name, other in deployed.items() if name not in names]
+        others = [
+            compose_service_key(name, other.spec.labels) for name, other in deployed.items() if name not in removed
+        ]
         stack_changes, stack_steps = plan_stack_removal(view, stack, volumes=True, keep=others, ids=ids)
         # If no other service remains, that plan includes the volumes of services that were removed earlier.
         mounted = {volume for name in names for volume in mounted_volume_names(view, deployed[name])}

@@ -1,8 +1,8 @@
-"""Removes a stack. Its services stop immediately, and its other objects are deleted when they are no longer in use."""
+"""Removes a stack. Its services stop immediately or in order, and its other objects are deleted when they are no longer in use."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -24,8 +24,21 @@ from manager.stacks.plan import DeployPlanStep
 from manager.stacks.revisions import find_stack
 from manager.stacks.volumes import stack_volume_names
 from manager.state.references import STORED_RESOURCE_TYPES, Reference, ReferenceReason, describe_holder, find_references
+from manager.state.stop_order import mark_stopped_in_order
 from manager.state.volumes import mounted_volume_names, volumes_for_mount_source
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
+
+RemoveServices = Callable[[StoreView, Sequence[Service]], list[Change]]
+
+
+def remove_immediately(view: StoreView, services: Sequence[Service]) -> list[Change]:
+    return [change for service in services for change in service_removal_changes(view, service)]
+
+
+def remove_in_order(view: StoreView, services: Sequence[Service], timeout: int | None = None) -> list[Change]:
+    """Return the changes after which the control loops stop the services, dependents first, and then delete each."""
+    stopped = mark_stopped_in_order(view, services, timeout)
+    return [PutObject(replace(service, pending_delete=True)) for service in stopped]
 
 
 def plan_stack_removal(
@@ -34,6 +47,7 @@ def plan_stack_removal(
     *,
     volumes: bool = False,
     keep: Collection[str] = (),
+    remove: RemoveServices = remove_immediately,
     ids: Callable[[], str] = random_object_id,
 ) -> tuple[list[Change], list[DeployPlanStep]]:
     """Return the changes and plan steps that remove a stack. Raises NotFound.
@@ -42,9 +56,11 @@ def plan_stack_removal(
     record and everything that they need.
     """
     kept = {cluster_service_name(name, key) for key in keep}
-    services = [s for s in view.find(Service, "stack", name) if not s.pending_delete and s.spec.name not in kept]
-    changes = [change for service in services for change in service_removal_changes(view, service)]
-    steps = [DeployPlanStep(kind="service", name=service.spec.name, action="remove") for service in services]
+    selected = [service for service in view.find(Service, "stack", name) if service.spec.name not in kept]
+    changes = remove(view, selected)
+    steps = [DeployPlanStep(kind="service", name=service.spec.name, action="remove") for service in selected]
+    # An earlier removal that is still in progress has already decided about the volumes of its services.
+    services = [service for service in selected if not service.pending_delete]
 
     for kind, resource in _removable_resources(view, name, kept):
         changes.append(PutObject(replace(resource, pending_delete=True)))
@@ -95,6 +111,8 @@ def _remove_anonymous_volumes_and_pins(
 
 def describe_kept_volumes(view: StoreView, name: str) -> Iterator[str]:
     """Explain which of the stack's own volumes `down -v` keeps, and why."""
+    if any(service.pending_delete for service in view.find(Service, "stack", name)):
+        yield "an earlier removal is in progress: if it keeps volumes, delete them with `shoal volume rm --cluster`"
     for volume in sorted(placement.spec.name for placement in view.find(VolumePlacement, "project", name)):
         path = display_path(path_of_volume(name, volume) or "")
         yield f"keeping the data of {path}: to delete it, run `shoal volume rm --cluster {volume}`"

@@ -32,6 +32,7 @@ from manager.state.slots import (
     should_task_run,
     total_completions,
 )
+from manager.state.stop_order import describe_stop_wait
 from manager.state.task_counts import (
     FAILING_THRESHOLD,
     TaskCounts,
@@ -48,6 +49,7 @@ STABLE_UPTIME = timedelta(seconds=10)  # uptime after which a restart counts as 
 TASK_CREATION_TIME = timedelta(seconds=10)  # after this time, a global service without tasks has no eligible node
 _AWAITING_APPROVAL = "awaiting approval"  # reported as CONVERGING, with `ServiceHealth.awaits_approval`
 _DEPENDENCY_FAILED = "dependency failed"  # reported as DEGRADED, with `ServiceHealth.dependency_failed`
+_DEPENDENCY_STOPPED = "dependency stopped"  # reported as DEGRADED, with `ServiceHealth.dependency_stopped`
 _NO_ELIGIBLE_NODE = "no available node satisfies its placement constraints"
 UNKNOWN_REASON = "unknown error"
 _MAX_CHAIN_LENGTH = 20  # the longest dependency chain to follow
@@ -67,6 +69,7 @@ class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
 
     `awaits_approval` means that the service cannot converge until a user approves the canary of one of its dependencies.
     `dependency_failed` means that it waits, possibly through other services, for a condition that a dependency has failed.
+    `dependency_stopped` means that it waits for a service that a user has stopped.
     """
 
     state: str
@@ -79,6 +82,7 @@ class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
     outdated: int = 0
     awaits_approval: bool = msgspec.field(name="unapproved", default=False)
     dependency_failed: bool = False
+    dependency_stopped: bool = False
 
     @property
     def serving(self) -> int:
@@ -91,7 +95,7 @@ def assess_health(view: StoreView, service: Service) -> ServiceHealth:
     is_unreachable = False  # no node could bind a published port
     if service.stopped:
         stopping = not all(is_task_stopped(view, task) for task in view.find(Task, "service", service.id))
-        state, reason = (CONVERGING, "stopping") if stopping else (HEALTHY, "")
+        state, reason = (CONVERGING, describe_stop_wait(view, service)) if stopping else (HEALTHY, "")
     elif service.spec.schedule:
         state, reason = _assess_scheduled_job(view, service)
     elif update and is_update_paused(service) and not awaits_approval(service):
@@ -119,6 +123,8 @@ def assess_health(view: StoreView, service: Service) -> ServiceHealth:
         has_service_started(view, service) and not is_unreachable,
         counts.outdated,
     )
+    if state == _DEPENDENCY_STOPPED:
+        return replace(health, state=DEGRADED, dependency_stopped=True)
     if state == _DEPENDENCY_FAILED:
         return replace(health, state=DEGRADED, dependency_failed=True)
     return replace(health, state=CONVERGING, awaits_approval=True) if state == _AWAITING_APPROVAL else health
@@ -173,7 +179,7 @@ def _assess_dependencies(view: StoreView, service: Service) -> Assessment | None
             )
         waits[service.id] = f"waiting for {dependency.service} {_CONDITION_PHRASES[dependency.condition]}"
         if target.stopped:
-            return DEGRADED, f"{': '.join(waits.values())}, which is stopped: start it"
+            return _DEPENDENCY_STOPPED, f"{': '.join(waits.values())}, which is stopped: start it"
         if target.spec.schedule and dependency.condition == "completed" and not active_job_runs(target):
             hint = f"wait for its next scheduled run, or start one with `shoal service run {target.spec.name}`"
             return DEGRADED, f"{': '.join(waits.values())}: {hint}"

@@ -292,6 +292,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "pending_delete": _PENDING_DELETE_INDEX,
         "scale": _index_on("spec")(lambda service: (scale_key(service.spec),)),
         "container_name": _index_on("spec")(_container_name_keys),
+        "stops_after": _index_on("stop")(lambda service: service.stop.after if service.stop else ()),
         "depends_on": _index_on("spec")(_dependency_keys),
         "volume": _index_on("spec")(_volume_keys),
         "host_path": _index_on("spec")(service_host_path_keys),

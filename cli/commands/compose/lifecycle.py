@@ -12,7 +12,7 @@ from cli.commands.compose.images import find_or_build_images
 from cli.commands.service.scale import parse_scale, scale_services
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
-from cli.names.actions import stop_services_in_order, wait_task_exit_codes
+from cli.names.actions import stop_services_and_wait, wait_task_exit_codes
 from cli.names.arguments import names_argument
 from cli.names.services import Service, compose_service_name
 from cli.service.health import fetch_service_health
@@ -110,7 +110,7 @@ def kill(session: CliSession, /, signal: str | None, names: tuple[str, ...], **_
         for container in list_project_containers(session, names):
             session.client.post(object_path("containers", container["Id"], "kill"), signal=signal)
         return
-    stop_services_in_order(session.client, find_project_services(session, names, skip_undeployed=True), 0)
+    stop_services_and_wait(session.client, find_project_services(session, names, skip_undeployed=True), 0)
 
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]")

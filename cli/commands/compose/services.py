@@ -12,7 +12,7 @@ from cli.commands.stack.logs import is_search, print_service_logs
 from cli.flags.command import ShoalCommand
 from cli.flags.logs import log_options
 from cli.flags.shared import stop_timeout_option
-from cli.names.actions import restart_services_in_order, start_services_and_wait, stop_services_in_order
+from cli.names.actions import restart_services_in_order, start_services_and_wait, stop_services_and_wait
 from cli.names.arguments import names_argument
 from cli.names.services import ServiceOrStackMatch
 from cli.session import CliSession
@@ -41,7 +41,7 @@ def logs(session: CliSession, /, names: tuple[str, ...], no_color: bool, no_log_
 @_services_argument
 @click.pass_obj
 def stop(session: CliSession, timeout: int | None, names: tuple[str, ...]) -> None:
-    stop_services_in_order(session.client, find_project_services(session, names, skip_undeployed=True), timeout)
+    stop_services_and_wait(session.client, find_project_services(session, names, skip_undeployed=True), timeout)
 
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]")

@@ -13,7 +13,7 @@ from cli.api.urls import object_path
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import stop_timeout_option
-from cli.names.actions import kill_tasks, restart_services_in_order, stop_services_in_order, wait_task_exit_codes
+from cli.names.actions import kill_tasks, restart_services_in_order, stop_services_and_wait, wait_task_exit_codes
 from cli.names.arguments import name_argument, names_argument
 from cli.names.containers import run_on_container_or_services, running_tasks, task_container_id
 from cli.names.services import Service, ServiceOrStackMatch
@@ -69,7 +69,7 @@ def stop(session: CliSession, signal: str | None, timeout: int | None, names: tu
     def stop_services(services: list[Service]) -> None:
         if signal:
             raise CliError("--signal applies only to containers: a service uses its configured stop signal")
-        stop_services_in_order(client, services, timeout)
+        stop_services_and_wait(client, services, timeout)
 
     def stop_container(name: str) -> None:
         service = _service_of_task(client, name) if name.rpartition(".")[2].isdigit() else ""

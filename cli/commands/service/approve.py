@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import click
 
-from cli.api.urls import object_path
+from cli.api.urls import CLUSTER_PATH, object_path
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import detach_option, no_progress_option
-from cli.names.actions import CLUSTER_PATH
 from cli.names.arguments import name_argument
 from cli.names.project_services import fetch_service
 from cli.service.watch import wait_for_service

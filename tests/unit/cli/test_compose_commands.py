@@ -188,22 +188,20 @@ def test_older_cluster_does_not_remove_the_stack_instead_of_a_service(
     assert "/stacks/shop/services?service=shop_web" in daemon.lines[-1]
 
 
-def test_down_removes_dependents_first_and_keeps_their_volumes(
-    daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_down_includes_dependents_and_pre_start_jobs(daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch) -> None:
     def service(key: str, *dependencies: str) -> dict[str, Any]:
         depends_on = [{"Service": name} for name in dependencies]
         return {"ID": key, "Spec": {"Name": f"shop_{key}", "Labels": {STACK_LABEL: "shop"}, "DependsOn": depends_on}}
 
-    def record(_: object, stack: str, services: list[dict[str, Any]], volumes: bool = False, **__: object) -> None:
-        removals.append(([each["ID"] for each in services], volumes))
+    def record(_: object, stack: str, body: dict[str, Any], listed: object) -> None:
+        removals.append((body["Dependents"], body["Services"]))
 
-    removals: list[tuple[list[str], bool]] = []
-    monkeypatch.setattr(teardown, "remove_services", record)
+    removals: list[tuple[list[str], list[str]]] = []
+    monkeypatch.setattr(teardown, "_remove_and_wait", record)
     databases = [service("db", "db-pre_start-0"), service("db-pre_start-0"), service("cache")]
     daemon.responses["GET /services"] = json_response([service("proxy", "web"), service("web", "db"), *databases])
     assert run_command_line(["compose", "down", "-v", "db"]) == 0
-    assert removals == [(["web", "proxy"], False), (["db", "db-pre_start-0"], True)]
+    assert removals == [(["shop_web", "shop_proxy"], ["shop_db", "shop_db-pre_start-0"])]
 
 
 def test_older_cluster_does_not_start_services_for_create(

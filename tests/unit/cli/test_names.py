@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from cli.main import main, run_command_line
-from cli.names.actions import sort_by_dependencies, stop_services_in_order
+from cli.names.dependencies import sort_by_dependencies
+from cli.names.older_managers import stop_one_by_one
 from tests.unit.cli.fake import FakeDaemon, chunked_response, error_response, fake_daemon, frame, json_response
 
 STACK_LABEL = "com.docker.stack.namespace"
@@ -222,7 +223,7 @@ def test_error_for_task_on_another_node_is_shown_unchanged(
     assert capsys.readouterr().err == f"Error response from daemon: {message}\n"
 
 
-def test_services_stop_concurrently_but_after_their_dependents() -> None:
+def test_client_orders_the_stop_for_older_managers() -> None:
     needs = {"proxy": ["web"], "web": ["db"], "worker": ["db"], "db": [], "a": ["b"], "b": ["a"]}
     services = [
         {"ID": name, "Spec": {"Name": name, "DependsOn": [{"Service": other} for other in others]}}
@@ -232,5 +233,5 @@ def test_services_stop_concurrently_but_after_their_dependents() -> None:
     client: Any = SimpleNamespace(
         post=lambda path: None, get=lambda _, filters, status: waves.append(filters["id"]) or []
     )
-    stop_services_in_order(client, services, None)
-    assert waves == [["a", "proxy", "worker"], ["b", "web"], ["db"]]
+    stop_one_by_one(client, services, None)
+    assert waves == [["worker"], ["proxy"], ["web"], ["db"], ["a"], ["b"]]

@@ -48,6 +48,8 @@ import common.settings
 import manager.api.balance
 import manager.api.data_path.encryption
 import manager.api.job_runs
+import manager.api.stack_removal
+import manager.api.start_stop
 import manager.api.summaries
 import manager.api.swarm
 import manager.api.tokens
@@ -402,6 +404,9 @@ API: dict[str, Any] = {
     "repin result": common.protocol.slot_pins.RepinResult,
     "shared paths request": common.protocol.slot_pins.SharedPathsRequest,
     "volume choice request": manager.api.volume_choice.ChooseVolumeRequest,
+    "services start request": manager.api.start_stop.StartServicesRequest,
+    "services stop request": manager.api.start_stop.StopServicesRequest,
+    "stack removal request": manager.api.stack_removal.StackRemovalRequest,
     "volume move request": manager.api.volumes.MoveVolumeRequest,
     "volume revert request": manager.api.volume_losses.RevertVolumeRequest,
     "volume settings request": manager.api.volumes.VolumeSettingsRequest,

@@ -186,6 +186,8 @@ async def request_for(cluster: TwoStackCluster, path: str, object: Any) -> tuple
         return deployment(object.spec.name, USERS[object.spec.name][1]), {}
     if path == f"{STACKS}/{{name}}/run":
         return {**deployment(object.spec.name, USERS[object.spec.name][1]), "Only": ["it"]}, {"dry-run": "1"}
+    if path == f"{STACKS}/{{name}}/down":
+        return {"Services": [f"{object.spec.name}_absent"]}, {}
     if path == f"{STACKS}/{{name}}/services":
         return None, {"service": f"{object.spec.name}_it"}
     kind = f"{type(object).__name__.lower()}s"
@@ -227,6 +229,23 @@ async def test_paths_accept_objects_of_the_users_own_stack(cluster: TwoStackClus
             is_conflict = any(text in reply for text in ("is in use by", "awaiting approval", "is not a job"))
             is_removed = "no such service in stack shop" in reply  # by an earlier DELETE route
             assert status < 300 or is_conflict or is_removed, (method, path, reply)
+
+
+@pytest.mark.parametrize("action", ["stop", "start"])
+async def test_request_that_includes_a_service_of_another_stack_changes_nothing(
+    cluster: TwoStackCluster, action: str
+) -> None:
+    async def request_with_name(name: str) -> StatusAndBody:
+        return await cluster.call_as(
+            ALICE, "POST", f"/shoal/v1/cluster/services/{action}", {"Services": ["shop_it", name]}
+        )
+
+    real, missing = await real_and_missing_responses("blog_it", request_with_name)
+    assert real == missing
+    assert real[0] == 404
+    assert not any(service.stopped for service in cluster.manager.store.view().all(Service))
+    assert (await request_with_name("shop_it"))[0] == 204
+    assert (await cluster.call_as(ALICE, "POST", f"{STACKS}/shop/down", {"Volumes": True}))[0] == 200
 
 
 async def test_lists_and_filters_exclude_other_stacks(cluster: TwoStackCluster) -> None:

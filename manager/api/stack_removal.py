@@ -1,0 +1,129 @@
+"""Endpoints that remove a stack or some of its services. This is an extension to the Docker API."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Any
+
+from aiohttp import web
+
+from common.api import http
+from common.auth import caller
+from common.errors import InvalidArgument
+from common.model.base import EngineSpec
+from common.model.feature_gates import OPERATIONS
+from manager.api.base import Endpoints
+from manager.api.start_stop import StopTimeout
+from manager.stacks.project_directories import (
+    describe_foreign_services,
+    describe_removed_foreign_services,
+    find_foreign_services,
+)
+from manager.stacks.service_removal import plan_service_removal
+from manager.stacks.teardown import (
+    RemoveServices,
+    describe_kept_volumes,
+    plan_stack_removal,
+    remove_immediately,
+    remove_in_order,
+)
+from manager.store.base import Change, StoreView
+from manager.validation import confinement
+from manager.validation.version_skew import check_managers_support
+
+PATH = "/shoal/v1/cluster/stacks/{name}"
+
+PlannedRemoval = tuple[Sequence[Change], dict[str, Any]]  # the changes and the response
+
+
+class StackRemovalRequest(EngineSpec, frozen=True, kw_only=True):
+    """Requests the removal of a stack, or only of `services` and their `dependents`, which are given by full name.
+
+    - `volumes`, `anonymous_volumes`: also remove these from the nodes, except for those of `dependents`. For a whole stack,
+      `volumes` stands for both.
+    - `directory`: keep the services that were deployed from another directory, except for the compose keys in `declared`.
+    """
+
+    services: list[str] | None = None
+    dependents: list[str] = []
+    volumes: bool = False
+    anonymous_volumes: bool = False
+    directory: str = ""
+    declared: list[str] = []
+    timeout: StopTimeout | None = None
+
+
+class StackRemovalApi(Endpoints):
+    def routes(self) -> list[web.RouteDef]:
+        return [
+            web.post(f"{PATH}/down", self.take_down),
+            web.delete(PATH, self.remove_stack),
+            web.delete(f"{PATH}/services", self.remove_services),
+        ]
+
+    async def take_down(self, request: web.Request) -> web.Response:
+        """Remove services in order: each one stops after its dependents. The other endpoints stop them concurrently."""
+        stack = _require_stack_access(request)
+        body = await http.read_json(request, StackRemovalRequest)
+        if body.services == [] or (body.dependents and not body.services):
+            raise InvalidArgument("no services to remove: list them in Services, or omit it to remove the stack")
+
+        def build(view: StoreView) -> PlannedRemoval:
+            check_managers_support(view, OPERATIONS, "ordered removal")
+            return _plan_removal(view, stack, body, partial(remove_in_order, timeout=body.timeout))
+
+        return http.json_response(await self._context.transact(build))
+
+    async def remove_stack(self, request: web.Request) -> web.Response:
+        stack = _require_stack_access(request)
+        body = StackRemovalRequest(
+            volumes=http.query_bool(request, "volumes"),
+            directory=request.query.get("directory", ""),
+            declared=request.query.get("services", "").split(","),
+        )
+        return await self._remove_immediately(stack, body)
+
+    async def remove_services(self, request: web.Request) -> web.Response:
+        stack = _require_stack_access(request)
+        body = StackRemovalRequest(
+            services=request.query.getall("service", []),
+            volumes=http.query_bool(request, "volumes"),
+            anonymous_volumes=http.query_bool(request, "anonymous-volumes"),
+        )
+        if not body.services:
+            raise InvalidArgument("missing required parameter 'service'")
+        return await self._remove_immediately(stack, body)
+
+    async def _remove_immediately(self, stack: str, body: StackRemovalRequest) -> web.Response:
+        plan = await self._context.transact(lambda view: _plan_removal(view, stack, body, remove_immediately))
+        return http.json_response(plan)
+
+
+def _require_stack_access(request: web.Request) -> str:
+    stack = request.match_info["name"]
+    confinement.check_stack_access(stack, caller.current_caller())
+    return stack
+
+
+def _plan_removal(view: StoreView, stack: str, body: StackRemovalRequest, remove: RemoveServices) -> PlannedRemoval:
+    if body.services is not None:
+        changes, steps = plan_service_removal(
+            view,
+            stack,
+            body.services,
+            volumes=body.volumes,
+            anonymous_volumes=body.anonymous_volumes,
+            dependents=body.dependents,
+            remove=remove,
+        )
+        return changes, {"Steps": steps}
+
+    foreign = find_foreign_services(view, stack, body.directory, body.declared) if body.directory else {}
+    changes, steps = plan_stack_removal(view, stack, volumes=body.volumes, keep=foreign, remove=remove)
+    notes = [describe_foreign_services(stack, foreign)] if foreign else []
+    if body.directory:
+        notes += describe_removed_foreign_services(view, stack, body.directory, foreign)
+    if body.volumes:
+        notes += describe_kept_volumes(view, stack)
+    return changes, {"Steps": steps, "Notes": notes}
