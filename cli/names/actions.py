@@ -27,7 +27,8 @@ QUIET_WAIT = 2.0  # seconds before a command reports what it is waiting for
 def stop_services_and_wait(client: DaemonClient, services: Iterable[Service], timeout: int | None) -> None:
     """Have the managers stop each service after its dependents. They kill the tasks that take more than `timeout` seconds."""
     services = [*services]
-    _request_stop(client, services, timeout)
+    if services:
+        _request_stop(client, services, timeout)
     for service, _ in _watch_unsettled(client, services, stopped=True):
         if not service.get("Stopped"):
             raise CliError(f"service {service['Spec']['Name']} was started again while it was stopping")

@@ -12,7 +12,6 @@ from cli.api.urls import object_path
 from cli.names.dependencies import find_dependents
 from cli.names.older_managers import is_older_manager_error
 from cli.names.services import Service, compose_service_name
-from cli.service.health import fetch_service_health
 from cli.show.status_area import StatusLines
 from cli.stack.older_teardown import remove_step_by_step
 from cli.stack.plan import Plan, Step, print_plan_notes
@@ -121,9 +120,10 @@ def _wait_for_tasks_to_stop(
     """Wait until the services with these display names, and their tasks, are deleted."""
     names = {service["ID"]: _display_name(service) for service in listed}  # by ID, since the names may be reused
     while services:
-        existing = fetch_service_health(client, label=[f"{STACK_LABEL}={stack}"])
-        tasks = client.get("/tasks", filters={"label": [f"{STACK_LABEL}={stack}"]})
-        reasons = {task["ServiceID"]: "" for task in tasks} | {each["ID"]: health.reason for each, health in existing}
+        filters = {"label": [f"{STACK_LABEL}={stack}"]}
+        existing = client.get("/services", filters=filters, status=True)
+        reasons = {task["ServiceID"]: "" for task in client.get("/tasks", filters=filters)}
+        reasons |= {service["ID"]: service["Health"]["Why"] for service in existing if service.get("Stopped")}
         remaining = {names[id]: reason for id, reason in reasons.items() if id in names}
         for service in services:
             if service in remaining:

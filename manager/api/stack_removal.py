@@ -14,7 +14,6 @@ from common.errors import InvalidArgument
 from common.model.base import EngineSpec
 from common.model.feature_gates import OPERATIONS
 from manager.api.base import Endpoints
-from manager.api.start_stop import StopTimeout
 from manager.stacks.project_directories import (
     describe_foreign_services,
     describe_removed_foreign_services,
@@ -51,7 +50,7 @@ class StackRemovalRequest(EngineSpec, frozen=True, kw_only=True):
     anonymous_volumes: bool = False
     directory: str = ""
     declared: list[str] = []
-    timeout: StopTimeout | None = None
+    timeout: int | None = None  # seconds until tasks are killed; a negative value is ignored
 
 
 class StackRemovalApi(Endpoints):

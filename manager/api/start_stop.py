@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Annotated
 
-import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
@@ -25,15 +23,13 @@ from manager.validation.version_skew import check_managers_support
 PATH = "/shoal/v1/cluster/services/{id}"
 SERVICES_PATH = "/shoal/v1/cluster/services"
 
-StopTimeout = Annotated[int, msgspec.Meta(lt=2**31)]  # seconds; a negative value means none
-
 
 class StartServicesRequest(EngineSpec, frozen=True, kw_only=True):
     services: list[str]  # IDs or names
 
 
 class StopServicesRequest(StartServicesRequest, frozen=True, kw_only=True):
-    timeout: StopTimeout | None = None
+    timeout: int | None = None  # seconds until tasks are killed; a negative value is ignored
 
 
 class ServiceStartStopApi(Endpoints):

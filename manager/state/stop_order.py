@@ -15,6 +15,8 @@ from common.model.service import StopProgress
 from manager.state.lookup import summarize_names
 from manager.store.base import StoreView
 
+MAX_STOP_TIMEOUT = 365 * 86400  # seconds; keeps the deadline within the range of dates
+
 
 def mark_stopped_in_order(view: StoreView, services: Iterable[Service], timeout: int | None = None) -> list[Service]:
     """Return the services as stopped. One that is already stopping keeps its place in the order.
@@ -33,7 +35,7 @@ def mark_stopped_in_order(view: StoreView, services: Iterable[Service], timeout:
     for service in selected.values():
         stop = service.stop if service.stop and service.stopped else StopProgress(after=order[service.id])
         if timeout is not None and timeout >= 0:
-            stop = replace(stop, timeout=timeout, kill_at=None)
+            stop = replace(stop, timeout=min(timeout, MAX_STOP_TIMEOUT), kill_at=None)
         marked.append(replace(service, stopped=True, stop=stop))
     return marked
 

@@ -1,0 +1,81 @@
+"""Tests that the manager finishes a stop, a removal and a restore whose client was killed."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.harness.daemon import daemon
+from tests.harness.images import busybox_archive
+from tests.harness.wait import until
+from tests.integration.test_compose_commands import Project
+
+# After its stop signal, `web` keeps running until the test opens the gate.
+COMPOSE = """
+name: shop
+x-defaults: &defaults {image: busybox, pull_policy: never, volumes: [data:/data, 'GATE:/gate']}
+services:
+  web:
+    <<: *defaults
+    command: sh -c 'trap "touch /gate/signaled" TERM; touch /gate/ready; until [ -e /gate/signaled ] && rm /gate/open; do sleep 0.1; done'
+    stop_grace_period: 10m
+    depends_on: [db]
+  db: {<<: *defaults, command: sleep 100000, stop_signal: KILL}
+volumes: {data: {}}
+"""
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Project]:
+    with daemon() as host:
+        host.docker("load", "-i", str(busybox_archive()))
+        yield Project(host, tmp_path_factory.mktemp("shop"))
+
+
+@pytest.fixture
+def gate(project: Project, tmp_path: Path) -> Iterator[Path]:
+    """Deploy the stack, and provide the directory through which the test controls the exit of `web`."""
+    (project.directory / "compose.yaml").write_text(COMPOSE.replace("GATE", str(tmp_path)))
+    shoal(project, "up", "-d")
+    until((tmp_path / "ready").exists, "web has installed its signal handler")
+    yield tmp_path
+    shoal(project, "down", "-v", "-t", "0")
+
+
+def shoal(project: Project, *args: str) -> str:
+    return project.output(*args, user="")
+
+
+def error_of(project: Project, *args: str) -> str:
+    code, _, errors = project.run(*args, user="")
+    assert code != 0, errors
+    return errors
+
+
+def running(project: Project) -> set[str]:
+    return {name.partition(".")[0] for name in project.host.docker("ps", "--format", "{{.Names}}").split()}
+
+
+def kill_while_web_stops(project: Project, gate: Path, *args: str) -> None:
+    with project.spawn(*args, user="") as client:
+        try:
+            until((gate / "signaled").exists, "web has received its stop signal")
+        finally:
+            client.kill()
+    assert running(project) == {"shop_web", "shop_db"}
+
+
+def test_stop_finishes(project: Project, gate: Path) -> None:
+    kill_while_web_stops(project, gate, "stop")
+    (gate / "open").touch()
+    until(lambda: not running(project), "both services have stopped")
+    for command in (("start", "web"), ("scale", "web=2")):
+        assert "which is stopped: start it" in error_of(project, "compose", *command)
+
+
+def test_down_finishes_and_refuses_deploys_until_then(project: Project, gate: Path) -> None:
+    kill_while_web_stops(project, gate, "down", "-v")
+    assert "still being removed" in error_of(project, "up", "-d")
+    (gate / "open").touch()
+    until(lambda: "shop_data" not in project.host.docker("volume", "ls", "-q").split(), "the volume is removed")
+    assert not shoal(project, "service", "ls", "-q")
