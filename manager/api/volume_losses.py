@@ -14,6 +14,7 @@ from common.model.feature_gates import VOLUME_REVERT
 from manager.api.base import Endpoints
 from manager.api.volumes import PATH, check_can_move, require_volume_placement
 from manager.loops.volume_moves import request_volume_move
+from manager.state.colocation import colocated_volumes
 from manager.state.lookup import node_name, require_object
 from manager.state.volume_losses import (
     SetAsideVolume,
@@ -22,7 +23,7 @@ from manager.state.volume_losses import (
     find_abandoned_data,
     list_set_aside_volumes,
 )
-from manager.state.volumes import colocated_volumes, is_primary_available
+from manager.state.volumes import is_primary_available
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support
 

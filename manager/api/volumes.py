@@ -23,6 +23,7 @@ from manager.loops.volume_moves import is_reinstating, request_volume_move
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.pins import find_volume_anchor
 from manager.scheduling.scheduler.replicas import can_host_volumes, has_free_space, replica_shortage_reason, volume_size
+from manager.state.colocation import colocated_volumes
 from manager.state.lookup import node_name, require_object
 from manager.state.references import ReferenceReason, find_references, referencing_services
 from manager.state.scoped_view import StackOwnership
@@ -34,7 +35,6 @@ from manager.state.volume_losses import (
     suggest_loss_remedy,
 )
 from manager.state.volumes import (
-    colocated_volumes,
     find_volume_placement,
     is_node_ready,
     is_primary_available,

@@ -11,9 +11,9 @@ from common.model.feature_gates import SLOT_PINS
 from common.one_off import ONE_OFF_LABEL
 from manager.loops.base import Requeue, TaskEvent
 from manager.loops.volume_failover import UPGRADE_POLL_INTERVAL
-from manager.state.pin_groups import find_path_pins
 from manager.state.slot_pins import (
     current_slot_pin,
+    find_path_pins,
     has_task_started,
     is_pinnable,
     known_slots,

@@ -1,4 +1,4 @@
-"""Moves stateless tasks to the node of their socket group (manager/state/socket_groups.py).
+"""Moves stateless tasks to the node of their socket group (manager/state/colocation.py).
 
 The scheduler keeps a group together. Running tasks end up elsewhere if the socket is added to a stack that is already spread, or if
 the group's data moves or its node returns. As in a drain, such a task is shut down, and its replacement is scheduled as usual.
@@ -14,8 +14,9 @@ from manager.loops.base import Requeue
 from manager.scheduling.scheduler.filters import DiskPressureFilter, is_schedulable, node_filters_for_task
 from manager.scheduling.scheduler.pins import find_node_affinity, without_excluded_services
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
+from manager.state.colocation import Link, find_group, find_socket_watchers
+from manager.state.group_locations import find_data_nodes, find_socket_group_node
 from manager.state.slots import awaits_dependencies, service_mode_name, should_task_run, shut_down_task
-from manager.state.socket_groups import find_data_nodes, find_socket_group, find_socket_group_node
 from manager.state.volumes import pinned_volume_names
 from manager.store.base import Change, ObjectChange, StoreView
 
@@ -48,9 +49,10 @@ class SocketGroupLoop:
         return [*view.sizes(Service, "docker_socket")]
 
     def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
-        group = find_socket_group(view, key)
-        if group is None:
+        watchers = find_socket_watchers(view, key)
+        if not watchers:
             return []
+        group = find_group(view, watchers[0], [Link.SOCKET])
         self._stacks |= {service.id: key for service in group.services}
 
         group = without_excluded_services(view, group)

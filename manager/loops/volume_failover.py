@@ -38,17 +38,17 @@ from manager.scheduling.scheduler.replicas import (
     next_replica_check,
     select_replica_nodes,
 )
+from manager.state.colocation import colocated_volumes
 from manager.state.disruption import find_unhealthy_sibling_task
+from manager.state.group_locations import find_socket_group_volumes
 from manager.state.lookup import node_name
 from manager.state.slots import should_task_run, shut_down_task
-from manager.state.socket_groups import find_socket_group_volumes
 from manager.state.specs import task_spec
 from manager.state.volume_lineage import changed_volume_names, describe_placement_conflict
 from manager.state.volume_losses import record_volume_loss
 from manager.state.volumes import (
     NO_ELIGIBLE_NODE,
     assign_volume_primary,
-    colocated_volumes,
     desired_placement_spec,
     find_volume_placement,
     has_replica,

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from common.compose.names import STACK_LABEL
 from common.model import Node, Service, Task
 from common.protocol.checkup import WARNING, DoctorFinding
 from common.specs.bind_mounts import is_within
 from common.specs.volume_labels import SLOT_TEMPLATE
+from manager.state.colocation import Link, find_group, find_socket_watchers, services_sharing_path
+from manager.state.group_locations import find_task_nodes
 from manager.state.lookup import summarize_names
-from manager.state.pin_groups import services_sharing_path
 from manager.state.slot_pins import (
     current_slot_pins,
     describe_pinned_data,
@@ -18,7 +20,6 @@ from manager.state.slot_pins import (
     written_local_paths,
 )
 from manager.state.slots import should_task_run
-from manager.state.socket_groups import find_service_socket_group, find_task_nodes
 from manager.state.volumes import describe_nodes, find_volume_placement
 from manager.store.base import StoreView
 
@@ -104,9 +105,10 @@ def _split_path_findings(view: StoreView, service: Service) -> Iterator[DoctorFi
 
 def _split_socket_group_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:
     """Report the services that a watcher's socket does not list, unless their placement settings ask for that."""
-    group = find_service_socket_group(view, service)
-    if group is None or all(watcher.id != service.id for watcher in group.watchers):
+    watchers = find_socket_watchers(view, service.spec.labels.get(STACK_LABEL, ""))
+    if all(watcher.id != service.id for watcher in watchers):
         return
+    group = find_group(view, service, [Link.SOCKET])
     own_nodes = {*find_task_nodes(view, (service,))}
     unplaced = [other for other in group.services if not _has_explicit_placement(other)]
     hidden = [other.spec.name for other in unplaced if not own_nodes.issuperset(find_task_nodes(view, (other,)))]

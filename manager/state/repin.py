@@ -9,11 +9,12 @@ from msgspec.structs import replace
 
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.model import Node, Service, SlotPin, Task
+from manager.state.colocation import SERVICE_LINKS, find_group
 from manager.state.lookup import find_object, node_name
-from manager.state.pin_groups import find_path_pins, find_pin_group, placed_volume_names
 from manager.state.slot_pins import (
     current_slot_pins,
     describe_pin_reasons,
+    find_path_pins,
     is_pinnable,
     mounted_local_paths,
     new_path_record,
@@ -21,6 +22,7 @@ from manager.state.slot_pins import (
     without_shared_paths,
 )
 from manager.state.slots import is_job, should_task_run, shut_down_task
+from manager.state.volumes import placed_volume_names
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 
 
@@ -78,7 +80,7 @@ def _service_pins(view: StoreView, service: Service) -> list[SlotPin]:
         return []
     if own := [pin for pin in current_slot_pins(view, service) if describe_pin_reasons(view, pin)]:
         return own
-    group = find_pin_group(view, service)
+    group = find_group(view, service, SERVICE_LINKS)
     shared = find_path_pins(view, (*mounted_local_paths(view, service.spec.task_template), *group.written_paths))
     if group.written_paths:
         shared += [pin for member in group.services for pin in current_slot_pins(view, member) if pin.volume_paths]
@@ -119,7 +121,7 @@ def _linked_services(view: StoreView, service: Service | None, pins: Sequence[Sl
     members: dict[str, Service] = {}
     for seed in seeds:
         if seed.id not in members:
-            group = find_pin_group(view, seed)
+            group = find_group(view, seed, SERVICE_LINKS)
             members |= {member.id: member for member in (group.services if group.written_paths else (seed,))}
     return [*members.values()]
 

@@ -32,6 +32,7 @@ from common.specs.bind_mounts import is_within, mounted_host_paths, writable_hos
 from manager.state.lookup import node_name
 from manager.state.specs import host_mode_ports, task_spec
 from manager.store.base import StoreView
+from manager.store.host_path_keys import overlap_keys
 
 _STARTED_STATES = (TaskState.STARTING, TaskState.RUNNING, TaskState.COMPLETE, TaskState.FAILED)
 _ID_LENGTH = 25
@@ -93,6 +94,12 @@ def new_path_record(pin: SlotPin, path: str) -> SlotPin:
 
 def find_stored_pin(view: StoreView, service_name: str, slot: int) -> SlotPin | None:
     return next(iter(view.find(SlotPin, "name", slot_pin_name(service_name, slot))), None)
+
+
+def find_path_pins(view: StoreView, paths: Iterable[str]) -> list[SlotPin]:
+    """Return the stored pins with a host path that overlaps one of `paths`, including those of removed services."""
+    keys = (key for path in paths for key in overlap_keys(path))
+    return [*{pin.id: pin for key in keys for pin in view.find(SlotPin, "host_path", key)}.values()]
 
 
 def current_slot_pins(view: StoreView, service: Service) -> list[SlotPin]:

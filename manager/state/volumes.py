@@ -166,41 +166,25 @@ def services_pinned_to_volume(view: StoreView, name: str) -> Iterator[tuple[Serv
                 yield service, mount
 
 
-def colocated_volumes(view: StoreView, placement: VolumePlacement) -> list[VolumePlacement]:
-    """Return the placements that must share a node with `placement` because tasks mount them together.
-
-    The list includes `placement`, and is identical for every volume in it.
-    """
-    names, pending, seen = {placement.spec.name}, [placement.spec.name], set[tuple[str, str]]()
-    while pending:
-        name = pending.pop()
-        for service, mount in services_pinned_to_volume(view, name):
-            match = pattern.fullmatch(name) if (pattern := _slot_name_pattern(mount.source)) else None
-            if (key := (service.id, match[1] if match else "")) not in seen:
-                seen.add(key)
-                new = _slot_volume_names(view, service, key[1]) - names
-                names |= new
-                pending += new
-    return [
-        other
-        for name in sorted(names)
-        if (other := placement if name == placement.spec.name else find_volume_placement(view, name))
-    ]
-
-
-def _slot_volume_names(view: StoreView, service: Service, slot: str) -> set[str]:
-    """Return the names of the pinned volumes that the service mounts in `slot`, or in all slots if that is empty."""
+def placed_volume_names(service: Service) -> list[str]:
+    """Return the volumes that all tasks of the service use on one primary node."""
     container = service.spec.task_template.container_spec
-    sources = [
-        mount.source for mount in (container.mounts if container else ()) if _is_pinned(view, service.spec, mount)
-    ]
-    is_all = not slot and any(map(SLOT_TEMPLATE.search, sources))
-    slots = (
-        {str(task.slot) for task in view.find(Task, "service", service.id) if should_task_run(task)}
-        if is_all
-        else {slot}
-    )
-    return {SLOT_TEMPLATE.sub(index, source) for source in sources for index in slots}
+    mounts = container.mounts if container else ()
+    return [m.source for m in mounts if has_volume_affinity(service.spec.mode, m) and "{{" not in m.source]
+
+
+def pinned_volume_sources(view: StoreView, spec: ServiceSpec) -> list[str]:
+    """Return the sources of the mounts that pin the service's tasks. They may contain templates."""
+    container = spec.task_template.container_spec
+    mounts = container.mounts if container else ()
+    return [mount.source for mount in mounts if _is_pinned(view, spec, mount)]
+
+
+def slot_of_volume(source: str, name: str) -> str:
+    """Return the slot in which a mount source resolves to the volume, or "" if the source does not depend on the slot."""
+    pattern = _slot_name_pattern(source)
+    match = pattern.fullmatch(name) if pattern else None
+    return match[1] if match else ""
 
 
 def is_primary_available(view: StoreView, placement: VolumePlacement) -> bool:

@@ -11,18 +11,19 @@ from common.model import Node, Service, ServiceSpec, SlotPin, Stack, Task, TaskS
 from common.model.service import Placement
 from common.one_off import ONE_OFF_LABEL
 from manager.scheduling.scheduler.filters import node_satisfies_placement
+from manager.state.colocation import SERVICE_LINKS, find_group
 from manager.state.lookup import node_name
-from manager.state.pin_groups import find_path_pins, find_pin_group, placed_volume_names
 from manager.state.slot_pins import (
     current_slot_pins,
     describe_pinned_data,
+    find_path_pins,
     is_pinnable,
     paths_overlap,
     repin_command,
     written_local_paths,
 )
 from manager.state.slots import desired_replicas, is_job, should_task_run
-from manager.state.volumes import describe_nodes, find_volume_placement, task_mounts_volume
+from manager.state.volumes import describe_nodes, find_volume_placement, placed_volume_names, task_mounts_volume
 from manager.store.base import StoreView
 
 
@@ -59,7 +60,7 @@ def check_host_paths_located(view: StoreView, service: Service, spec: ServiceSpe
     if not paths or view.size(Task, "service", service.id) or not _has_earlier_release_revision(view, service):
         return
 
-    group = find_pin_group(view, replace(service, spec=spec))
+    group = find_group(view, replace(service, spec=spec), SERVICE_LINKS)
     has_volume = any(find_volume_placement(view, name) for name in group.volumes)
     if has_volume or find_path_pins(view, paths) or any(current_slot_pins(view, member) for member in group.services):
         return

@@ -8,8 +8,9 @@ from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.model import ServiceSpec
 from manager.scheduling.scheduler.placement import spread_preference_warnings
 from manager.scheduling.scheduler.volume_topology import replication_warnings
+from manager.state.colocation import Link, find_group, find_socket_watchers, has_constraints
+from manager.state.group_locations import find_data_nodes
 from manager.state.slot_pins import has_pinned_ports
-from manager.state.socket_groups import find_data_nodes, find_socket_group, has_constraints
 from manager.state.volumes import describe_nodes, shared_volume_warnings
 from manager.store.base import StoreView
 from manager.validation.ignored_settings import ignored_setting_warnings
@@ -30,9 +31,10 @@ def spec_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
 
 def _docker_socket_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     """Warn if the service mounts Docker's socket, but data on several nodes keeps its stack from sharing a node."""
-    group = find_socket_group(view, spec.labels.get(STACK_LABEL, ""))
-    if group is None or group.watchers[0].spec.name != spec.name:
+    watchers = find_socket_watchers(view, spec.labels.get(STACK_LABEL, ""))
+    if not watchers or watchers[0].spec.name != spec.name:
         return
+    group = find_group(view, watchers[0], [Link.SOCKET])
     node_ids = find_data_nodes(view, (service for service in group.services if not has_constraints(service)))
     if len(node_ids) > 1:
         yield (

@@ -5,7 +5,7 @@
 3. The node of the services with which it shares a host path, unless its placement excludes that node.
 4. The node on which its slot has published a node-local port, unless that node was removed or its placement excludes it.
 
-A task that is not pinned prefers the node of its socket group (manager/state/socket_groups.py), or else the node with its empty
+A task that is not pinned prefers the node of its socket group (manager/state/colocation.py), or else the node with its empty
 anonymous volumes, or else that of the other loopback ports of its stack, or else one that suits its whole group.
 """
 
@@ -22,21 +22,22 @@ from common.specs.bind_mounts import mounted_host_paths
 from common.specs.volume_labels import SLOT_TEMPLATE
 from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
 from manager.scheduling.scheduler.usage import NodeLoad
+from manager.state.colocation import SERVICE_LINKS, ColocationGroup, Link, find_group, has_constraints, has_socket_link
+from manager.state.group_locations import find_socket_group_node
 from manager.state.lookup import node_name
-from manager.state.pin_groups import PinGroup, find_loopback_services, find_path_pins, find_pin_group
 from manager.state.slot_pins import (
     current_slot_pin,
     current_slot_pins,
     describe_pinned_data,
     describe_pinned_node,
     find_node_with_anonymous_volumes,
+    find_path_pins,
     is_pinnable,
     mounted_local_paths,
     node_local_ports,
     repin_command,
 )
 from manager.state.slots import should_task_run
-from manager.state.socket_groups import SocketGroup, find_service_socket_group, find_socket_group_node, has_constraints
 from manager.state.volumes import find_volume_placement, services_pinned_to_volume
 from manager.store.base import StoreView
 
@@ -63,7 +64,7 @@ def has_slot_affinity(view: StoreView, service: Service) -> bool:
         or any(mount.anonymous for mount in (container.mounts if container else ()))
         or view.size(SlotPin, "service", service.spec.name)
         or view.size(Node, "anonymous_volume", service.spec.name)
-        or find_service_socket_group(view, service)
+        or has_socket_link(view, service)
     )
 
 
@@ -90,14 +91,14 @@ def find_node_affinity(
     if follows_volumes:
         return NO_AFFINITY
 
-    group = find_pin_group(view, service)
+    group = find_group(view, service, SERVICE_LINKS)
     if shared := _find_group_pin(view, group, template, assigned or {}):
         path = next(iter((*mounted_local_paths(view, template), *group.written_paths)))
         return _require_data(view, service, shared, f"host path {path}")
     if pin and _keeps_ports(view, service, pin, template):
         return _require_ports(view, service, pin)
-    if socket_group := find_service_socket_group(view, service):
-        return _prefer_socket_group_node(view, socket_group, assigned or {})
+    if has_socket_link(view, service):
+        return _prefer_socket_group_node(view, find_group(view, service, [Link.SOCKET]), assigned or {})
 
     volume_node = find_node_with_anonymous_volumes(view, service.spec.name, slot)
     if pin and (pin.id or volume_node):
@@ -117,7 +118,7 @@ def find_volume_anchor(view: StoreView, volume: str, node_id: str) -> SlotPin | 
     return None
 
 
-def without_excluded_services(view: StoreView, group: SocketGroup) -> SocketGroup:
+def without_excluded_services(view: StoreView, group: ColocationGroup) -> ColocationGroup:
     """Drop the services with constraints from the group if no node satisfies all of them."""
     constrained = [service.spec.task_template for service in group.services if has_constraints(service)]
     if any(all(node_satisfies_placement(node, spec) for spec in constrained) for node in view.all(Node)):
@@ -125,22 +126,21 @@ def without_excluded_services(view: StoreView, group: SocketGroup) -> SocketGrou
     return group._replace(services=[service for service in group.services if not has_constraints(service)])
 
 
-def _prefer_socket_group_node(view: StoreView, group: SocketGroup, assigned: Mapping[str, str]) -> NodeAffinity:
+def _prefer_socket_group_node(view: StoreView, group: ColocationGroup, assigned: Mapping[str, str]) -> NodeAffinity:
     group = without_excluded_services(view, group)
     if node_id := find_socket_group_node(view, group, assigned):
         return NodeAffinity(preferred=frozenset((node_id,)), is_socket_group_node=True)
     return NodeAffinity(preferred=_nodes_for_whole_group(view, group))
 
 
-def _prefer_group_node(view: StoreView, group: PinGroup, assigned: Mapping[str, str]) -> NodeAffinity:
-    service = group.services[0]
-    if len(neighbors := find_loopback_services(view, service)) > 1:
-        extended = find_pin_group(view, service, neighbors)
-        if any(member.id == neighbors[0].id for member in extended.services):
-            suitable = _nodes_for_whole_group(view, extended)
-            locations = (pin.node_id for pin in _member_locations(view, extended, assigned))
-            in_use = next((id for id in locations if id in suitable), "")
-            return NodeAffinity(preferred=frozenset((in_use,)) if in_use else suitable)
+def _prefer_group_node(view: StoreView, group: ColocationGroup, assigned: Mapping[str, str]) -> NodeAffinity:
+    extended = find_group(view, group.services[0], [*SERVICE_LINKS, Link.LOOPBACK])
+    if extended.soft_links:
+        suitable = _nodes_for_whole_group(view, extended)
+        locations = (pin.node_id for pin in _member_locations(view, extended, assigned))
+        in_use = next((id for id in locations if id in suitable), "")
+        return NodeAffinity(preferred=frozenset((in_use,)) if in_use else suitable)
+
     others = group.services[1:]
     if others and (group.written_paths or any(map(_needs_certain_nodes, others))):
         return NodeAffinity(preferred=_nodes_for_whole_group(view, group))
@@ -179,7 +179,7 @@ def _keeps_ports(view: StoreView, service: Service, pin: SlotPin, template: Task
 
 
 def _find_group_pin(
-    view: StoreView, group: PinGroup, template: TaskSpec, assigned: Mapping[str, str]
+    view: StoreView, group: ColocationGroup, template: TaskSpec, assigned: Mapping[str, str]
 ) -> SlotPin | None:
     """Return the best location of the group's data that the task's placement allows."""
     service = group.services[0]
@@ -193,7 +193,7 @@ def _find_group_pin(
     return None
 
 
-def _group_locations(view: StoreView, group: PinGroup, assigned: Mapping[str, str]) -> Iterator[SlotPin]:
+def _group_locations(view: StoreView, group: ColocationGroup, assigned: Mapping[str, str]) -> Iterator[SlotPin]:
     """Yield the places where the group has data or is about to start, best first."""
     service = group.services[0]
     own_pins = find_path_pins(view, mounted_local_paths(view, service.spec.task_template))
@@ -204,7 +204,7 @@ def _group_locations(view: StoreView, group: PinGroup, assigned: Mapping[str, st
         yield from _member_locations(view, group, assigned)
 
 
-def _member_locations(view: StoreView, group: PinGroup, assigned: Mapping[str, str]) -> Iterator[SlotPin]:
+def _member_locations(view: StoreView, group: ColocationGroup, assigned: Mapping[str, str]) -> Iterator[SlotPin]:
     for member in group.services:
         if member.id in assigned:
             yield from _location(view, member.spec.name, assigned[member.id])
@@ -238,7 +238,7 @@ def _location(view: StoreView, service_name: str, node_id: str) -> Iterator[Slot
         yield SlotPin(id="", spec=SlotPinSpec(), service_name=service_name, node_id=node.id, node_name=node_name(node))
 
 
-def _nodes_for_whole_group(view: StoreView, group: PinGroup | SocketGroup) -> frozenset[str]:
+def _nodes_for_whole_group(view: StoreView, group: ColocationGroup) -> frozenset[str]:
     templates = [member.spec.task_template for member in group.services]
     external = ExternalVolumeFilter(name for spec in templates for name in external_volumes(spec))
     return frozenset(

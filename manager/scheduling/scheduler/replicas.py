@@ -16,10 +16,11 @@ from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.pins import find_volume_anchor
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.scheduling.scheduler.volume_topology import find_sole_manager
+from manager.state.colocation import colocated_volumes
+from manager.state.group_locations import find_socket_group_volumes
 from manager.state.lookup import node_name, summarize_names
-from manager.state.socket_groups import find_socket_group_volumes
 from manager.state.volume_lineage import find_replica_states
-from manager.state.volumes import colocated_volumes, is_node_ready, services_pinned_to_volume
+from manager.state.volumes import is_node_ready, services_pinned_to_volume
 from manager.store.base import StoreView
 
 DOWN_NODE_GRACE_PERIOD = timedelta(minutes=15)  # before a replica on a down node is replaced

@@ -1,50 +1,27 @@
-"""Finds the `shoal up` services that belong on one node because their stack mounts Docker's socket.
-
-The socket lists only the containers of its own node, whereas a compose project expects to see all of its containers there. A service
-that mounts it is called a watcher. The group is derived from the store each time, so it follows its data through moves and failovers.
-"""
+"""Finds the nodes on which a group of services (manager/state/colocation.py) has its data and its tasks."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from typing import NamedTuple
 
 from common.compose.names import STACK_LABEL
 from common.model import Node, Service, Task, VolumePlacement
-from common.one_off import ONE_OFF_LABEL
-from manager.state.pin_groups import find_path_pins, placed_volume_names
-from manager.state.slot_pins import current_slot_pins, describe_pinned_data, is_pinnable, mounted_local_paths
-from manager.state.slots import desired_replicas, should_task_run
-from manager.state.volumes import find_volume_placement, nodes_with_volume, services_pinned_to_volume
+from manager.state.colocation import ColocationGroup, Link, find_group, find_socket_watchers, has_socket_link
+from manager.state.slot_pins import (
+    current_slot_pins,
+    describe_pinned_data,
+    find_path_pins,
+    mounted_local_paths,
+)
+from manager.state.slots import should_task_run
+from manager.state.volumes import (
+    find_volume_placement,
+    nodes_with_volume,
+    placed_volume_names,
+    services_pinned_to_volume,
+)
 from manager.store.base import StoreView
-
-
-class SocketGroup(NamedTuple):
-    """Holds the services of a stack that share a node, and the watchers among them. Both lists are sorted by name."""
-
-    services: list[Service]
-    watchers: list[Service]
-
-
-def find_socket_group(view: StoreView, stack: str) -> SocketGroup | None:
-    """Return the stack's group, or None if it has no watcher or the file places every watcher itself."""
-    watchers = [service for service in view.find(Service, "docker_socket", stack) if _is_watcher(service)]
-    if not watchers:
-        return None
-    services = filter(_can_join_group, view.find(Service, "stack", stack))
-    return SocketGroup(sorted(services, key=_service_name), sorted(watchers, key=_service_name))
-
-
-def find_service_socket_group(view: StoreView, service: Service) -> SocketGroup | None:
-    """Return the group that the service belongs to, if any."""
-    group = find_socket_group(view, service.spec.labels.get(STACK_LABEL, ""))
-    return group if group and _can_join_group(service) else None
-
-
-def has_constraints(service: Service) -> bool:
-    placement = service.spec.task_template.placement
-    return placement is not None and bool(placement.constraints)
 
 
 def find_data_nodes(view: StoreView, services: Iterable[Service]) -> set[str]:
@@ -59,7 +36,7 @@ def find_task_nodes(view: StoreView, services: Iterable[Service]) -> list[str]:
     return [task.node_id for task in tasks if task.node_id and should_task_run(task) and not task.status.state.terminal]
 
 
-def find_socket_group_node(view: StoreView, group: SocketGroup, assigned: Mapping[str, str]) -> str:
+def find_socket_group_node(view: StoreView, group: ColocationGroup, assigned: Mapping[str, str]) -> str:
     """Return the ID of the schedulable node on which the group belongs, or "" if it can start anywhere.
 
     `assigned` maps service IDs to the nodes that were chosen for them earlier in this scheduling pass.
@@ -72,24 +49,27 @@ def find_socket_group_node(view: StoreView, group: SocketGroup, assigned: Mappin
 
 
 def find_socket_group_volumes(view: StoreView, volume: str) -> list[VolumePlacement]:
-    """Return the placements of the group that mounts the volume, ordered by name. The list is empty if there is no such group."""
+    """Return the placements of the socket group that mounts the volume, ordered by name. The list is empty if there is no such group."""
     for user in view.find(Service, "volume", volume):
-        if group := find_service_socket_group(view, user):
+        if has_socket_link(view, user):
+            group = find_group(view, user, [Link.SOCKET])
             names = {name for service in group.services for name in placed_volume_names(service)}
             return [placement for name in sorted(names) if (placement := find_volume_placement(view, name))]
     return []
 
 
-def _candidate_nodes(view: StoreView, group: SocketGroup, assigned: Mapping[str, str]) -> Iterator[str]:
+def _candidate_nodes(view: StoreView, group: ColocationGroup, assigned: Mapping[str, str]) -> Iterator[str]:
     """Yield node IDs, best first. If the data is on several nodes, it is more useful to be visible to the watchers."""
-    data_nodes = find_data_nodes(view, group.services)
+    services = sorted(group.services, key=lambda service: service.spec.name)  # the same for every member
+    watchers = find_socket_watchers(view, services[0].spec.labels.get(STACK_LABEL, ""))
+    data_nodes = find_data_nodes(view, services)
     if len(data_nodes) == 1:
         yield from data_nodes
-    yield from _busiest_nodes(view, group.watchers, assigned)
+    yield from _busiest_nodes(view, watchers, assigned)
     yield from sorted(data_nodes)
-    yield from _busiest_nodes(view, group.services, assigned)
+    yield from _busiest_nodes(view, services, assigned)
 
-    for service in (*group.watchers, *group.services):  # a stopped stack returns to its containers
+    for service in (*watchers, *services):  # a stopped stack returns to its containers
         yield from (task.node_id for task in view.latest(Task, "service", service.id) if task.status.up_since)
 
 
@@ -126,19 +106,3 @@ def _volume_nodes(view: StoreView, service: Service, name: str) -> Iterable[str]
     if placement and placement.move_target:
         return (placement.move_target,)
     return nodes_with_volume(view, name, service.id)
-
-
-def _is_watcher(service: Service) -> bool:
-    if ONE_OFF_LABEL in service.spec.labels or desired_replicas(service.spec.mode) == 0:
-        return False
-    return _can_join_group(service) and not has_constraints(service)
-
-
-def _can_join_group(service: Service) -> bool:
-    placement = service.spec.task_template.placement
-    is_spread = placement is not None and bool(placement.max_replicas or placement.preferences)
-    return is_pinnable(service.spec) and not service.pending_delete and not is_spread
-
-
-def _service_name(service: Service) -> str:
-    return service.spec.name
