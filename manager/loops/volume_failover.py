@@ -7,7 +7,7 @@ moves are in manager/loops/volume_moves.py, and the scheduler chooses a volume's
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from typing import NamedTuple
 
@@ -36,6 +36,7 @@ from manager.scheduling.scheduler.replicas import (
     can_host_volumes,
     failover_candidates,
     next_replica_check,
+    rank_failover_nodes,
     select_replica_nodes,
 )
 from manager.state.colocation import colocated_volumes
@@ -145,20 +146,35 @@ class VolumePlacementLoop:
             for service, _ in services_pinned_to_volume(view, id):
                 yield from _backfill_placements(view, service.id)
             return
+        promoted: dict[str, str] = {}  # by volume name
         for placement in _placements_for_key(view, kind, id):
             if placement.id not in done and placement.id not in self._converged:
                 group = colocated_volumes(view, placement)
                 done |= {member.id for member in group}
-                target_id = volume_moves.choose_volume_move_target(view, group)
-                targets = {member.move_target for member in group if member.move_target}
-                blockers = {target: volume_moves.find_volume_move_blockers(view, group, target) for target in targets}
-                neighbors = {p.id: p for p in (*group, *find_socket_group_volumes(view, placement.spec.name))}
-                replicas = Counter(node_id for other in neighbors.values() for node_id in other.replicas)
-                for member in group:
-                    preferred = replicas - Counter(member.replicas)
-                    yield from self._reconcile_volume(
-                        view, member, blockers.get(member.move_target, ()), target_id, preferred
-                    )
+                yield from self._reconcile_group(view, placement, group, promoted)
+
+    def _reconcile_group(
+        self, view: StoreView, placement: VolumePlacement, group: Sequence[VolumePlacement], promoted: dict[str, str]
+    ) -> Iterator[Change | Requeue]:
+        """Reconcile the volumes that are colocated with `placement`, and add their new primaries to `promoted`."""
+        target_id = volume_moves.choose_volume_move_target(view, group)
+        targets = {member.move_target for member in group if member.move_target}
+        blockers = {target: volume_moves.find_volume_move_blockers(view, group, target) for target in targets}
+        neighbors = {p.id: p for p in (*group, *find_socket_group_volumes(view, placement.spec.name))}
+        replicas = Counter(node_id for other in neighbors.values() for node_id in other.replicas)
+        has_lost_primary = not all(is_node_ready(view, member.primary) for member in group)
+        ranks = rank_failover_nodes(view, group, promoted) if has_lost_primary else {}
+
+        for member in group:
+            preferred = replicas - Counter(member.replicas)
+            changes = self._reconcile_volume(
+                view, member, blockers.get(member.move_target, ()), target_id, preferred, ranks
+            )
+            for change in changes:
+                match change:
+                    case PutObject(object=VolumePlacement(primary=primary)) if primary != member.primary:
+                        promoted[member.spec.name] = primary
+                yield change
 
     def _reconcile_volume(
         self,
@@ -167,9 +183,10 @@ class VolumePlacementLoop:
         blockers: Sequence[VolumePlacement],
         target_id: str,
         preferred: Container[str],
+        ranks: Mapping[str, int],
     ) -> Iterator[Change | Requeue]:
-        """Reconcile one volume. `blockers` and `target_id` are passed to `advance_volume_move`, and `preferred` to
-        `select_replica_nodes`.
+        """Reconcile one volume. `blockers` and `target_id` are passed to `advance_volume_move`, `preferred` to
+        `select_replica_nodes`, and `ranks` to `failover_candidates`.
         """
         if removal := _removal_step(view, placement):
             yield removal
@@ -179,7 +196,7 @@ class VolumePlacementLoop:
         states = {id: state for id, state in placement.states.items() if view.get(Node, id)}
         updated = replace(placement, spec=_next_spec(view, placement), states=states)
         has_conflict = bool(describe_placement_conflict(view, updated))
-        successor, delay = NO_FAILOVER if has_conflict else self._failover_target(view, updated)
+        successor, delay = NO_FAILOVER if has_conflict else self._failover_target(view, updated, ranks)
         if successor:
             updated = _fail_over(view, updated, successor)
         elif not has_conflict:
@@ -204,16 +221,20 @@ class VolumePlacementLoop:
         if future := [at for at in checks if at and at > view.now]:
             yield Requeue(f"home:{placement.id}", min(future))
 
-    def _failover_target(self, view: StoreView, placement: VolumePlacement) -> FailoverDecision:
+    def _failover_target(
+        self, view: StoreView, placement: VolumePlacement, ranks: Mapping[str, int]
+    ) -> FailoverDecision:
         if is_node_ready(view, placement.primary):
-            return _replace_primary_without_data(view, placement)
+            return _replace_primary_without_data(view, placement, ranks)
         if placement.spec.has_manual_failover:
             return NO_FAILOVER
-        return self._replace_unreachable_primary(view, placement)
+        return self._replace_unreachable_primary(view, placement, ranks)
 
-    def _replace_unreachable_primary(self, view: StoreView, placement: VolumePlacement) -> FailoverDecision:
+    def _replace_unreachable_primary(
+        self, view: StoreView, placement: VolumePlacement, ranks: Mapping[str, int]
+    ) -> FailoverDecision:
         """Promote the newest replica once the primary has timed out. Skip a replica only if its node has timed out too."""
-        for candidate in failover_candidates(view, placement):
+        for candidate in failover_candidates(view, placement, ranks):
             is_ready = is_node_ready(view, candidate.id)
             silence = self._heartbeat_age(placement.primary)
             if not is_ready:
@@ -244,14 +265,16 @@ def _next_spec(view: StoreView, placement: VolumePlacement) -> VolumePlacementSp
     return spec
 
 
-def _replace_primary_without_data(view: StoreView, placement: VolumePlacement) -> FailoverDecision:
+def _replace_primary_without_data(
+    view: StoreView, placement: VolumePlacement, ranks: Mapping[str, int]
+) -> FailoverDecision:
     """Promote the newest reachable replica if the connected primary reports no data, as after its disk was replaced."""
     state = placement.states.get(placement.primary, _STATE_WITH_DATA)
     is_reverting = volume_moves.is_reinstating(placement) and state.preserved_volumes
     if state.epoch != 0 or is_reverting:
         return NO_FAILOVER
 
-    for candidate in failover_candidates(view, placement):
+    for candidate in failover_candidates(view, placement, ranks):
         if is_node_ready(view, candidate.id):
             return FailoverDecision(successor=candidate.id)
     return NO_FAILOVER

@@ -6,7 +6,8 @@ current.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 
 from common.model import EPOCH, Node, VolumePlacement, VolumeState
@@ -16,11 +17,11 @@ from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.pins import find_volume_anchor
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.scheduling.scheduler.volume_topology import find_sole_manager
-from manager.state.colocation import colocated_volumes
+from manager.state.colocation import SERVICE_LINKS, Link, colocated_volumes, find_group
 from manager.state.group_locations import find_socket_group_volumes
 from manager.state.lookup import node_name, summarize_names
 from manager.state.volume_lineage import find_replica_states
-from manager.state.volumes import is_node_ready, services_pinned_to_volume
+from manager.state.volumes import find_volume_placement, is_node_ready, services_pinned_to_volume
 from manager.store.base import StoreView
 
 DOWN_NODE_GRACE_PERIOD = timedelta(minutes=15)  # before a replica on a down node is replaced
@@ -168,10 +169,43 @@ def _socket_group_destinations(view: StoreView, placement: VolumePlacement) -> l
     return [*(node for node in chosen if node and can_host_volumes(node)), *ranked]
 
 
-def failover_candidates(view: StoreView, placement: VolumePlacement) -> Iterator[Node]:
-    """Yield the eligible nodes that have a replica, newest data first."""
+def rank_failover_nodes(
+    view: StoreView, group: Sequence[VolumePlacement], promoted: Mapping[str, str]
+) -> dict[str, int]:
+    """Rank the nodes with data of these colocated volumes, by node ID. Higher is better, and the criteria are, in order:
+
+    1. Accepts tasks.
+    2. Is the primary of a volume that has a hard or soft link to them.
+    3. Is the primary of the fewest volumes.
+
+    `promoted` maps volume names to the new primaries that `view` does not show yet.
+    """
+    linked_primaries = {promoted.get(other.spec.name, other.primary) for other in _linked_volumes(view, group)}
+    promotions = Counter(promoted.values())
+
+    def rank(node_id: str) -> tuple[bool, bool, int, str]:
+        node = view.get(Node, node_id)
+        is_active = node is not None and node.spec.availability == "active"
+        volumes = view.size(VolumePlacement, "primary", node_id) + promotions[node_id]
+        return is_active, node_id in linked_primaries, -volumes, node_id
+
+    node_ids = {node_id for placement in group for node_id in placement.states}
+    return {node_id: position for position, node_id in enumerate(sorted(node_ids, key=rank))}
+
+
+def _linked_volumes(view: StoreView, group: Sequence[VolumePlacement]) -> Iterator[VolumePlacement]:
+    yield from group
+    if user := next(services_pinned_to_volume(view, group[0].spec.name), None):
+        service, _ = user
+        for name in find_group(view, service, [*SERVICE_LINKS, Link.LOOPBACK, Link.SOCKET]).volumes:
+            if placement := find_volume_placement(view, name):
+                yield placement
+
+
+def failover_candidates(view: StoreView, placement: VolumePlacement, ranks: Mapping[str, int]) -> Iterator[Node]:
+    """Yield the eligible nodes that have a replica, newest data first. The `ranks` of `rank_failover_nodes` break ties."""
     replicas = find_replica_states(view, placement)
-    for id in sorted(replicas, key=lambda id: (replicas[id].snapshot_order(), id), reverse=True):
+    for id in sorted(replicas, key=lambda id: (replicas[id].snapshot_order(), ranks.get(id, 0), id), reverse=True):
         if (node := view.get(Node, id)) is not None and can_be_primary(view, placement, node):
             yield node
 
