@@ -53,7 +53,7 @@ async def test_names_resolve_while_daemon_is_down_and_after_restart() -> None:
         async with greeter(two.path, "two"):
             assert await dns_lookup(one.path, "web") == (NOERROR, [VIP])
             assert await call_greeter(one.path, VIP) == ("two", "10.0.9.5")
-        assert await dns_lookup(two.path, "new") in ((NOERROR, ["10.0.9.3"]), (NOERROR, ["10.0.9.6"]))
+        assert await dns_lookup(two.path, "new") == (NOERROR, ["10.0.9.3"])
         await node.restart_after_shutdown(running)
         assert resolver_pids(node) == [process], "the new daemon adopts the resolver"
         assert await dns_lookup(one.path, "web") == (NOERROR, [VIP]), (
@@ -65,16 +65,18 @@ async def test_names_resolve_while_daemon_is_down_and_after_restart() -> None:
         assert list((await node.networks.diagnose([], repair=False))[1]) == []
 
 
-async def test_unused_service_resolves_to_task_addresses_while_daemon_is_down() -> None:
+async def test_unused_service_resolves_to_its_vip_while_daemon_is_down() -> None:
     async with network_testbed() as node:
         await node.networks.ensure_network(make_overlay())
         one = await node.open("one", static_attachment("mesh", "10.0.9.5"), assigned=True)
         await node.networks.set_endpoints([make_service_endpoint("10.0.9.6")])
         assert await dns_lookup(one.path, "one") == (NOERROR, ["10.0.9.5"])
         await node.networks.shut_down()
-        assert await dns_lookup(one.path, "web") == (NOERROR, ["10.0.9.6"])
-        await node.restart_after_shutdown([one.container_id])
         assert await dns_lookup(one.path, "web") == (NOERROR, [VIP])
+        await node.restart_after_shutdown([one.container_id])
+        await node.networks.set_endpoints([make_service_endpoint("10.0.9.5")])
+        async with greeter(one.path, "one"):
+            assert (await call_greeter(one.path, VIP))[0] == "one"
 
 
 async def test_killed_resolver_is_restarted() -> None:

@@ -81,9 +81,6 @@ class DnsRecordStore:
                     result = matches if result is None else [*result, *(a for a in matches if a not in result)]
         return result
 
-    def task_addresses(self, name: str, zones: Sequence[NetworkDnsZone], stack: str = "") -> list[str]:
-        return self.resolve("tasks." + name, zones, stack) or []
-
     def srv_targets(self, name: str, zones: Sequence[NetworkDnsZone], stack: str = "") -> list[tuple[int, str]] | None:
         """Return (port, task name) for each target of an SRV name such as "_http._tcp.web"."""
         if stack and (own := self.srv_targets(stack_record_key(stack, name), zones)) is not None:

@@ -1,7 +1,7 @@
 """Serves DNS queries from sandboxes over UDP and TCP, either from local records or by forwarding them.
 
-A VIP is returned only once the sandbox can reach it, so the first lookup waits for the daemon to install the VIP's rules. If the
-daemon does not respond, the addresses of the service's tasks are returned instead.
+The first lookup of a VIP waits for the daemon to install its rules in the sandbox. If the daemon does not respond, the VIP is
+returned anyway: clients such as nginx keep an address for as long as they run, and a task's address dies with the next update.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ UDP_BATCH_SIZE = 64  # datagrams read from one sandbox before serving others
 MAX_FORWARDED_QUERIES = 128  # per sandbox; further queries get SERVFAIL
 MAX_TCP_CONNECTIONS = 32  # per sandbox
 MAX_RECORDS = 1000  # per response; this many fit in a TCP message
-VIP_SETUP_TIMEOUT = 1.0  # seconds to wait for the daemon to program a VIP
+VIP_SETUP_TIMEOUT = 2.0  # seconds to wait for the daemon to program a VIP; musl repeats a query after 2.5
 
 Reply = Callable[[bytes], None]
 
@@ -33,8 +33,8 @@ Reply = Callable[[bytes], None]
 class SandboxDnsClient:
     """Holds one sandbox's sockets, namespace descriptor, zones and upstream servers.
 
-    `links` maps its private aliases to (zone, name). `reachable_vips` are the VIPs programmed in its namespace. `forwards` are
-    its queries in flight.
+    `links` maps its private aliases to (zone, name). `reachable_vips` are the VIPs that it has looked up, which the daemon
+    keeps programmed in its namespace. `forwards` are its queries in flight.
     """
 
     def __init__(self, id: str, udp: socket.socket, tcp: socket.socket, namespace: int) -> None:
@@ -75,7 +75,7 @@ class DnsServer:
 
     def __init__(self, loop: EventLoop, names: DnsRecordStore, request_vips: Callable[[str, list[str]], bool]) -> None:
         self._loop, self._names, self._request_vips = loop, names, request_vips
-        self._vip_waiters: dict[str, list[Callable[[], None]]] = {}
+        self._vip_waiters: dict[str, list[tuple[list[str], Callable[[], None]]]] = {}  # by sandbox: VIPs, callback
         self.clients: dict[str, SandboxDnsClient] = {}
 
     def add_sandbox(self, client: SandboxDnsClient) -> None:
@@ -92,10 +92,16 @@ class DnsServer:
             client.close()
 
     def mark_vips_reachable(self, id: str, vips: Sequence[str]) -> None:
-        if (client := self.clients.get(id)) is not None:
-            client.reachable_vips.update(vips)
-        for resume in self._vip_waiters.pop(id, ()):
-            resume()
+        """Answer the lookups that wait for no other VIPs than these."""
+        client = self.clients.get(id)
+        if client is None:
+            return
+        client.reachable_vips.update(vips)
+        for awaited, resume in self._vip_waiters.pop(id, ()):
+            if client.reachable_vips.issuperset(awaited):
+                resume()
+            else:
+                self._vip_waiters.setdefault(id, []).append((awaited, resume))
 
     def prune_vips(self) -> None:
         """Drop deleted VIPs from every sandbox's reachable set, because another service may reuse the address."""
@@ -170,19 +176,17 @@ class DnsServer:
         self, client: SandboxDnsClient, query: DnsQuery, vips: list[str], reply: Reply, *, udp: bool
     ) -> None:
         def finish() -> None:
-            if timer.call is None:
-                return  # already replied
             timer.cancel()
-            addresses = self._resolve(client, query.name) or []
-            if self._unreachable_vips(client, addresses):
-                addresses = self._names.task_addresses(query.name, client.zones, client.stack) or addresses
-            reply(_address_response(query, addresses, udp=udp))
+            reply(_address_response(query, self._resolve(client, query.name) or [], udp=udp))
 
-        timer = self._loop.call_later(VIP_SETUP_TIMEOUT, finish)
-        if self._request_vips(client.id, vips):
-            self._vip_waiters.setdefault(client.id, []).append(finish)
-        else:
-            finish()
+        def stop_waiting() -> None:
+            # A stalled daemon still has the request, and a new one receives `reachable_vips` when it connects.
+            self.mark_vips_reachable(client.id, vips)
+
+        timer = self._loop.call_later(VIP_SETUP_TIMEOUT, stop_waiting)
+        self._vip_waiters.setdefault(client.id, []).append((vips, finish))
+        if not self._request_vips(client.id, vips):
+            stop_waiting()
 
     def _forward(self, client: SandboxDnsClient, query: DnsQuery, data: bytes, reply: Reply, *, udp: bool) -> None:
         if len(client.forwards) >= MAX_FORWARDED_QUERIES:

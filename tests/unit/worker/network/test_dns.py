@@ -184,7 +184,7 @@ def test_service_names() -> None:
         assert synced.names.resolve(name, [NET]) == addresses, name
     assert synced.names.resolve("2.web", [NET]) is None
     assert synced.names.is_vip("10.0.0.2", [NET])
-    assert synced.names.task_addresses("www", [NET]) == task_addresses
+    assert synced.names.resolve("tasks.www", [NET]) == task_addresses
     owners = {"10.0.0.2": "Web.net", "10.0.0.5": "web.1.t1.net", "fd00::5": "web.1.t1.net", "10.0.0.6": "2.Web.net"}
     assert {address: synced.names.reverse_lookup(address, [NET]) for address in owners} == owners
     synced.table.set_services([])
