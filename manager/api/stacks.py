@@ -153,9 +153,7 @@ class StacksApi(Endpoints):
         def build(view: StoreView) -> PlannedDeploy:
             stack = find_stack(view, name)
             if stack is None:
-                raise NotFound(
-                    f"stack {name} has no revisions: `docker stack deploy` does not record them", ("stack", name)
-                )
+                raise NotFound(_explain_missing_history(view, name), ("stack", name))
             number = default_rollback_revision(stack) if to is None else to
             deployment = deployment_from_revision(stack, get_stack_revision(stack, number), self._context.vault, author)
             prepared = prepare_deployment(name, deployment)._replace(spared=untracked_services(view, stack))
@@ -231,3 +229,11 @@ def _gitops_json(stack: Stack | None) -> dict[str, Any]:
     if stack is None or stack.follow is None:
         return {}
     return {"Follow": stack.follow, "Commit": stack.commit, "Trouble": stack.sync_error}
+
+
+def _explain_missing_history(view: StoreView, name: str) -> str:
+    if view.find(Service, "stack", name):
+        return f"stack {name} has no revisions: `docker stack deploy` does not record them"
+    if name.isdecimal():
+        return f"stack {name} does not exist: to roll back to revision {name}, pass --to {name}"
+    return f"stack {name} does not exist: `shoal stack ls` lists the stacks"

@@ -247,9 +247,8 @@ def check_published_ports(view: StoreView, spec: ServiceSpec, service_id: str = 
     _check_reserved_ports(view, requested)
     existing = view.get(Service, service_id)
     old_keys = {port_key(port) for port in ports_of_service(existing)} if existing else set()
-    check_proxy_port_conflict(
-        view, {key for key, mode in requested.items() if mode == "ingress" and key not in old_keys}
-    )
+    added = {key for key, mode in requested.items() if mode == "ingress" and key not in old_keys}
+    check_proxy_port_conflict(view, added, spec, service_id)
     _check_ports_of_other_services(view, requested, service_id)
 
 

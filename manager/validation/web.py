@@ -90,22 +90,31 @@ def describe_unreachable_forward_auth(view: StoreView, route: WebRoute, own_rout
     )
 
 
-def check_proxy_port_conflict(view: StoreView, ports: Collection[str]) -> None:
+def check_proxy_port_conflict(view: StoreView, ports: Collection[str], spec: ServiceSpec, service_id: str) -> None:
     """Raise InvalidArgument if `ports` (such as "80/tcp") includes a proxy port while a service has a hostname outside `localhost`.
 
-    Such routes need the proxy's ports on every node.
+    Such routes need the proxy's ports on every node. `spec` replaces that of `service_id`, so routes that it removes do not count.
     """
     if not ports:
         return
     proxy_ports = {port for node in view.all(Node) for port in node.description.proxy_listen.ports}
-    if port := next(
-        (key for number in sorted(proxy_ports or ProxyListenConfig().ports) if (key := f"{number}/tcp") in ports), ""
-    ):
-        for service in view.all(Service):
-            hostnames = route_hostnames(explicit_web_routes(service.spec))
-            if name := min((name for name in hostnames if not is_localhost_name(name)), default=""):
-                owner = redact_if_hidden(view, service, f"service '{service.spec.name}' ({name})")
-                raise InvalidArgument(
-                    f"port '{port}' is already in use by the proxy for {owner}: expose this service with --web instead",
-                    ("service", service.id),
-                )
+    keys = (f"{number}/tcp" for number in sorted(proxy_ports or ProxyListenConfig().ports))
+    port = next((key for key in keys if key in ports), "")
+    if not port:
+        return
+
+    for service in view.all(Service):
+        name = _first_external_hostname(service.spec)
+        if name and service.id == service_id:
+            name = _first_external_hostname(spec)
+        if name:
+            owner = redact_if_hidden(view, service, f"service '{service.spec.name}' ({name})")
+            raise InvalidArgument(
+                f"port '{port}' is already in use by the proxy for {owner}: expose this service with --web instead",
+                ("service", service.id),
+            )
+
+
+def _first_external_hostname(spec: ServiceSpec) -> str:
+    hostnames = route_hostnames(explicit_web_routes(spec))
+    return min((name for name in hostnames if not is_localhost_name(name)), default="")

@@ -23,6 +23,8 @@ from tests.harness.certificates import CertificateAuthority
 from tests.harness.root_certificates import make_root_ca
 from tests.unit.manager.api.api import NODE, Api
 from tests.unit.manager.api.test_services import make_service_spec
+from tests.unit.manager.api.test_stacks import PATH as STACKS
+from tests.unit.manager.api.test_stacks import deploy_request, project
 
 SHOP = {"Host": "shop.example.com"}
 NO_TASK = "no task is ready: no suitable node (1 node is unknown)"
@@ -86,6 +88,22 @@ async def test_ports_80_and_443_stay_with_their_first_user(manager: Api) -> None
     status, text = await manager.expect_error("POST", "/services/create", make_service_spec("late", **http))
     assert status == 400
     assert text.startswith("port '443/tcp' is already in use by the proxy for service 'web' (shop.example.com)")
+
+
+async def test_service_can_take_port_80_in_the_update_that_removes_its_route(manager: Api) -> None:
+    port = {"ports": ["80:80"]}
+    route = {"x-shoal": {"web": "shop.example.com:80"}}
+    for service in (port, route):
+        await manager.post(f"{STACKS}/shop", deploy_request(project(web=service)))
+        await manager.settle()
+    _, text = await manager.expect_error("POST", f"{STACKS}/shop", deploy_request(project(web=port | route)))
+    assert "already in use by the proxy" in text
+    await manager.post(f"{STACKS}/shop/rollback", None, to="1")
+
+
+async def test_rollback_of_an_unknown_stack_explains_how_to_choose_a_revision(manager: Api) -> None:
+    status, text = await manager.expect_error("POST", f"{STACKS}/2/rollback", None)
+    assert (status, text) == (404, "stack 2 does not exist: to roll back to revision 2, pass --to 2")
 
 
 async def describe_node(manager: Api, **fields: Any) -> None:
