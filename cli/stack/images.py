@@ -21,7 +21,7 @@ from cli.show.status_area import StatusLines
 from cli.stack.build_config import ServiceImageBuild, plan_builds
 from cli.stack.node import DeployTargetNode
 from cli.stack.request import build_deployment, send_deployment
-from cli.stack.shared_images import built_image_name, find_required_builders
+from cli.stack.shared_images import built_image_name, find_image_building_services, find_required_builders
 from common.compose.errors import ComposeError
 from common.compose.images import UNBUILT_DIGEST
 from common.compose.names import is_stack_repository
@@ -44,7 +44,9 @@ def build_project_images(
     registry, client = _push_registry(node, builds), node.client
     results: dict[str, tuple[str, str]] = {}
     images = {name: str(service.get("image") or "") for name, service in project.compose["services"].items()}
-    unbuilt = {name: (image, "") for name, image in images.items()}  # with a pin, the daemon skips the registry
+    shared = find_image_building_services(project)
+    # With a pin, the daemon skips the registry.
+    unbuilt = {name: (image, "") for name, image in images.items() if name not in shared}
     unbuilt |= {name: (target_image_name(node, project, name), UNBUILT_DIGEST) for name in builds}
     send_deployment(node, project, build_deployment(node, project, unbuilt), dry_run=True)
     built: list[tuple[ServiceImageBuild, str, str]] = []  # each distinct build, its image ID and its first service

@@ -57,7 +57,7 @@ def build_deployment(
     shared = {
         name: built[builder] for name, builder in find_image_building_services(project).items() if builder in built
     }
-    built = {**built, **shared}
+    built = {**shared, **built}
 
     def prepare_services(services: Mapping[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
         services = with_built_image_mounts(project, services, built)

@@ -23,6 +23,7 @@ from cli.stack.node import DeployTargetNode
 from cli.stack.options import origin_yes_option, project_options_from, remove_orphans_option, service_options
 from cli.stack.plan import print_plan_notes
 from cli.stack.request import build_deployment
+from cli.stack.running_images import replace_rolled_back_images
 from cli.stack.target import confirm_project_origin, load_and_announce_project
 from cli.stack.teardown import remove_services
 from cli.stack.up_flags import PULL_POLICIES, deploy_project, override_pull_policy
@@ -64,6 +65,8 @@ def create(
 
     node = DeployTargetNode(session.client)
     built = find_or_build_images(node, project, rebuild=build, no_build=no_build)
+    if not build and not no_build:
+        built = replace_rolled_back_images(node.client, project, built)
     body = build_deployment(node, project, built)
     print_plan_notes(deploy_project(node, project, body, no_recreate=no_recreate, no_start=True))
 

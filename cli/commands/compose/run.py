@@ -28,6 +28,7 @@ from cli.stack.plan import print_plan_notes
 from cli.stack.request import build_deployment, send_deployment
 from cli.stack.run_files import CopiedPath, OneOffFiles
 from cli.stack.run_mounts import RunMounts
+from cli.stack.running_images import replace_rolled_back_images
 from cli.stack.target import confirm_project_origin
 from cli.stack.up_flags import PULL_POLICIES, override_pull_policy
 from cli.terminal.attached import AttachOptions
@@ -124,7 +125,7 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
     files = OneOffFiles(session.client, copied_paths)
 
     project = project._replace(only=[name]) if flags.no_deps else project
-    built = find_or_build_images(node, project, rebuild=flags.build)
+    built = _choose_images(node, project, one_off, flags)
     if dependencies := [other for other in project.only if other != name]:
         _deploy_dependencies(node, project._replace(only=dependencies), built)
     options: dict[str, bool | str] = {
@@ -139,6 +140,16 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
         raise SilentExit(run_attached_one_off(session.client, job, streams, files))
     wait_for_one_off_task(session.client, job, "running", "complete")
     print(job)
+
+
+def _choose_images(
+    node: DeployTargetNode, project: ComposeProject, one_off: ComposeProject, flags: _OneOffFlags
+) -> BuiltImages:
+    """Return the images of the command and its dependencies. `one_off` is the project with the command line applied."""
+    built = find_or_build_images(node, project, rebuild=flags.build)
+    if flags.build:
+        return built
+    return replace_rolled_back_images(node.client, one_off._replace(only=project.only), built)
 
 
 def _check_name_is_free(client: DaemonClient, name: str) -> None:

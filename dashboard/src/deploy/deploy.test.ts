@@ -8,6 +8,7 @@ import {
   formatFieldValue,
   maskValues,
 } from "./steps";
+import { withRunningImages } from "./running-images";
 import { toComposeYaml } from "./yaml";
 
 const plan: Plan = {
@@ -144,4 +145,19 @@ test("defaults added by the parser are omitted from the compose file", () => {
   expect(serialize({ ...always, deploy: { ...always.deploy, labels: projectLabel } })).toBe(serialize(always));
   const stack = { deploy: { restart_policy: never } }; // `docker stack deploy` semantics
   expect(serialize(stack)).toContain("condition: none");
+});
+
+test("a service keeps the image that it runs, unless the file names another or always pulls", () => {
+  const specs = ["same", "edited", "pulls", "removed"].map((key) => ({
+    Name: `shop_${key}`,
+    Labels: { "com.docker.stack.image": "app" },
+    TaskTemplate: { ContainerSpec: { Image: "app:latest@sha256:1" } },
+  }));
+  const services = {
+    same: { image: "app" },
+    edited: { image: "app:2" },
+    pulls: { image: "app", pull_policy: "always" },
+  };
+  const { Images } = withRunningImages("shop", { Project: { services } }, specs);
+  expect(Images).toEqual({ same: { Digest: "sha256:1", Platforms: [] } });
 });

@@ -13,6 +13,7 @@ import { ComposeEditor } from "./editor";
 import { RevisionPicker } from "./revision-picker";
 import { PlanView } from "./plan";
 import { RolloutProgress } from "./progress";
+import { type Deployment, fetchDeployedSpecs, withRunningImages } from "./running-images";
 import { type ComposeError, type Plan, parseComposeErrors } from "./steps";
 
 /** The draft is module state so that it survives navigation to other pages. */
@@ -27,7 +28,8 @@ interface PendingPlan {
 async function planDeployment(name: string, text: string): Promise<PendingPlan> {
   const current = stacks.value.has(name) ? (await fetchStackDetails(name)).Revisions.at(-1) : undefined;
   const deployed = Object.keys(current?.Contents ?? {}); // these need no file
-  const { deployment } = await sendJson<{ deployment: object }>("POST", "/dashboard/project", { name, text, deployed });
+  const parsed = await sendJson<{ deployment: Deployment }>("POST", "/dashboard/project", { name, text, deployed });
+  const deployment = withRunningImages(name, parsed.deployment, current ? await fetchDeployedSpecs(name) : []);
   const post = (query: string): Promise<Plan> => sendJson<Plan>("POST", `${stackPath(name)}${query}`, deployment);
   return { plan: await post("?dry-run=1"), apply: () => post("") };
 }
