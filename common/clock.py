@@ -28,6 +28,16 @@ def is_due(last: float, interval: float, now: float) -> bool:
     return now - last >= interval or is_in_future(last, now)
 
 
+def pending_deadline(since: datetime, delay: timedelta, now: datetime) -> datetime | None:
+    """Return when a delay that started at `since` expires, or None if it has expired.
+
+    A delay that started in the future counts as expired: a manager's or node's clock was wrong, and work must not stall because
+    of that.
+    """
+    deadline = since + delay
+    return deadline if now < deadline and not is_in_future(since, now) else None
+
+
 def restart_if_future(since: Time, now: Time) -> Time:
     """Return when a waiting period started. The caller must store the result, or the period never ends."""
     return now if is_in_future(since, now) else since

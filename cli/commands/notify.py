@@ -35,6 +35,7 @@ _TOPICS = (
     "credentials",
     "losses",
     "replication",
+    "deploys",
 )
 
 

@@ -1,6 +1,6 @@
-"""Decides whether a service has converged after a change. Every command that waits for services uses this decision.
+"""Follows a service's update status after a direct change, as Docker's client does. cli/service/watch.py renders it.
 
-cli/service/watch.py renders it in Docker's style, and cli/stack/monitor.py with one line per service.
+Stack deploys read their recorded outcome instead (cli/stack/progress.py).
 """
 
 from __future__ import annotations
@@ -44,6 +44,7 @@ class Convergence:
         """Return the managers' `health`, adjusted so that "well" means converged and a `failure_reason` is final."""
         update = service.get("UpdateStatus") or {}
         self._update_state = update.get("State", "")
+        self._changed |= self._update_state == "updating"  # the command repeats one that was interrupted
         was_rolled_back = self._update_state.startswith("rollback") and not self._rollback_requested
         was_paused = self._update_state.endswith("paused") and health.state == "failed"
         self.has_update_failed = self._changed and (was_rolled_back or was_paused)
@@ -58,8 +59,11 @@ class Convergence:
         if not health.is_healthy:
             self.stable_at = math.inf
             return health
-        now = time.monotonic()
         period = min(update_monitor_period(service, health), self._max_monitor_period)
+        return self._await_monitor_period(health, period)
+
+    def _await_monitor_period(self, health: ServiceHealth, period: float) -> ServiceHealth:
+        now = time.monotonic()
         self.stable_at = min(self.stable_at, now + period)
         if now < self.stable_at:
             return health._replace(state="changing", reason="verifying that tasks are stable")

@@ -71,8 +71,11 @@ class ServiceHealth(NamedTuple):
         return counts + (f": {self.reason}" if self.reason else "")
 
 
-def fetch_service_health(client: DaemonClient, **filters: list[str]) -> list[tuple[Service, ServiceHealth]]:
-    services = client.get("/services", filters=filters, status=True)
+def fetch_service_health(
+    client: DaemonClient, revision: int | None = None, /, **filters: list[str]
+) -> list[tuple[Service, ServiceHealth]]:
+    """Return the matching services. With `revision`, each includes its `Progress` in that revision of its stack."""
+    services = client.get("/services", filters=filters, status=True, revision=revision)
     return [(service, _service_health(client, service)) for service in services]
 
 
@@ -106,9 +109,13 @@ def update_monitor_period(service: Service, health: ServiceHealth) -> float:
     ):
         return 0
     configured = (service["Spec"].get("UpdateConfig") or {}).get("Monitor")
+    return monitor_period_override(default=configured / 1e9 if configured else DEFAULT_MONITOR_PERIOD)
+
+
+def monitor_period_override(*, default: float) -> float:
     text = os.environ.get("SHOAL_SERVICE_MONITOR", "")
     if not text:
-        return configured / 1e9 if configured else DEFAULT_MONITOR_PERIOD
+        return default
     try:
         return float(text)
     except ValueError:

@@ -7,19 +7,14 @@ from contextlib import suppress
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
-from cli.api.urls import object_path
 from cli.escape import escape_control_chars
-from cli.names.services import has_tty
 from cli.service.health import Service
-from cli.show.units import ellipsize
 from cli.stack.monitor import DeployFailed, ServiceFailure
+from cli.stack.progress import read_progress
 from cli.stack.request import stack_api_path
-from cli.terminal.frames import StdioFrameDecoder
+from cli.stack.task_logs import read_log_tail
 from common.text.update_failure import failed_task_id
 
-LOG_LINES = 10
-MAX_LOG_LINE_LENGTH = 300  # characters
-LOG_READ_TIMEOUT = 5.0  # seconds; the task's node may be unreachable
 MAX_DETAILED_SERVICES = 3
 
 
@@ -28,7 +23,7 @@ def format_failure_report(client: DaemonClient, failed: DeployFailed) -> str:
     lines = [failed.heading] if failed.heading else []
     for number, failure in enumerate(failed.failures):
         lines.append(failure.cause)
-        if failure.service is None:
+        if failure.service is None or _is_superseded(failure):
             continue
         if number < MAX_DETAILED_SERVICES and not failure.health.dependency_failed:
             lines += _format_log_lines(client, failure.service)
@@ -53,20 +48,30 @@ def _describe_serving(failure: ServiceFailure) -> str:
     return f"the new version ({current}/{health.desired} tasks)"
 
 
+def _is_superseded(failure: ServiceFailure) -> bool:
+    progress = read_progress(failure.service or {})
+    return progress is not None and progress.state == "superseded"
+
+
 def _was_rolled_back(failure: ServiceFailure) -> bool:
+    if progress := read_progress(failure.service or {}):
+        return progress.state == "rolled back"
     update = (failure.service or {}).get("UpdateStatus") or {}
     return bool(update.get("State", "").startswith("rollback"))
 
 
 def _format_log_lines(client: DaemonClient, service: Service) -> list[str]:
     with suppress(CliError, OSError):
-        if (task_id := _find_failed_task(client, service)) and (lines := _read_log_tail(client, service, task_id)):
-            return ["  Last log lines:", *(f"    {ellipsize(line, MAX_LOG_LINE_LENGTH)}" for line in lines)]
+        if (task_id := _find_failed_task(client, service)) and (lines := read_log_tail(client, service, task_id)):
+            return ["  Last log lines:", *(f"    {line}" for line in lines)]
     return []
 
 
 def _find_failed_task(client: DaemonClient, service: Service) -> str:
     """Return the ID of the task that failed the update, or else of the newest one with an error that has run, or ""."""
+    progress = read_progress(service)
+    if progress and progress.state == "rolled back":
+        return progress.task_id
     update = service.get("UpdateStatus") or {}
     if task_id := failed_task_id(update.get("Message", "")):
         return task_id
@@ -76,21 +81,14 @@ def _find_failed_task(client: DaemonClient, service: Service) -> str:
     return str(max(failed, key=lambda task: task["CreatedAt"])["ID"]) if failed else ""
 
 
-def _read_log_tail(client: DaemonClient, service: Service, task_id: str) -> list[str]:
-    query = {"stdout": True, "stderr": True, "tail": LOG_LINES}
-    with client.stream("GET", object_path("tasks", task_id, "logs"), query=query) as response:
-        response.connection.sock.settimeout(LOG_READ_TIMEOUT)
-        output = b"".join(response.chunks())
-    if not has_tty(service):
-        output = b"".join(payload for _, payload in StdioFrameDecoder().feed(output))
-    return output.decode(errors="replace").expandtabs().splitlines()[-LOG_LINES:]
-
-
 def _format_next_steps(client: DaemonClient, failed: DeployFailed) -> Iterator[str]:
     deployed = [failure for failure in failed.failures if failure.service is not None]
     if not deployed:
         return
     first = deployed[0]
+    if _is_superseded(first):
+        yield f"Next: see what replaced this deploy with `shoal stack history {failed.stack}`."
+        return
     if "no suitable node" in first.reason:
         yield "Next: lower the service's reservations, relax its constraints or add a node, then run `shoal up` again."
     elif failed.heading:

@@ -17,6 +17,8 @@ from cli.show.status_area import StatusLines
 from cli.show.units import humanize_duration
 from cli.stack.changes import StackWatch
 from cli.stack.plan import Plan, Step
+from cli.stack.progress import RevisionConvergence, read_progress
+from cli.stack.task_logs import SlowStartLogs
 from common.compose.names import STACK_LABEL
 from common.text.update_failure import failed_task_id
 
@@ -66,6 +68,8 @@ class DeploymentMonitor:
         steps = {step["Name"]: step for step in plan["Steps"] if step["Kind"] == "service"}
         self._client = client
         self._stack = plan["Name"]
+        self._revision = plan.get("Revision")
+        self._slow_start_logs = SlowStartLogs(client, self._stack)
         self._services: dict[str, Service] = {}  # from the last poll, by short name
         # each pending service's status, and when it was first seen
         self._last_status: dict[str, tuple[str, float]] = {}
@@ -83,10 +87,12 @@ class DeploymentMonitor:
         return [*self._keys]
 
     def poll_health(self) -> dict[str, ServiceHealth]:
-        """Return each service's health, as `Convergence` assesses it, by short name."""
+        """Return each service's health, adjusted to its progress in the deployment, by short name."""
         states = {}
         self._services = {}
-        for service, health in fetch_service_health(self._client, label=[f"{STACK_LABEL}={self._stack}"]):
+        for service, health in fetch_service_health(
+            self._client, self._revision, label=[f"{STACK_LABEL}={self._stack}"]
+        ):
             if key := self._keys.get(service["Spec"]["Name"]):
                 self._services[key] = service
                 states[key] = self._convergence[key].assess(service, health)
@@ -115,6 +121,7 @@ class DeploymentMonitor:
         started_at = time.monotonic()
         for states in self.watch_health():
             self._show_convergence(lines, states, strict=strict)
+            self._show_slow_starts(lines)
             failed = self._find_failed(states)
             pending = [name for name, health in states.items() if not (health.is_healthy or health.awaits_approval)]
             is_decided = (failed or not pending) and not self._is_rolling_back(states)
@@ -142,6 +149,7 @@ class DeploymentMonitor:
                 if not health.started or self._convergence[name].has_update_failed
             }
             self._show_pending_starts(lines, pending)
+            self._show_slow_starts(lines)
             failed = [name for name, health in pending.items() if health.failure_reason or health.dependency_failed]
             awaited = [name for name, health in pending.items() if not health.awaits_approval]
             blocked = [name for name in awaited if self._is_blocked(name, pending[name])]
@@ -171,6 +179,12 @@ class DeploymentMonitor:
             text, color = self._status_line(name, health, strict=True)
             transient = self._status_age(name) < STATUS_REPORT_INTERVAL and not health.awaits_approval
             lines.set_status(name, text, color, transient=transient)
+
+    def _show_slow_starts(self, lines: StatusLines) -> None:
+        for name, service in self._services.items():
+            progress = read_progress(service)
+            if progress and progress.seconds_left is not None:
+                self._slow_start_logs.show(lines, name, service, progress.task_id)
 
     def _find_failed(self, states: dict[str, ServiceHealth]) -> list[str]:
         """Return the failed and the removed services. A failed dependency counts only if no service has failed itself."""
@@ -219,4 +233,5 @@ def _follow_step(step: Step, max_monitor_period: float) -> Convergence:
     """Return the decision for a plan's service. Tasks that the deployment leaves alone need not prove that they are stable."""
     changed = step["Action"] != "keep"
     has_new_tasks = changed or step.get("Restarts")
-    return Convergence(changed=changed, max_monitor_period=max_monitor_period if has_new_tasks else 0)
+    follower = RevisionConvergence if "Key" in step else Convergence  # --no-recreate adds steps that were not deployed
+    return follower(changed=changed, max_monitor_period=max_monitor_period if has_new_tasks else 0)

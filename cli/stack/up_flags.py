@@ -82,10 +82,11 @@ def _send(node: DeployTargetNode, project: ComposeProject, body: DeploymentBody,
 
 
 def recreate_unchanged_tasks(client: DaemonClient, plan: Plan, names: Collection[str]) -> None:
-    """Force an update of the named services whose tasks the deployment kept, and record that in the plan."""
+    """Force an update of the named services, and record that in the plan, if the manager ignored `Recreate` (0.2.0 and earlier)."""
     full_names = {cluster_service_name(plan["Name"], name) for name in names}
     for step in plan["Steps"]:
-        is_kept = step["Action"] in ("keep", "update") and not step.get("Restarts")
+        is_forced = any(field["Name"] == "ForceUpdate" for field in step.get("Fields", ()))
+        is_kept = step["Action"] in ("keep", "update") and not step.get("Restarts") and not is_forced
         if step["Kind"] == "service" and step["Name"] in full_names and is_kept:
             service = client.get(object_path("services", step["Name"]))
             template = service["Spec"]["TaskTemplate"]

@@ -463,16 +463,18 @@ class CanaryState(Spec, frozen=True, kw_only=True):
 
 
 class UpdateFallback(Spec, frozen=True, kw_only=True):
-    """Describes the working version that an unfinished update replaces. `healthy` is false if its tasks fail their health check.
+    """Describes the stable version that an unfinished update replaces. `healthy` is false if its tasks fail their health check.
 
     `open_ports` are the ingress ports on which it accepts connections, such as "8080/tcp". New tasks must open them too.
     `renamed` means that the version belonged to a removed service, so none of its tasks is running (manager/stacks/renames.py).
+    `since` is when the update was deployed.
     """
 
     spec_version: int
     healthy: bool = True
     open_ports: list[str] = []
     renamed: bool = False
+    since: datetime | None = None
 
 
 class JobRun(Spec, frozen=True, kw_only=True):
@@ -546,6 +548,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `stop`: set while an ordered stop is in progress. With `pending_delete`, the service is deleted afterward.
     - `canary_state`: the canary state, written only by manager/state/canary.py.
     - `fallback`: set while `previous_spec` is the last version that worked (manager/state/fallback.py).
+    - `restored_ports`: the fallback's `open_ports`, which the tasks of a rollback must open again.
     - `updated_by`: the deploy user who made the last update, or "" for an admin. An automatic rollback has that user's permissions.
     - `credentials`, `previous_credentials`: registry credentials for `spec` and `previous_spec`, encrypted by the Vault and never shown.
     """
@@ -567,6 +570,7 @@ class Service(Object, frozen=True, kw_only=True):
     previous_credentials: bytes = field(name="PreviousAccount", default=b"")
     stopped: bool = False
     stop: StopProgress | None = None
+    restored_ports: list[str] = []
     canary_state: CanaryState | None = field(name="Trial", default=None)
     fallback: UpdateFallback | None = None
     updated_by: str = ""

@@ -14,6 +14,12 @@ MAX_REVISIONS = 10  # per stack
 MAX_REVISIONS_SIZE = 4 << 20  # total per stack; the current revision may exceed it
 # The statuses of a revision. A superseded revision was replaced before it succeeded or failed.
 DEPLOYING, SUCCEEDED, FAILED, SUPERSEDED = "deploying", "succeeded", "failed", "superseded"
+# The states of a service in a revision are DEPLOYING, FAILED, SUPERSEDED and these (manager/state/progress.py).
+STABLE = "stable"
+COMPLETED = "completed"
+SKIPPED = "skipped"  # a migration that a rollback has not run
+ROLLED_BACK = "rolled back"
+REACHED_STATES = (STABLE, COMPLETED, SKIPPED)
 Project = dict[str, dict[str, dict[str, Any]]]  # section ("services", "networks", …) → name → normalized definition
 
 
@@ -55,6 +61,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `keep_orphans`: keep services that were deployed from another directory, because they may belong to another project.
     - `origin`: the files that the project was read from, which clients compare before the next deploy.
     - `no_start`: services that are not running are stored as stopped.
+    - `recreate`: the services whose tasks are replaced even if nothing has changed.
     """
 
     project: Project = {}
@@ -76,6 +83,21 @@ class Deployment(Spec, frozen=True, kw_only=True):
     keep_orphans: bool = False
     origin: ProjectOrigin | None = None
     no_start: bool = False
+    recreate: list[str] = []
+
+
+class ServiceProgress(Spec, frozen=True, kw_only=True):
+    """Records how far a revision has come with one service.
+
+    `spec_version` is the version that the revision deploys. `stable_version` is the last one that has worked for its monitor period, or 0.
+    """
+
+    service_id: str
+    spec_version: int = 0
+    stable_version: int = 0
+    state: str = DEPLOYING
+    error: str = ""
+    failed_task: str = ""
 
 
 class Revision(Spec, frozen=True, kw_only=True):
@@ -83,7 +105,8 @@ class Revision(Spec, frozen=True, kw_only=True):
 
     `hostnames` lists the names that need ACME certificates. Earlier releases did not record them.
 
-    `status` and `error` hold the outcome (manager/state/revision_outcome.py). The status is "" for revisions of earlier releases.
+    `progress` has a record for each service, by compose key, from which `status` and `error` follow (manager/state/progress.py). The
+    status is "" for revisions from before 0.2.0.
     """
 
     number: int
@@ -96,6 +119,7 @@ class Revision(Spec, frozen=True, kw_only=True):
     note: str = ""
     status: str = ""
     error: str = ""
+    progress: dict[str, ServiceProgress] = {}
     hostnames: list[str] = []
     origin: ProjectOrigin | None = None
 

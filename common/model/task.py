@@ -67,6 +67,8 @@ class ClosedPorts(Spec, frozen=True, kw_only=True):
 UNKNOWN_EXIT_CODE = 255  # for an exit that was not observed, as after a reboot
 UNHEALTHY_ERROR = "unhealthy container"  # in `err` of an unhealthy task, whether it was stopped or keeps running
 PORT_WAIT_MESSAGE = "waiting for port"  # start of `message` while a route's port does not accept connections yet
+PORT_TIMEOUT_ERROR = f"timed out {PORT_WAIT_MESSAGE}"  # in `err` of a task whose port stayed closed
+LISTENING_UNHEALTHY_MESSAGE = "listening, but unhealthy"  # `message` of a task that is past its startup, and not ready
 RESTARTING_MESSAGE = "starting again"  # `message` of a task that is restarting in place and not yet healthy
 
 

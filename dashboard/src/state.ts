@@ -61,6 +61,7 @@ export interface Task {
 export interface Stack {
   name: string;
   revision: number;
+  status?: string; // of that revision
   by: string;
   at: number;
 }

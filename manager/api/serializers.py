@@ -50,6 +50,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "spec_version",
         "past_templates",
         "past_ports",
+        "restored_ports",
         "respecified_at",
         "scaled_at",
         "stop",

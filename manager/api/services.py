@@ -14,10 +14,12 @@ from common.api.filters import QueryFilters
 from common.errors import InvalidArgument, VersionConflict
 from common.ids import random_object_id
 from common.model import EndpointSpec, Node, Service, ServiceSpec, Task, TaskState
+from common.model.feature_gates import DEPLOY_PROGRESS
 from common.text.random_names import random_name
 from manager.api import reference_filters, registry_auth, serializers
 from manager.api.base import Endpoints
 from manager.api.confined_specs import merge_client_spec, with_default_network
+from manager.api.deploy_progress import progress_json
 from manager.api.ports import local_port_owners
 from manager.api.web import service_urls
 from manager.context import Context
@@ -32,6 +34,7 @@ from manager.store.base import Change, PutObject, StoreView
 from manager.validation.admission import admit_manual_rollback, admit_new_service, admit_service_update
 from manager.validation.autoscale import check_manual_scaling
 from manager.validation.spec_warnings import spec_warnings
+from manager.validation.version_skew import find_outdated_manager
 
 FILTERS = ("id", "label", "mode", "name", *reference_filters.FILTERS)
 MAX_INLINE_SERVICES = 200  # longer lists are built in another thread
@@ -52,10 +55,13 @@ class ServicesApi(Endpoints):
         view = self._context.view
         ids, status = reference_filters.matching_service_ids(view, filters), http.query_bool(request, "status")
         matches = [s for s in view.all(Service) if _matches_filters(s, filters) and (ids is None or s.id in ids)]
+        revision = http.query_int(request, "revision")
+        if revision and find_outdated_manager(view, DEPLOY_PROGRESS):
+            revision = None
         if len(matches) <= MAX_INLINE_SERVICES:
-            return http.json_response(_list_json(view, matches, status=status))
+            return http.json_response(_list_json(view, matches, status=status, revision=revision))
         return http.json_response(
-            await asyncio.to_thread(_list_json, self._context.frozen_view(), matches, status=status)
+            await asyncio.to_thread(_list_json, self._context.frozen_view(), matches, status=status, revision=revision)
         )
 
     async def inspect(self, request: web.Request) -> web.Response:
@@ -157,11 +163,13 @@ def _matches_filters(service: Service, filters: QueryFilters) -> bool:
     )
 
 
-def _list_json(view: StoreView, services: Sequence[Service], *, status: bool) -> list[dict[str, Any]]:
-    return [_list_entry_json(view, service, status=status) for service in services]
+def _list_json(
+    view: StoreView, services: Sequence[Service], *, status: bool, revision: int | None
+) -> list[dict[str, Any]]:
+    return [_list_entry_json(view, service, status=status, revision=revision) for service in services]
 
 
-def _list_entry_json(view: StoreView, service: Service, *, status: bool) -> dict[str, Any]:
+def _list_entry_json(view: StoreView, service: Service, *, status: bool, revision: int | None) -> dict[str, Any]:
     raw = serializers.service_json(
         service, wait_reason=describe_service_wait(view, service), urls=service_urls(view, service)
     )
@@ -169,6 +177,8 @@ def _list_entry_json(view: StoreView, service: Service, *, status: bool) -> dict
         health = assess_health(view, service)
         raw["Health"] = {name.title().replace("_", ""): value for name, value in serializers.to_json(health).items()}
         raw["ServiceStatus"] = _task_counts(view, service, health)
+        if revision and (progress := progress_json(view, service, health, revision)):
+            raw["Progress"] = progress
     return raw
 
 

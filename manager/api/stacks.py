@@ -155,9 +155,10 @@ class StacksApi(Endpoints):
             if stack is None:
                 raise NotFound(_explain_missing_history(view, name), ("stack", name))
             number = default_rollback_revision(stack) if to is None else to
-            deployment = deployment_from_revision(stack, get_stack_revision(stack, number), self._context.vault, author)
+            revision = get_stack_revision(stack, number)
+            deployment = deployment_from_revision(stack, revision, self._context.vault, author)
             prepared = prepare_deployment(name, deployment)._replace(spared=untracked_services(view, stack))
-            planned = plan_deploy(view, prepared, self._context.vault, note=f"rollback to {number}")
+            planned = plan_deploy(view, prepared, self._context.vault, note=f"rollback to {number}", restored=revision)
             for change in planned.changes:
                 if isinstance(change, PutObject) and isinstance(service := change.object, Service):
                     current = view.get(Service, service.id)

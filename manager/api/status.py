@@ -15,7 +15,7 @@ from common.compose.service_names import display_service_name
 from common.errors import NotFound
 from common.host.firewall.config import SETUP_COMMAND
 from common.model import EPOCH, SECOND, Cluster, Node, Service, Stack, VolumePlacement, VolumeState
-from common.model.stack import FAILED
+from common.model.stack import FAILED, ROLLED_BACK
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding
 from manager.api import cluster_checks, serializers
 from manager.api.base import Endpoints
@@ -29,9 +29,9 @@ from manager.state.health import CONVERGING
 from manager.state.lookup import node_name, summarize_names
 from manager.state.pin_findings import data_location_findings
 from manager.state.problems import TASKS
+from manager.state.progress import describe_revision
 from manager.state.rehearsal import is_rehearsal
 from manager.state.replication_speed import slow_sync_findings
-from manager.state.revision_outcome import assess_revision
 from manager.state.volumes import find_volume_placement, mounted_volume_names
 from manager.store.base import StoreView
 
@@ -73,7 +73,7 @@ class StatusApi(Endpoints):
         placements = _volume_placements(view, services)
 
         problems = [problem for service, verdict in verdicts for problem in _service_problems(service, verdict)]
-        problems += _deploy_problems(deploys, verdicts)
+        problems += _deploy_problems(deploys)
         for service in services:
             problems += (_finding_json(finding, service.spec.name) for finding in data_location_findings(view, service))
         for placement in placements:
@@ -184,33 +184,28 @@ def _firewall_problems(view: StoreView) -> Iterator[Json]:
 
 def _deploy_json(view: StoreView, stack: Stack) -> Json:
     revision = stack.current_revision
-    outcome = assess_revision(view, stack, revision)
     return {
         "Stack": stack.spec.name,
         "Revision": revision.number,
         "At": revision.at,
         "By": revision.author,
-        "Status": outcome.status,
-        "Message": outcome.message,
+        "Status": revision.status,
+        "Message": describe_revision(view, revision),
+        "RolledBack": sorted(key for key, progress in revision.progress.items() if progress.state == ROLLED_BACK),
         "SyncError": stack.sync_error,
     }
 
 
-def _deploy_problems(deploys: Iterable[Json], verdicts: Iterable[tuple[Service, ServiceVerdict]]) -> Iterator[Json]:
+def _deploy_problems(deploys: Iterable[Json]) -> Iterator[Json]:
     """Report deploys that are not in effect although the services work, because they were rolled back or never applied."""
-    rolled_back = {stack_name_of(service) for service, _ in verdicts if _is_rolled_back(service)}
     for deploy in deploys:
         name = deploy["Stack"]
         if deploy["SyncError"]:
             text = f"stack {name} cannot be deployed from its repository: {deploy['SyncError']}"
             yield _problem_json(WARNING, "deploy", name, text, "push a fix; the deploy is retried automatically")
-        elif deploy["Status"] == FAILED and name in rolled_back:
+        elif deploy["Status"] == FAILED and deploy["RolledBack"]:
             text = f"revision {deploy['Revision']} of stack {name} failed: {deploy['Message']}"
             yield _problem_json(WARNING, "deploy", name, text, "fix the cause, then deploy again")
-
-
-def _is_rolled_back(service: Service) -> bool:
-    return service.update_status is not None and service.update_status.state.startswith("rollback")
 
 
 def _volume_placements(view: StoreView, services: Iterable[Service]) -> list[VolumePlacement]:

@@ -110,6 +110,7 @@ class StackSummary(ObjectSummary, frozen=True, gc=False):
     revision: int
     author: str = msgspec.field(name="by")
     at: int
+    status: str = ""
 
 
 def summarize_node(node: Node, error: str = "") -> NodeSummary:
@@ -192,7 +193,7 @@ def summarize_stack(view: StoreView, name: str) -> StackSummary | None:
     if stack is None and not view.size(Service, "stack", name):
         return None
     current = stack.current_revision if stack else Revision(number=0)
-    return StackSummary(name, current.number, current.author, _unix_seconds(current.at))
+    return StackSummary(name, current.number, current.author, _unix_seconds(current.at), current.status)
 
 
 def stack_name_of(service: Service) -> str:

@@ -12,6 +12,7 @@ from manager.loops.base import ControlLoop
 from manager.loops.blob_replication import BlobGarbageCollector, BlobReplicationLoop
 from manager.loops.clock_repair import ClockRepairLoop
 from manager.loops.dependencies import ServiceDependencyLoop
+from manager.loops.deployments import DeploymentLoop
 from manager.loops.enforcer import ConstraintEnforcer
 from manager.loops.globals import GlobalServiceLoop
 from manager.loops.jobs import JobLoop
@@ -23,7 +24,6 @@ from manager.loops.orphans import OrphanedTaskLoop
 from manager.loops.reaper import TaskReaper
 from manager.loops.replicated import ReplicatedServiceLoop
 from manager.loops.restart import TaskRestartLoop
-from manager.loops.revision_outcomes import RevisionOutcomeLoop
 from manager.loops.roles import NodeRoleChangeLoop
 from manager.loops.root_rotation import RootCARotationLoop
 from manager.loops.scheduler import Scheduler
@@ -72,7 +72,7 @@ def create_control_loops(
         TaskReaper(),
         OneOffGarbageCollector(),
         StackGarbageCollector(),
-        RevisionOutcomeLoop(),
+        DeploymentLoop(),
         RootCARotationLoop(),
         NodeRoleChangeLoop(),
         UpgradeLeaseLoop(),

@@ -11,11 +11,11 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
+from common.clock import pending_deadline
 from common.ids import random_object_id
 from common.model import Cluster, Node, Service, Task, TaskState, UpdateConfig
 from common.model.feature_gates import REBALANCING
 from manager.loops.base import Requeue, TaskCreatingLoop
-from manager.loops.restart_backoff import pending_deadline
 from manager.scheduling.scheduler.balance import plan_rebalance_moves
 from manager.scheduling.scheduler.filters import is_schedulable
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache

@@ -2,8 +2,8 @@
 
 Blocked tasks already exist, with desired state READY. The restart loop starts them, and the updater replaces older tasks.
 
-If a dependency has `restart` set, updating the dependency also restarts the dependent service. If the update of a dependency is rolled
-back, the update that waits for it is rolled back too, unless it has an `update_config`.
+If a dependency has `restart` set, updating the dependency also restarts the dependent service. If a dependency is rolled back or has failed
+for good, the update that waits for it is rolled back too, unless it has another failure action.
 """
 
 from __future__ import annotations
@@ -15,18 +15,20 @@ from msgspec.structs import replace
 
 from common.errors import ShoalError
 from common.model import EPOCH, Service, Task
+from common.model.service import Dependency
 from manager.loops.base import Requeue
+from manager.loops.rollback import roll_back_update
 from manager.state.dependencies import (
     first_unmet_dependency,
     has_failed_condition,
+    has_failed_for_good,
     is_rollout_settled,
     resolve_dependency,
 )
-from manager.state.fallback import rolls_back_by_default
+from manager.state.policy import service_policy
 from manager.state.slots import awaits_dependencies, current_generation, is_job
-from manager.state.specs import force_new_version
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
-from manager.validation.admission import admit_automatic_rollback
+from manager.validation.admission import admit_forced_restart
 
 
 class ServiceDependencyLoop:
@@ -79,11 +81,11 @@ def _reconcile_service(view: StoreView, service: Service) -> Iterator[Change]:
             service.dependency_generations.get(name, current) != current for name, current in generations.items()
         )
         if changed and not is_job(service) and (status is None or status.completed_at is not None):
-            yield PutObject(force_new_version(service))
+            yield PutObject(admit_forced_restart(view, service))
         elif generations.keys() - service.dependency_generations.keys():
             yield PutObject(replace(service, dependency_generations=service.dependency_generations | generations))
-    elif restored := _roll_back_with_dependency(view, service):
-        yield PutObject(restored)
+    elif rollback := _roll_back_with_dependency(view, service):
+        yield from rollback
     elif first_unmet_dependency(view, service) is None:
         if status is not None and status.completed_at is None:
             status = replace(status, started_at=view.now)
@@ -97,28 +99,31 @@ def _reconcile_service(view: StoreView, service: Service) -> Iterator[Change]:
         )
 
 
-def _roll_back_with_dependency(view: StoreView, service: Service) -> Service | None:
-    """Return the service rolled back, if a required dependency was rolled back while the service's update waited for it.
-
-    A renamed service has no old tasks that could serve while it waits, so any failure of the dependency rolls it back.
-    """
-    own = service.update_status
-    if own is None or not rolls_back_by_default(service):
-        return None
-    is_renamed = service.fallback is not None and service.fallback.renamed
+def _roll_back_with_dependency(view: StoreView, service: Service) -> list[Change]:
+    """Return the rollback of an update that waits for a required dependency in vain."""
+    if service.stopped or not service.fallback or service_policy(service).update.failure_action != "rollback":
+        return []
     for dependency in service.spec.depends_on:
-        target = resolve_dependency(view, service, dependency) if dependency.required else None
-        status = target.update_status if target else None
-        if status and status.state.startswith("rollback") and (status.started_at or EPOCH) >= (own.started_at or EPOCH):
-            outcome = "was rolled back"
-        elif is_renamed and target and has_failed_condition(view, target, dependency.condition):
-            outcome = "failed"
-        else:
-            continue
-        message = f"update rolled back because its dependency {dependency.service} {outcome}"
-        with suppress(ShoalError):  # the update then continues, and reports its own result
-            return admit_automatic_rollback(view, service, message)
-    return None
+        if dependency.required and (outcome := _describe_dependency_failure(view, service, dependency)):
+            message = f"update rolled back because its dependency {dependency.service} {outcome}"
+            with suppress(ShoalError):  # the update then continues, and reports its own result
+                return roll_back_update(view, service, message)
+    return []
+
+
+def _describe_dependency_failure(view: StoreView, service: Service, dependency: Dependency) -> str:
+    """Return what became of the dependency, or "" if the service keeps waiting for it."""
+    target = resolve_dependency(view, service, dependency)
+    if target is None or service.update_status is None or service.fallback is None:
+        return ""
+    status = target.update_status
+    waiting_since = service.update_status.started_at or EPOCH
+    if status and status.state.startswith("rollback") and (status.started_at or EPOCH) >= waiting_since:
+        return "was rolled back"
+
+    # A renamed service has no old tasks that could serve while the dependency is retried.
+    has_failed = has_failed_condition if service.fallback.renamed else has_failed_for_good
+    return "failed" if has_failed(view, target, dependency.condition) else ""
 
 
 def _dependency_generations(view: StoreView, service: Service) -> dict[str, tuple[int, int]]:

@@ -10,6 +10,7 @@ from manager.loops.stopped import stop_slot
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.slots import (
     accepts_tasks,
+    choose_task_version,
     group_by_slot,
     is_slot_finished,
     is_task_stopped,
@@ -87,11 +88,8 @@ class GlobalServiceLoop(TaskCreatingLoop):
                 yield from stop_slot(view, service, tasks)
         elif not alive and accepts_tasks(node) and not (tasks and is_slot_finished(service, tasks)):
             must_wait = not all(is_task_stopped(view, task) for task in tasks)
-            yield PutObject(
-                new_task(
-                    service, self._new_id(), node_id=node_id, ready=must_wait, version=stable_spec_version(service)
-                )
-            )
+            version = choose_task_version(service, tasks)
+            yield PutObject(new_task(service, self._new_id(), node_id=node_id, ready=must_wait, version=version))
 
 
 def _awaits_rollback(view: StoreView, service: Service) -> bool:

@@ -15,6 +15,7 @@ from manager.state.canary import requires_approval
 from manager.state.slots import (
     MAX_TASKS_PER_RECONCILE,
     IdGenerator,
+    choose_task_version,
     desired_replicas,
     group_by_slot,
     is_slot_finished,
@@ -108,7 +109,7 @@ class ReplicatedServiceLoop:
                 self._new_id(),
                 slot=slot,
                 ready=_has_stopping_task(view, slots.get(slot, ())),
-                version=stable_spec_version(service),
+                version=choose_task_version(service, slots.get(slot, ())),
             )
             for slot in free
         )

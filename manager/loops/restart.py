@@ -14,7 +14,7 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from common.model import Node, Service, Task, TaskState, Version
+from common.model import Node, Service, Task, TaskState
 from common.model.service import JobRun
 from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
 from manager.loops.handover import has_temporary_address
@@ -22,12 +22,12 @@ from manager.loops.ordered import can_evict, task_became_healthy
 from manager.loops.restart_backoff import is_task_start_held, next_restart_count, restart_due_at
 from manager.state.canary import is_update_paused
 from manager.state.disruption import is_running_healthy
-from manager.state.fallback import runs_fallback_version
 from manager.state.runs import active_job_runs
 from manager.state.slots import (
     EXITED_STATES,
     awaits_dependencies,
     can_keep_tasks,
+    choose_task_version,
     is_job,
     is_on_lost_node,
     is_task_stopped,
@@ -39,7 +39,6 @@ from manager.state.slots import (
     restarts_within_window,
     should_task_run,
     shut_down_task,
-    stable_spec_version,
     task_lifecycle_changed,
     task_waits_for_down_node,
 )
@@ -75,7 +74,7 @@ class TaskRestartLoop(TaskCreatingLoop):
             )
         if isinstance(subject, Node) and _availability_changed(change):
             return (f"node:{subject.id}",)
-        if isinstance(subject, Service) and _was_unblocked(change):
+        if isinstance(subject, Service) and _affects_held_tasks(change):
             return (f"service:{subject.id}",)
         return ()
 
@@ -113,22 +112,20 @@ class TaskRestartLoop(TaskCreatingLoop):
     def _release_held_task(
         self, view: StoreView, service: Service, tasks: list[Task], task: Task
     ) -> Iterator[Change | Requeue]:
-        """Start the task when it is due, or replace it if it has a temporary address."""
-        if has_temporary_address(service, task):
-            yield shut_down_task(task)
-            node_id = "" if task.slot else task.node_id
-            yield PutObject(
-                new_task(
-                    service, self._new_id(), slot=task.slot, node_id=node_id, ready=True, version=task.spec_version
-                )
-            )
-        else:
+        """Start the task when it is due. Replace it if its version was superseded, or if it has a temporary address."""
+        version = task.spec_version if is_job(service) else choose_task_version(service, tasks, task)
+        if version == task.spec_version and not has_temporary_address(service, task):
             yield from _start_when_due(view, service, tasks, task)
+            return
+
+        yield shut_down_task(task)
+        node_id = "" if task.slot else task.node_id
+        yield PutObject(new_task(service, self._new_id(), slot=task.slot, node_id=node_id, ready=True, version=version))
 
     def _create_overlapping_successor(self, service: Service, task: Task) -> Task:
         """Create a task that starts while `task` still runs. A paused update's version has failed, so it is not used."""
         keeps_version = is_update_paused(service) and not service.canary_state
-        version = task.spec_version if keeps_version else _successor_version(service, task)
+        version = task.spec_version if keeps_version else choose_task_version(service, (task,), task)
         successor = new_task(service, self._new_id(), slot=task.slot, version=version)
         return replace(successor, replaces=task.id, restarts=task.restarts)
 
@@ -139,7 +136,8 @@ class TaskRestartLoop(TaskCreatingLoop):
         if not may_restart(service, task) if exited else must_not_restart_elsewhere(service, task):
             return None
         node_id = "" if task.slot else task.node_id
-        version, run = _successor_version(service, task), _active_run(service, task)
+        version = choose_task_version(service, view.find(Task, "slot", slot_key(task)), task)
+        run = _active_run(service, task)
         if is_job(service) and run is None:
             return None
         successor = new_task(
@@ -164,19 +162,6 @@ def _serves_until_replaced(view: StoreView, service: Service, task: Task, slot_t
         should_task_run(other) and other.status.state.order < TaskState.RUNNING.order and not other.status.err
         for other in successors
     )
-
-
-def _successor_version(service: Service, task: Task) -> Version | None:
-    """Return the successor's spec version, or None for the current one.
-
-    The previous version keeps serving while the new one waits for dependencies or is in its canary phase, and in the slots that
-    an update with a fallback has not reached.
-    """
-    if is_job(service) or task.spec_version == service.spec_version:
-        return None
-    if service.canary_state:
-        return stable_spec_version(service)
-    return task.spec_version if awaits_dependencies(service) or runs_fallback_version(service, task) else None
 
 
 def _active_run(service: Service, task: Task) -> JobRun | None:
@@ -244,10 +229,12 @@ def _tasks_awaiting_eviction(view: StoreView, service_id: str) -> Iterator[Task]
         )
 
 
-def _was_unblocked(change: ObjectChange) -> bool:
+def _affects_held_tasks(change: ObjectChange) -> bool:
     before, after = change.before, change.after
     if not isinstance(before, Service) or not isinstance(after, Service):
         return False
+    if before.spec_version != after.spec_version and awaits_dependencies(after):
+        return True  # the stable version takes over from the held tasks of the superseded one
     return (awaits_dependencies(before) and not awaits_dependencies(after)) or (
         before.spec.one_by_one and not after.spec.one_by_one
     )

@@ -5,29 +5,22 @@ from __future__ import annotations
 from datetime import datetime, timedelta
 
 from common.aio.backoff import backoff_delay
-from common.clock import is_in_future
+from common.clock import pending_deadline
 from common.model import Service, Task, TaskState
+from manager.state.dependencies import is_replacing_tasks
 from manager.state.health import STABLE_UPTIME
+from manager.state.policy import service_policy
 from manager.state.slots import restart_delay, task_uptime
 
 RESTARTS_BEFORE_BACKOFF = 8  # consecutive restarts before the delay starts to double
 MIN_BACKOFF_BASE = timedelta(seconds=1)  # used if the configured delay is shorter
 MAX_BACKOFF = timedelta(minutes=5)  # unless the configured delay is longer
+MAX_UPDATE_BACKOFF = timedelta(seconds=5)  # applies instead while an update retries its new task
 
 
 def is_task_start_held(task: Task) -> bool:
     """Return whether the task is meant to run but is not yet allowed to start."""
     return task.desired_state.order <= TaskState.READY.order
-
-
-def pending_deadline(since: datetime, delay: timedelta, now: datetime) -> datetime | None:
-    """Return when a delay that started at `since` expires, or None if it has expired.
-
-    A delay that started in the future counts as expired: a manager's or node's clock was wrong, and work must not stall because
-    of that.
-    """
-    deadline = since + delay
-    return deadline if now < deadline and not is_in_future(since, now) else None
 
 
 def restart_due_at(service: Service, task: Task, now: datetime) -> datetime | None:
@@ -40,10 +33,16 @@ def delay_before_restart(service: Service, tries: int) -> timedelta:
     delay = restart_delay(service)
     if tries <= RESTARTS_BEFORE_BACKOFF:
         return delay if tries else timedelta()
-    return backoff_delay(tries - RESTARTS_BEFORE_BACKOFF, max(delay, MIN_BACKOFF_BASE), MAX_BACKOFF)
+    limit = MAX_UPDATE_BACKOFF if _is_retrying_update(service) else MAX_BACKOFF
+    return backoff_delay(tries - RESTARTS_BEFORE_BACKOFF, max(delay, MIN_BACKOFF_BASE), limit)
 
 
 def next_restart_count(service: Service, task: Task) -> int:
     """Return `consecutive_restarts` for the successor of a task that exited on its own."""
     was_stable = task.status.state is TaskState.COMPLETE or task_uptime(service, task) >= STABLE_UPTIME
-    return 1 if was_stable else task.consecutive_restarts + 1
+    is_on_trial = _is_retrying_update(service) and task.spec_version == service.spec_version
+    return 1 if was_stable and not is_on_trial else task.consecutive_restarts + 1
+
+
+def _is_retrying_update(service: Service) -> bool:
+    return is_replacing_tasks(service) and service_policy(service).tracks_stable_version and not service.canary_state

@@ -1,6 +1,6 @@
 """Derives the progress of a rolling update from its tasks: which slots are outdated, in progress, updated or failed.
 
-Nothing here is stored.
+Nothing here is stored. manager/state/task_failure.py decides which problems of a task count as failures.
 """
 
 from __future__ import annotations
@@ -12,16 +12,16 @@ from itertools import islice
 
 import msgspec
 
-from common.clock import MAX_CLOCK_SKEW
-from common.model import EPOCH, Node, Service, Task, TaskState, UpdateConfig
+from common.clock import MAX_CLOCK_SKEW, pending_deadline
+from common.model import EPOCH, Node, Service, Task, TaskState
 from common.model.service import Canary
-from common.model.task import UNHEALTHY_ERROR
 from manager.loops.handover import expects_freed_resources, is_prepared
-from manager.loops.restart_backoff import is_task_start_held, pending_deadline
+from manager.loops.restart_backoff import is_task_start_held
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.usage import NO_RESERVATION, task_reservation
 from manager.state.canary import requires_approval
-from manager.state.fallback import rolls_back_by_default, runs_fallback_version
+from manager.state.fallback import has_trial, runs_fallback_version
+from manager.state.policy import UpdatePolicy, service_policy
 from manager.state.slots import (
     EXITED_STATES,
     group_by_slot,
@@ -33,7 +33,9 @@ from manager.state.slots import (
     timedelta_from_ns,
 )
 from manager.state.specs import is_version_outdated, route_ports
+from manager.state.task_failure import is_exit_retried, is_unhealthy, slow_start_deadline
 from manager.state.update_order import START_FIRST, is_exposed, update_order
+from manager.state.volumes import is_volume_wait
 from manager.store.base import StoreView
 
 # After this time, an unschedulable task no longer counts toward the batch. If the slot's old task is still serving, the timeout is at
@@ -53,7 +55,7 @@ class SlotUpdateProgress(msgspec.Struct, frozen=True):
 
     `old` and `new` are its live tasks by version; an old task that has proved itself comes last. `recent` holds the current-version
     tasks created during this update, oldest first. `unschedulable_since` stays None while any task of the service is still stopping, or
-    is being prepared to replace another.
+    is being prepared to replace another. `retried` holds the tasks whose exit does not count, and which are not part of `recent`.
     """
 
     number: int
@@ -61,6 +63,7 @@ class SlotUpdateProgress(msgspec.Struct, frozen=True):
     new: list[Task]
     recent: list[Task]
     failures: list[Task]
+    retried: list[Task]
     unschedulable_since: datetime | None = None
 
     @property
@@ -76,6 +79,11 @@ class SlotUpdateProgress(msgspec.Struct, frozen=True):
     def serving_task(self) -> Task:
         """The old task that keeps serving while its successor starts."""
         return max(reversed(self.old), key=lambda task: (_is_running(task), _is_running(task) and task.status.healthy))
+
+    @property
+    def last_exit(self) -> Task | None:
+        """The slot's latest unsuccessful task, whether or not it counts as a failure."""
+        return max((*self.failures, *self.retried), key=lambda task: task.created_at, default=None)
 
     @property
     def failure_count(self) -> int:
@@ -95,7 +103,7 @@ class SlotUpdateProgress(msgspec.Struct, frozen=True):
 class Rollout:
     """A snapshot of one service's update progress."""
 
-    def __init__(self, view: StoreView, service: Service, config: UpdateConfig) -> None:
+    def __init__(self, view: StoreView, service: Service, config: UpdatePolicy) -> None:
         self.config = config
         self._view = view
         self._service = service
@@ -103,7 +111,7 @@ class Rollout:
         self._started_at = status.started_at if status and status.started_at else EPOCH
         self._canary_state, self._canary = service.canary_state, service.spec.canary or Canary()
         tasks = view.find(Task, "service", service.id)
-        self._has_trial = rolls_back_by_default(service)
+        self._has_trial = has_trial(service)
         slots = [
             tasks
             for tasks in group_by_slot(tasks).values()
@@ -116,7 +124,7 @@ class Rollout:
     def outdated_slots(self) -> list[SlotUpdateProgress]:
         """The slots that are eligible for a new task, starting with those whose old task is not running."""
         slots = [slot for slot in self.slots if slot.old and not slot.new]
-        slots.sort(key=lambda slot: (any(map(_is_running, slot.old)), slot.number))
+        slots.sort(key=lambda slot: (not slot.retried, any(map(_is_running, slot.old)), slot.number))
         return slots if self._canary_state is None else self._select_canary_slots(slots)
 
     def _select_canary_slots(self, outdated: list[SlotUpdateProgress]) -> list[SlotUpdateProgress]:
@@ -160,7 +168,7 @@ class Rollout:
     @property
     def in_progress_slots(self) -> list[SlotUpdateProgress]:
         """The slots whose new task has neither settled nor failed, and is not unschedulable."""
-        pending = (slot for slot in self.slots if slot.new and slot.recent and slot.done_at is None)
+        pending = (slot for slot in self.slots if slot.new and (slot.recent or slot.retried) and slot.done_at is None)
         return [slot for slot in pending if not self._is_unschedulable(slot)]
 
     @cached_property
@@ -188,9 +196,12 @@ class Rollout:
         return [slot for slot in self.unschedulable_slots if slot.old]
 
     @property
-    def next_scheduling_deadline(self) -> datetime | None:
-        """When the next pending task will be considered unschedulable."""
-        return min(filter(None, map(self._scheduling_deadline, self.slots)), default=None)
+    def next_task_deadline(self) -> datetime | None:
+        """When the next pending task will be considered unschedulable, or the time of the next slow one is over."""
+        deadlines = [*map(self._scheduling_deadline, self.slots)]
+        unhealthy = (task for slot in self.slots for task in slot.new if is_unhealthy(task))
+        deadlines += (slow_start_deadline(self._view, self._service, task) for task in unhealthy)
+        return min(filter(None, deadlines), default=None)
 
     def _is_unschedulable(self, slot: SlotUpdateProgress) -> bool:
         return slot.unschedulable_since is not None and self._scheduling_deadline(slot) is None
@@ -309,9 +320,17 @@ class Rollout:
         recent = [task for task in tasks if self._is_recent(task)]
         counted = (task for task in recent if self._has_trial or task.created_at >= self._started_at)
         counted = (task for task in counted if not self._was_evicted(task, recent))
-        failures = [task for task in counted if self._has_task_failed(task)]
+        unsuccessful = [task for task in counted if self._has_task_failed(task)]
+        retried = self._select_retried(unsuccessful)
+        failures = [task for task in unsuccessful if task not in retried]
+
+        recent = [task for task in recent if task not in retried]
         new = [task for task in alive if task not in old]
-        return SlotUpdateProgress(tasks[0].slot, old, new, recent, failures, self._unschedulable_since(new))
+        return SlotUpdateProgress(tasks[0].slot, old, new, recent, failures, retried, self._unschedulable_since(new))
+
+    def _select_retried(self, unsuccessful: list[Task]) -> list[Task]:
+        exited = (task for task in unsuccessful if task.status.state in EXITED_STATES)
+        return [task for task in exited if is_exit_retried(self._view, self._service, task)]
 
     def _is_recent(self, task: Task) -> bool:
         """Return whether the task is one of this update. A trial includes all live tasks, and none that the cluster has stopped."""
@@ -325,6 +344,8 @@ class Rollout:
     def _unschedulable_since(self, new: list[Task]) -> datetime | None:
         status = new[-1].status if new else None
         if status is None or not status.err or status.state.order >= TaskState.ASSIGNED.order:
+            return None
+        if is_volume_wait(status.err):
             return None
         return max(new[-1].created_at, self._last_stopped_at) if self._last_stopped_at else None
 
@@ -341,7 +362,9 @@ class Rollout:
 
         A failure counts before the task has settled, within the monitor period, and throughout the canary phase.
         """
-        unhealthy = _is_unhealthy(task) and not self._is_serving(task)
+        unhealthy = is_unhealthy(task) and not self._is_serving(task)
+        if unhealthy and slow_start_deadline(self._view, self._service, task):
+            return False
         if not unhealthy and (task.status.state not in EXITED_STATES or self._is_done(task)):
             return False
         monitor = timedelta_from_ns(self.config.monitor)
@@ -353,7 +376,7 @@ class Rollout:
 
     def _is_serving(self, task: Task) -> bool:
         """Return whether the task is running and healthy enough for the update to proceed."""
-        return _is_running(task) and (task.status.healthy or (_is_unhealthy(task) and self._tolerates_unhealthy))
+        return _is_running(task) and (task.status.healthy or (is_unhealthy(task) and self._tolerates_unhealthy))
 
     @cached_property
     def _tolerates_unhealthy(self) -> bool:
@@ -366,7 +389,7 @@ class Rollout:
             return False
         if self.config.failure_action == "continue":
             return True
-        if spec.update_config is not None:
+        if spec.update_config is not None and not service_policy(self._service).update.has_trial:
             return False
         if fallback is not None:
             return not fallback.healthy
@@ -415,7 +438,3 @@ def _is_preparing_replacement(slot_tasks: list[Task]) -> bool:
 
 def _is_running(task: Task) -> bool:
     return task.status.state == TaskState.RUNNING
-
-
-def _is_unhealthy(task: Task) -> bool:
-    return _is_running(task) and UNHEALTHY_ERROR in task.status.err

@@ -13,15 +13,17 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from common.clock import pending_deadline
 from common.compose.names import STACK_LABEL
 from common.errors import ShoalError
-from common.model import Service, Task, TaskState, UpdateConfig, UpdateStatus
+from common.model import Service, Task, TaskState, UpdateStatus
 from common.text.update_failure import format_update_failure
 from manager.loops.base import Requeue, TaskCreatingLoop
 from manager.loops.canary import advance_canary
 from manager.loops.handover import can_prepare_replacement
 from manager.loops.ordered import replaceable_slots
-from manager.loops.restart_backoff import pending_deadline
+from manager.loops.restart_backoff import delay_before_restart
+from manager.loops.rollback import roll_back_update
 from manager.loops.rollout import MAX_OVERLAP_ATTEMPTS, Rollout, SlotUpdateProgress
 from manager.state.canary import (
     IN_PROGRESS_MESSAGE,
@@ -29,22 +31,23 @@ from manager.state.canary import (
     clear_approval_request,
     is_update_paused,
 )
-from manager.state.fallback import rolls_back_by_default
+from manager.state.dependencies import is_update_in_progress
+from manager.state.policy import UpdatePolicy, service_policy
 from manager.state.slots import (
     MAX_TASKS_PER_RECONCILE,
     awaits_dependencies,
     is_job,
     is_on_lost_node,
     new_task,
-    restart_delay,
+    should_task_run,
     shut_down_task,
     timedelta_from_ns,
 )
 from manager.state.update_order import starts_replacement_first
+from manager.state.volumes import awaits_volume_move
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
-from manager.validation.admission import admit_automatic_rollback
 
-ACTIVE_STATES = ("updating", "rollback_started")
+VOLUME_POLL_INTERVAL = timedelta(seconds=2)  # while a slot waits for its volume to move
 
 
 class RollingUpdateLoop(TaskCreatingLoop):
@@ -61,7 +64,7 @@ class RollingUpdateLoop(TaskCreatingLoop):
         return (subject.id,)
 
     def start(self, view: StoreView) -> Iterable[str]:
-        return [service.id for service in view.all(Service) if service.past_templates or _is_update_active(service)]
+        return [service.id for service in view.all(Service) if service.past_templates or is_update_in_progress(service)]
 
     def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         service = view.get(Service, key)
@@ -69,12 +72,14 @@ class RollingUpdateLoop(TaskCreatingLoop):
             return []
         if is_update_paused(service) and not awaits_approval(service):
             return []
-        if not service.past_templates and not _is_update_active(service):
+        if not service.past_templates and not is_update_in_progress(service):
             return []
-        if _is_update_active(service) and awaits_dependencies(service):
-            return []
-        rollout = Rollout(view, service, _effective_update_config(service))
-        if not _is_update_active(service) and not awaits_approval(service):
+        if is_update_in_progress(service) and awaits_dependencies(service):
+            return [*map(shut_down_task, _find_unstarted_superseded_tasks(view, service))]
+        if service.stopped and service.fallback and not service.canary_state:
+            return []  # the new version has yet to prove itself
+        rollout = Rollout(view, service, _effective_update_policy(service))
+        if not is_update_in_progress(service) and not awaits_approval(service):
             if rollout.has_old_tasks:
                 return [_start_update(view, service)]
             return [PutObject(replace(service, fallback=None))] if service.fallback else []
@@ -92,9 +97,9 @@ class RollingUpdateLoop(TaskCreatingLoop):
             yield from settled
             return
         if (failed := rollout.failure_over_threshold()) and (
-            change := _apply_failure_action(view, service, rollout.config, failed)
+            changes := _apply_failure_action(view, service, rollout.config, failed)
         ):
-            yield change
+            yield from changes
             return
         waiting = [*rollout.blocked_slots, *(() if rollout.trial_deadline else rollout.prepared_slots)]
         replaced = (*rollout.replaced_slots, *replaceable_slots(view, service, waiting))
@@ -115,9 +120,10 @@ class RollingUpdateLoop(TaskCreatingLoop):
         delay = timedelta_from_ns(rollout.config.delay)
         done = (slot.done_at for slot in rollout.slots if slot.done_at)
         cooldowns = [end for at in done if (end := pending_deadline(at, delay, view.now))]
-        ready, retries = _slots_due_for_update(view, rollout, restart_delay(service))
+        ready, postponed = _slots_due_for_update(view, service, rollout)
         # A slot that is still prepared at this point waits for an unhealthy sibling, which must be replaced first.
         busy = len(rollout.in_progress_slots) - len(rollout.prepared_slots) + len(cooldowns)
+        busy += sum(1 for slot, _ in postponed if slot.retried and not slot.has_failed)
         free = rollout.config.parallelism - busy if rollout.config.parallelism else len(ready)
         if rollout.awaits_trial:
             idle, others = [], ready
@@ -127,8 +133,12 @@ class RollingUpdateLoop(TaskCreatingLoop):
         serving = replaceable_slots(view, service, others)
         for slot in (*idle, *serving[: max(free, 0)])[:MAX_TASKS_PER_RECONCILE]:
             yield from self._replace_slot(view, service, slot)
-        deadline = rollout.next_scheduling_deadline
-        wakeups = [*retries, *(cooldowns if len(serving) > free else ()), *([deadline] if deadline else ())]
+
+        wakeups = [at for _, at in postponed]
+        if len(serving) > free:
+            wakeups += cooldowns
+        if deadline := rollout.next_task_deadline:
+            wakeups.append(deadline)
         if wakeups:
             yield Requeue(service.id, min(wakeups))
 
@@ -148,16 +158,42 @@ class RollingUpdateLoop(TaskCreatingLoop):
         if node_id and is_on_lost_node(view, slot.old[0]):
             return  # the node gets a new task when it returns
         task = new_task(service, self._new_id(), slot=slot.number, node_id=node_id, ready=not start_first)
-        yield PutObject(replace(task, consecutive_restarts=slot.failure_count))
+        restarts = slot.last_exit.consecutive_restarts + 1 if slot.last_exit else 0
+        yield PutObject(replace(task, consecutive_restarts=restarts))
 
 
 def _slots_due_for_update(
-    view: StoreView, rollout: Rollout, delay: timedelta
-) -> tuple[list[SlotUpdateProgress], list[datetime]]:
-    """Return the outdated slots to update now, and the retry times of those whose last attempt failed."""
-    failed = {slot.number: slot.done_at for slot in rollout.outdated_slots if slot.has_failed and slot.done_at}
-    retry_at = {number: end for number, at in failed.items() if (end := pending_deadline(at, delay, view.now))}
-    return [slot for slot in rollout.outdated_slots if slot.number not in retry_at], [*retry_at.values()]
+    view: StoreView, service: Service, rollout: Rollout
+) -> tuple[list[SlotUpdateProgress], list[tuple[SlotUpdateProgress, datetime]]]:
+    """Return the outdated slots to update now, and the others with the time at which to check them again."""
+    due = []
+    postponed = []
+    for slot in rollout.outdated_slots:
+        if until := _postponed_until(view, service, slot):
+            postponed.append((slot, until))
+        else:
+            due.append(slot)
+    return due, postponed
+
+
+def _postponed_until(view: StoreView, service: Service, slot: SlotUpdateProgress) -> datetime | None:
+    serving = slot.serving_task
+    if serving.status.state is TaskState.RUNNING and awaits_volume_move(view, service, serving):
+        return view.now + VOLUME_POLL_INTERVAL  # the old task serves during the copy
+    if slot.last_exit is None:
+        return None
+    tries = 1 if slot.has_failed else slot.last_exit.consecutive_restarts + 1
+    return pending_deadline(slot.last_exit.status.timestamp, delay_before_restart(service, tries), view.now)
+
+
+def _find_unstarted_superseded_tasks(view: StoreView, service: Service) -> list[Task]:
+    """Return the tasks of an interrupted update that a node would still start."""
+    if service.fallback is None or service.canary_state:
+        return []
+    kept_versions = (service.fallback.spec_version, service.spec_version.index)
+    live = filter(should_task_run, view.find(Task, "service", service.id))
+    unstarted = (task for task in live if task.status.state.order < TaskState.STARTING.order)
+    return [task for task in unstarted if task.spec_version.index not in kept_versions][:MAX_TASKS_PER_RECONCILE]
 
 
 def _affects_rollout(change: ObjectChange) -> bool:
@@ -169,24 +205,21 @@ def _affects_rollout(change: ObjectChange) -> bool:
 
 def _relevant_task_fields(task: Task) -> tuple[object, ...]:
     status = task.status
-    return status.healthy, bool(status.err), task.desired_state, task.settled_at
-
-
-def _is_update_active(service: Service) -> bool:
-    return service.update_status is not None and service.update_status.state in ACTIVE_STATES
+    return status.healthy, status.err, status.message, task.desired_state, task.settled_at
 
 
 def _is_rolling_back(service: Service) -> bool:
     return service.update_status is not None and service.update_status.state == "rollback_started"
 
 
-def _effective_update_config(service: Service) -> UpdateConfig:
-    if rolls_back_by_default(service):
-        return UpdateConfig(failure_action="rollback")
-    config = (
-        service.spec.rollback_config if _is_rolling_back(service) else service.spec.update_config
-    ) or UpdateConfig()
-    return config if config.monitor else replace(config, monitor=UpdateConfig().monitor)
+def _effective_update_policy(service: Service) -> UpdatePolicy:
+    policy = service_policy(service)
+    if _is_rolling_back(service):
+        return policy.rollback
+    is_configured = service.spec.update_config is not None and service.spec.update_config.failure_action
+    if service.fallback is None and not is_configured:
+        return replace(policy.update, failure_action="pause")  # there is no stable version to restore
+    return policy.update
 
 
 def _start_update(view: StoreView, service: Service) -> PutObject:
@@ -209,22 +242,22 @@ def _complete_or_wait(view: StoreView, service: Service, rollout: Rollout) -> Ch
     return PutObject(replace(service, update_status=status, fallback=None))
 
 
-def _apply_failure_action(view: StoreView, service: Service, config: UpdateConfig, task: Task) -> Change | None:
-    """Return the change that pauses or rolls back the update, or None if the failure action is "continue"."""
+def _apply_failure_action(view: StoreView, service: Service, config: UpdatePolicy, task: Task) -> list[Change]:
+    """Return the changes that pause or roll back the update, or none if the failure action is "continue"."""
     error = _describe_task_failure(task)
     rolling_back = _is_rolling_back(service)
     if config.failure_action == "continue":
-        return None
+        return []
     assert service.update_status is not None
     if config.failure_action == "rollback" and not rolling_back and service.previous_spec is not None:
         message = format_update_failure("update rolled back", task.id, error)
         try:
-            return PutObject(admit_automatic_rollback(view, service, message))
+            return roll_back_update(view, service, message)
         except ShoalError as rejection:  # pausing keeps the tasks that are still healthy
             error += f"; cannot roll back: {_describe_rejection(view, service, rejection)}"
     state, summary = ("rollback_paused", "rollback paused") if rolling_back else ("paused", "update paused")
     status = replace(service.update_status, state=state, message=format_update_failure(summary, task.id, error))
-    return PutObject(replace(clear_approval_request(service), update_status=status))
+    return [PutObject(replace(clear_approval_request(service), update_status=status))]
 
 
 def _describe_task_failure(task: Task) -> str:

@@ -9,7 +9,7 @@ import msgspec
 
 from common.model import Revision, Stack
 from manager.stacks.revision_changes import describe_revision_changes
-from manager.state.revision_outcome import assess_revision
+from manager.state.progress import describe_revision
 from manager.store.base import StoreView
 
 
@@ -18,12 +18,12 @@ async def build_stack_history(view: StoreView, stack: Stack, *, with_projects: b
 
     `Changes` is None if the preceding revision is no longer retained.
     """
-    outcomes = [assess_revision(view, stack, revision) for revision in stack.revisions]
+    messages = [describe_revision(view, revision) for revision in stack.revisions]
     changes = await asyncio.to_thread(_describe_changes, stack.revisions)
     omitted = ("Error",) if with_projects else ("Error", "Project")
     return [
-        _fields_json(revision, omitted) | {"Status": outcome.status, "Message": outcome.message, "Changes": lines}
-        for revision, outcome, lines in zip(stack.revisions, outcomes, changes, strict=True)
+        _fields_json(revision, omitted) | {"Status": revision.status, "Message": message, "Changes": lines}
+        for revision, message, lines in zip(stack.revisions, messages, changes, strict=True)
     ]
 
 

@@ -14,6 +14,7 @@ from common.model import Deployment, Service, Stack
 from common.one_off import ONE_OFF_LABEL
 from manager.stacks.revisions import deployment_from_revision, find_stack
 from manager.stacks.translate import PreparedDeployment
+from manager.state.progress_lookup import find_running_revision
 from manager.state.vault import Vault
 from manager.store.base import StoreView
 
@@ -68,28 +69,35 @@ def keep_inactive_services(view: StoreView, prepared: PreparedDeployment) -> Pre
     return prepared._replace(spared={*prepared.spared, *(inactive & existing)})
 
 
-def merge_with_current_revision(view: StoreView, stack: Stack, partial: Deployment, vault: Vault) -> Deployment:
-    """Merge a partial deployment with the rest of the current revision, to form the next revision."""
-    current = deployment_from_revision(stack, stack.current_revision, vault, partial.author)
-    existing = {service.spec.name for service in view.find(Service, "stack", stack.spec.name)}
-    services = current.project.get("services", {}).items()
-    new, inactive = partial.project["services"], {*partial.inactive}
-    others = {
-        key: definition
-        for key, definition in services
-        if key not in new
-        and (partial.only or key in inactive)
-        and cluster_service_name(stack.spec.name, key) in existing
-    }
-    project = {"services": {**others, **new}}
+def merge_with_running_services(view: StoreView, stack: Stack, partial: Deployment, vault: Vault) -> Deployment:
+    """Complete a partial deployment with the definitions that the other services actually run, to form the next revision."""
+    inactive = {*partial.inactive}
+    sources: dict[int, set[str]] = {}  # the services to take from each revision
+    for key in stack.current_revision.project.get("services", {}):
+        if key not in partial.project["services"] and (partial.only or key in inactive):
+            for service in view.find(Service, "name", cluster_service_name(stack.spec.name, key)):
+                sources.setdefault(find_running_revision(stack, service).number, set()).add(key)
+
+    merged = partial
+    for revision in reversed(stack.revisions):
+        if revision.number in sources or revision is stack.current_revision:
+            source = deployment_from_revision(stack, revision, vault, partial.author)
+            merged = _add_services(merged, source, sources.get(revision.number, ()))
+    return merged
+
+
+def _add_services(partial: Deployment, source: Deployment, keys: Collection[str]) -> Deployment:
+    others = _select_keys(source.project.get("services", {}), keys)
+    project = {"services": {**others, **partial.project["services"]}}
     for section in _RESOURCE_SECTIONS:
-        retained = _select_keys(current.project.get(section, {}), _referenced_names(others.values(), section))
+        retained = _select_keys(source.project.get(section, {}), _referenced_names(others.values(), section))
         project[section] = {**retained, **partial.project.get(section, {})}
     return replace(
         partial,
         project=project,
-        images={**_select_keys(current.images, others), **partial.images},
-        contents=_select_keys({**current.contents, **partial.contents}, _content_keys(project)),
+        images={**_select_keys(source.images, others), **partial.images},
+        build_inputs={**_select_keys(source.build_inputs, others), **partial.build_inputs},
+        contents=_select_keys({**source.contents, **partial.contents}, _content_keys(project)),
     )
 
 

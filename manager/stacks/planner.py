@@ -11,7 +11,7 @@ from common.compose.errors import ComposeError
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.ids import random_object_id
-from common.model import Config, Network, PinnedImage, Secret, Service, ServiceSpec, Stack, StackSpec
+from common.model import Config, Network, PinnedImage, Revision, Secret, Service, ServiceSpec, Stack, StackSpec
 from common.model.feature_gates import CONTAINER_EXTENSIONS, ONE_OFF
 from common.model.kinds import kind_noun
 from common.one_off import ONE_OFF_LABEL
@@ -19,6 +19,7 @@ from common.web.service_routes import acme_hostnames, explicit_web_routes
 from manager.loops.reaper import service_removal_changes
 from manager.stacks import volume_warnings
 from manager.stacks.bind_mounts import keep_services_with_bind_mounts
+from manager.stacks.initial_progress import close_replaced_progress, start_progress
 from manager.stacks.legacy import STACK_DEPLOY_NOTE, keep_legacy_service_specs
 from manager.stacks.networks import plan_network
 from manager.stacks.object_plan import ObjectDeployPlan
@@ -26,7 +27,7 @@ from manager.stacks.one_off import OneOffOptions, derive_one_off_spec
 from manager.stacks.overlay_view import UncommittedChangesView
 from manager.stacks.partial_deploy import (
     keep_inactive_services,
-    merge_with_current_revision,
+    merge_with_running_services,
     restrict_to_selected_services,
     select_services,
 )
@@ -34,10 +35,13 @@ from manager.stacks.plan import DeployPlan, DeployPlanStep, DeployRejected
 from manager.stacks.project_directories import keep_foreign_services, record_project_directory
 from manager.stacks.renames import with_rename_fallbacks
 from manager.stacks.revisions import append_stack_revision, find_stack
+from manager.stacks.rollback import find_migrations, release_restored_services, without_running
 from manager.stacks.secrets_configs import plan_secret_or_config, secret_and_config_kinds
 from manager.stacks.services import DesiredService, MissingReference, plan_service
 from manager.stacks.translate import PreparedDeployment
 from manager.stacks.volumes import plan_new_volumes
+from manager.state.legacy_progress import convert_legacy_stack
+from manager.state.progress import advance_stack
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement import PolicyViolation
@@ -59,11 +63,13 @@ def plan_deploy(
     note: str = "",
     start_stopped: bool = True,
     rerun_exited: bool = True,
+    restored: Revision | None = None,
     ids: Callable[[], str] = random_object_id,
 ) -> PlannedDeploy:
     """Return the plan and the store changes for a deploy. Raises DeployRejected with all errors found.
 
     Like `docker compose up`, a deploy also starts unchanged services that were stopped or have exited, unless the flags disable that.
+    A rollback passes its target as `restored`.
     """
     prepared = keep_legacy_service_specs(view, prepared)
     prepared = keep_foreign_services(view, keep_services_with_bind_mounts(view, prepared))
@@ -71,23 +77,21 @@ def plan_deploy(
         prepared = select_services(view, prepared)
     prepared = keep_inactive_services(view, prepared)
     name, deployment, translated, *_ = prepared
-    planner = _DeployPlanner(view, prepared, vault, ids, start_stopped=start_stopped, rerun_exited=rerun_exited)
+    skipped = find_migrations(restored, prepared.services) if restored else set()
+    planner = _DeployPlanner(
+        view, prepared, vault, ids, start_stopped=start_stopped, rerun_exited=rerun_exited, skipped=skipped
+    )
     if planner.errors:
         raise DeployRejected(planner.errors)
+    if restored:
+        planner.changes = release_restored_services(planner.planned_view, planner.changes)
+
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
-    note = note or (STACK_DEPLOY_NOTE if deployment.keep_networks else "")
-    is_partial = deployment.only or deployment.inactive
-    specs = (replace(spec, traefik=True) for spec in prepared.services.values())
-    hostnames = acme_hostnames(route for spec in specs for route in explicit_web_routes(spec))
-    revised = append_stack_revision(
-        view,
-        stack,
-        merge_with_current_revision(view, stack, deployment, vault) if is_partial else deployment,
-        vault,
-        note,
-        [*hostnames, *stack.current_revision.hostnames] if is_partial else hostnames,
-    )
-    revised = record_project_directory(revised, deployment)
+    before = advance_stack(view, convert_legacy_stack(view, stack))
+    before = close_replaced_progress(view, planner.planned_view, before)
+    revised = _append_revision(view, before, prepared, vault, note)
+    revised = start_progress(planner.planned_view, before, revised, planner.steps, skipped)
+
     notes = [*deployment.notes, *translated.notes, *volume_warnings.placement_warnings(view, prepared.services)]
     notes += volume_warnings.foreign_volume_warnings(view, name, prepared.services)
     notes += planner.warnings
@@ -97,12 +101,24 @@ def plan_deploy(
             f"manager {outdated} runs an older release that does not support revisions: no revision is recorded",
         ]
         revised = stack
-    if revised is not stack:
+    if revised != stack:
         planner.changes.append(PutObject(revised))
     changed = any(step.action != "keep" or step.restarts for step in planner.steps)
     steps = [*plan_new_volumes(view, prepared), *planner.steps]
     plan = DeployPlan(name=name, revision=revised.current_revision.number, changed=changed, steps=steps, notes=notes)
     return PlannedDeploy(plan, planner.changes)
+
+
+def _append_revision(view: StoreView, stack: Stack, prepared: PreparedDeployment, vault: Vault, note: str) -> Stack:
+    deployment = prepared.deployment
+    note = note or (STACK_DEPLOY_NOTE if deployment.keep_networks else "")
+    specs = (replace(spec, traefik=True) for spec in prepared.services.values())
+    hostnames = [*acme_hostnames(route for spec in specs for route in explicit_web_routes(spec))]
+    if deployment.only or deployment.inactive:
+        deployment = merge_with_running_services(view, stack, deployment, vault)
+        hostnames += stack.current_revision.hostnames
+    revised = append_stack_revision(view, stack, deployment, vault, note, hostnames)
+    return record_project_directory(revised, prepared.deployment)
 
 
 def plan_one_off(view: StoreView, prepared: PreparedDeployment, vault: Vault, options: OneOffOptions) -> PlannedDeploy:
@@ -141,6 +157,7 @@ class _DeployPlanner:
         *,
         start_stopped: bool,
         rerun_exited: bool,
+        skipped: Collection[str] = (),
     ) -> None:
         name, deployment, translated, services, spared = prepared
         self.changes: list[Change] = []
@@ -149,13 +166,14 @@ class _DeployPlanner:
         self.errors = [*translated.errors]
         self._stack_name, self._deployment, self._vault, self._new_id = name, deployment, vault, ids
         self._start_stopped, self._rerun_exited = start_stopped, rerun_exited
-        self._view, self._planned_view = view, UncommittedChangesView(view)
+        self._skipped = skipped
+        self._view, self.planned_view = view, UncommittedChangesView(view)
         compose_mode = any(COMPOSE_MODE_LABEL in spec.labels for spec in services.values())
         for key, request in translated.networks.items():
             self._plan_object(
                 f"networks.{key}",
                 plan_network,
-                self._planned_view,
+                self.planned_view,
                 key,
                 request,
                 ids(),
@@ -166,7 +184,10 @@ class _DeployPlanner:
             for key, request in requests.items():
                 self._plan_secret_or_config(section, key, request)
         self._plan_services(services, spared)
-        self.changes = with_rename_fallbacks(view, self._planned_view, name, self.changes, vault)
+        self.changes = with_rename_fallbacks(view, self.planned_view, name, self.changes, vault)
+        for change in self.changes:
+            if isinstance(change, PutObject) and isinstance(change.object, Service) and change.object.fallback:
+                self.planned_view.put(_without_allocated_ports(change.object))  # a rename changes its version
         if deployment.only or spared:
             return
         self._remove_orphans(Network, translated.networks.values())
@@ -194,10 +215,10 @@ class _DeployPlanner:
         for change in plan.changes:
             self.changes.append(change)
             if isinstance(change, DeleteObject):
-                self._planned_view.delete(change.object)
+                self.planned_view.delete(change.object)
             else:
                 object = change.object
-                self._planned_view.put(_without_allocated_ports(object) if isinstance(object, Service) else object)
+                self.planned_view.put(_without_allocated_ports(object) if isinstance(object, Service) else object)
 
     def _plan_secret_or_config(self, section: str, key: str, request: dict[str, Any]) -> None:
         location = f"{section}.{key}"
@@ -205,7 +226,7 @@ class _DeployPlanner:
         self._plan_object(
             location,
             plan_secret_or_config,
-            self._planned_view,
+            self.planned_view,
             secret_and_config_kinds(self._vault)[section],
             self._stack_name,
             key,
@@ -221,13 +242,14 @@ class _DeployPlanner:
         by_name = {spec.name.lower(): spec for spec in specs.values()}
         for name, service in current.items():
             if name in by_name:
-                self._planned_view.put(_with_released_claims(service, by_name[name]))
+                self.planned_view.put(_with_released_claims(service, by_name[name]))
             elif ONE_OFF_LABEL in service.spec.labels:
                 continue  # a deploy does not interrupt a running command
             elif not (service.pending_delete or self._deployment.only or service.spec.name in spared):
                 step = DeployPlanStep(kind="service", name=service.spec.name, action="remove")
                 self._add_object_plan(ObjectDeployPlan(step, tuple(service_removal_changes(self._view, service))))
         middlewares, stale_tasks = collect_planned_middlewares(specs.values()), {*self._deployment.stale_tasks}
+        recreated = {*self._deployment.recreate}
         for key, spec in specs.items():
             name = spec.name.lower()
             existing = current.get(name) or next(iter(self._view.find(Service, "name", name)), None)
@@ -238,27 +260,23 @@ class _DeployPlanner:
                 image,
                 self._deployment.credentials.get(key, ""),
                 self._deployment.renew_volumes,
-                self._start_stopped,
-                self._rerun_exited,
+                self._start_stopped and key not in self._skipped,
+                self._rerun_exited and key not in self._skipped,
                 middlewares,
                 stale_tasks,
+                key in recreated,
             )
             if existing:
-                self._planned_view.put(existing)
-            self._plan_object(
-                f"services.{key}",
-                plan_service,
-                self._planned_view,
-                desired,
-                self._stack_name,
-                existing,
-                self._vault,
-                self._new_id,
-            )
+                self.planned_view.put(existing)
+            self._plan_object(f"services.{key}", self._plan_service, desired, existing)
         # Warnings can compare two services, so collect them after all services are planned.
         for key, spec in () if self.errors else specs.items():
-            (admitted,) = self._planned_view.find(Service, "name", spec.name)
-            self.warnings += [f"service {key}: {text}" for text in spec_warnings(self._planned_view, admitted.spec)]
+            (admitted,) = self.planned_view.find(Service, "name", spec.name)
+            self.warnings += [f"service {key}: {text}" for text in spec_warnings(self.planned_view, admitted.spec)]
+
+    def _plan_service(self, desired: DesiredService, existing: Service | None) -> ObjectDeployPlan:
+        plan = plan_service(self.planned_view, desired, self._stack_name, existing, self._vault, self._new_id)
+        return without_running(self._view, plan, existing) if desired.key in self._skipped else plan
 
     def _remove_orphans(self, kind: type[Any], requests: Iterable[dict[str, Any]]) -> None:
         """Mark objects that are no longer in the project for deletion. A control loop deletes them when they are unused."""

@@ -11,14 +11,16 @@ from msgspec.structs import replace
 
 from common.auth import caller
 from common.auth.caller import DEPLOY
-from common.compose.names import COMPOSE_MODE_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.names import VOLUMES_RENEWED_LABEL
 from common.compose.service_names import SERVICE_KEY_LABEL
 from common.model import ContainerSpec, Service, ServiceSpec
 from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import writable_host_paths
 from common.web.service_routes import explicit_web_routes
 from manager.state import pull_credentials
-from manager.state.fallback import describe_working_version, is_awaited_to_complete, with_inherited_fallback
+from manager.state.dependencies import is_awaited_to_complete
+from manager.state.fallback import describe_working_version, with_inherited_fallback
+from manager.state.policy import service_policy
 from manager.state.slot_pins import current_slot_pins
 from manager.state.slots import is_job
 from manager.state.vault import Vault
@@ -84,10 +86,10 @@ def _claims(spec: ServiceSpec) -> Claims:
 
 
 def _can_roll_back(planned: StoreView, created: Service) -> bool:
-    spec = created.spec
-    if COMPOSE_MODE_LABEL not in spec.labels or spec.canary or is_job(created):
+    policy = service_policy(created)
+    if not policy.tracks_stable_version or policy.update.failure_action != "rollback":
         return False
-    if spec.update_config and spec.update_config.failure_action != "rollback":
+    if created.spec.canary or is_job(created):
         return False
     return not is_awaited_to_complete(planned, created)
 

@@ -10,7 +10,10 @@ from common.model import Service, Task, Version
 from common.one_off import ONE_OFF_LABEL
 from manager.loops.stopped import disregard_finished_task
 from manager.state.slots import (
+    NOT_UNBLOCKED,
     IdGenerator,
+    awaits_dependencies,
+    choose_task_version,
     current_job_iteration,
     group_by_slot,
     is_job,
@@ -30,7 +33,7 @@ def start_service(view: StoreView, service: Service, ids: IdGenerator) -> Sequen
     """
     if service.stopped:
         check_host_paths_located(view, service, service.spec)
-        return (PutObject(replace(service, stopped=False, unblocked_generation=(0, 0))),)
+        return (PutObject(replace(_with_dependency_wait(service), stopped=False)),)
     tasks = finished_tasks(view, service)
     return rerun_tasks(view, service, tasks, ids) if tasks else ()
 
@@ -58,7 +61,18 @@ def rerun_tasks(view: StoreView, service: Service, tasks: list[Task], ids: IdGen
     """Return the changes that replace `tasks` with new ones, which wait for the service's dependencies again."""
     if is_job(service):
         return (PutObject(advance_job_iteration(view, service, service)),)
-    service = replace(service, unblocked_generation=(0, 0))
-    old = (disregard_finished_task(view, task) for task in tasks)
-    new = (new_task(service, ids(), slot=task.slot, node_id="" if task.slot else task.node_id) for task in tasks)
-    return PutObject(service), *map(PutObject, (*old, *new))
+    service = _with_dependency_wait(service)
+    changes = [PutObject(service)]
+    for task in tasks:
+        node_id = "" if task.slot else task.node_id
+        version = choose_task_version(service, (task,))
+        changes.append(PutObject(disregard_finished_task(view, task)))
+        changes.append(PutObject(new_task(service, ids(), slot=task.slot, node_id=node_id, version=version)))
+    return tuple(changes)
+
+
+def _with_dependency_wait(service: Service) -> Service:
+    """Make the service wait for its dependencies again. If an update is already waiting for them, the stable version starts meanwhile."""
+    if service.fallback and awaits_dependencies(service):
+        return service
+    return replace(service, unblocked_generation=NOT_UNBLOCKED)

@@ -12,7 +12,6 @@ from common.errors import Conflict, InvalidArgument, NotFound
 from common.model import Deployment, PinnedImage, Revision, Service, Stack
 from common.model.stack import DEPLOYING, FAILED, MAX_REVISIONS, MAX_REVISIONS_SIZE, SUCCEEDED, SUPERSEDED
 from manager.state.revision_contents import content_hmac, stack_content_seal_id
-from manager.state.revision_outcome import RevisionOutcome, record_outcome_before_replacement, with_outcome
 from manager.state.vault import Vault
 from manager.store.base import StoreView
 
@@ -30,7 +29,7 @@ def append_stack_revision(
 ) -> Stack:
     """Return `stack` with the deployment appended as a new revision.
 
-    If the current revision is identical, return `stack` itself, unless that revision failed: the deploy then retries it.
+    If the current revision is identical, it stays current, and the deploy retries whatever it has not reached.
     """
     current = stack.current_revision
     keys = {path: content_hmac(vault.active_cluster_key, stack, data) for path, data in deployment.contents.items()}
@@ -52,8 +51,7 @@ def append_stack_revision(
             stack = replace(
                 stack, revisions=[*stack.revisions[:-1], replace(current, build_inputs=revision.build_inputs)]
             )
-        return with_outcome(stack, RevisionOutcome(DEPLOYING)) if current.status == FAILED else stack
-    stack = record_outcome_before_replacement(view, stack)
+        return stack
     new = {key: deployment.contents[path] for path, key in keys.items() if key not in stack.contents}
     contents = {
         **stack.contents,
@@ -88,7 +86,7 @@ def default_rollback_revision(stack: Stack) -> int:
     earlier = [revision for revision in reversed(stack.revisions[:-1]) if _without_metadata(revision) != current]
     usable = [revision for revision in earlier if revision.status != FAILED]
     if usable:
-        return min(usable, key=lambda revision: revision.status == SUPERSEDED).number
+        return min(usable, key=lambda revision: revision.status in (SUPERSEDED, DEPLOYING)).number
 
     missing = "earlier revision"
     if len(stack.revisions) > 1:

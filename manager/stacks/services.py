@@ -67,7 +67,7 @@ class DesiredService(NamedTuple):
     """A service as the compose file defines it. `spec` uses names, not IDs; `registry_auth` is an X-Registry-Auth header.
 
     `start_stopped` and `rerun_exited` control whether the deploy starts the service again even though its definition is unchanged.
-    `stale_tasks` comes from the `Deployment`.
+    `stale_tasks` and `recreate` come from the `Deployment`.
     """
 
     key: str
@@ -79,6 +79,7 @@ class DesiredService(NamedTuple):
     rerun_exited: bool = True
     middlewares: PlannedMiddlewares | None = None
     stale_tasks: Collection[str] = ()
+    recreate: bool = False
 
 
 def plan_service(
@@ -100,7 +101,7 @@ def plan_service(
 
     header = pull_credentials.normalize_auth_header(desired.registry_auth, spec)
     _check_updatable(desired, existing, stack)
-    spec = _inherit_restart_markers(spec, existing, is_retagged=is_retagged)
+    spec = _inherit_restart_markers(spec, existing, is_forced=is_retagged or desired.recreate)
     updated = admit_service_update(view, existing, spec, desired.middlewares)
     _check_image_exists(desired)
     credentials, previous_credentials = pull_credentials.credentials_after_update(vault, existing, header)
@@ -152,9 +153,9 @@ def _check_updatable(desired: DesiredService, existing: Service, stack: str) -> 
         raise ComposeError(key, f"service {desired.spec.name} is still being removed: try again in a moment")
 
 
-def _inherit_restart_markers(spec: ServiceSpec, existing: Service, *, is_retagged: bool) -> ServiceSpec:
-    """Carry over the markers of forced updates and renewed volumes. A retagged image forces another update."""
-    forced = existing.spec.task_template.force_update + is_retagged
+def _inherit_restart_markers(spec: ServiceSpec, existing: Service, *, is_forced: bool) -> ServiceSpec:
+    """Carry over the markers of forced updates and renewed volumes. `is_forced` requests another update."""
+    forced = existing.spec.task_template.force_update + is_forced
     renewed = {name: version for name, version in existing.spec.labels.items() if name == VOLUMES_RENEWED_LABEL}
     return replace(spec, labels=spec.labels | renewed, task_template=replace(spec.task_template, force_update=forced))
 

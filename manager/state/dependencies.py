@@ -12,6 +12,8 @@ from common.model.service import Dependency
 from common.model.task import UNHEALTHY_ERROR
 from common.specs.graph import shortest_path
 from manager.state.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
+from manager.state.policy import service_policy
+from manager.state.progress_lookup import is_marked_stable, is_skipped_migration
 from manager.state.runs import awaits_first_run, has_completed_during_current_run
 from manager.state.slots import awaits_dependencies, desired_replicas, is_job
 from manager.state.task_counts import count_service_tasks, keeps_failing, permanently_finished_tasks, tasks_in_phase
@@ -28,21 +30,49 @@ def resolve_dependency(view: StoreView, service: Service, dependency: Dependency
     return next((target for target in view.find(Service, "name", name) if not target.pending_delete), None)
 
 
+def is_awaited_to_complete(view: StoreView, service: Service) -> bool:
+    for dependent in view.find(Service, "depends_on", service.spec.name.lower()):
+        awaited = (dependency for dependency in dependent.spec.depends_on if dependency.condition == "completed")
+        targets = (resolve_dependency(view, dependent, dependency) for dependency in awaited)
+        if any(target is not None and target.id == service.id for target in targets):
+            return True
+    return False
+
+
 def first_unmet_dependency(view: StoreView, service: Service) -> Dependency | None:
     """Return a dependency that the service waits for. An optional one is skipped if it is missing, stopped or has failed."""
     for dependency in service.spec.depends_on:
-        target, condition = resolve_dependency(view, service, dependency), dependency.condition
-        if target and _is_condition_met(view, target, condition):
+        target = resolve_dependency(view, service, dependency)
+        if target and _is_condition_met(view, target, dependency.condition):
             continue
-        if dependency.required or (target and not target.stopped and not has_failed_condition(view, target, condition)):
+        if _is_required(view, service, dependency, target):
+            return dependency
+        if target and not target.stopped and not has_failed_condition(view, target, dependency.condition):
             return dependency
     return None
+
+
+def _is_required(view: StoreView, service: Service, dependency: Dependency, target: Service | None) -> bool:
+    """Return whether to wait even if that looks hopeless. A later release's migration or removal never blocks a stable version."""
+    if not dependency.required:
+        return False
+    if target is not None and dependency.condition != "completed":
+        return True
+    return not (service_policy(service).tracks_stable_version and is_marked_stable(view, service))
+
+
+def has_failed_for_good(view: StoreView, service: Service, condition: str) -> bool:
+    """Return whether the service has failed `condition`, and no restart will change that."""
+    has_ended = next(permanently_finished_tasks(view, service, "failed"), None) is not None
+    return has_ended and has_failed_condition(view, service, condition)
 
 
 def has_failed_condition(view: StoreView, service: Service, condition: str) -> bool:
     """Return whether there is no point in waiting for a service that does not satisfy `condition` yet."""
     if is_update_paused(service) and not awaits_approval(service):
         return True
+    if is_replacing_tasks(service):
+        return False  # the update decides, and gives a slow task time
     if any(keeps_failing(service, task) for task in islice(tasks_in_phase(view, service, "delayed"), 1)):
         return True
     failed = permanently_finished_tasks(view, service, "failed")
@@ -75,6 +105,10 @@ def is_update_in_progress(service: Service) -> bool:
     return service.update_status is not None and service.update_status.state in UPDATING_STATES
 
 
+def is_replacing_tasks(service: Service) -> bool:
+    return is_update_in_progress(service) and not awaits_dependencies(service)
+
+
 def is_rollout_settled(service: Service) -> bool:
     """Return whether the service is not waiting for dependencies, updating or awaiting approval."""
     return not awaits_dependencies(service) and not is_update_in_progress(service) and not awaits_approval(service)
@@ -88,6 +122,8 @@ def has_service_started(view: StoreView, service: Service) -> bool:
 def _is_condition_met(view: StoreView, service: Service, condition: str) -> bool:
     """Return whether the service satisfies `condition`. Assumes that the task loops have already run (see manager/loops/all.py)."""
     if condition == "completed" and has_completed_during_current_run(service):
+        return True
+    if is_skipped_migration(view, service):
         return True
     if service.stopped or not is_rollout_settled(service):
         return False

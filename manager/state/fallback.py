@@ -1,7 +1,8 @@
-"""Remembers the last working version of a `shoal up` service until an update has succeeded.
+"""Keeps the stable version of a `shoal up` service available until an update has succeeded.
 
-While `Service.fallback` is set, `previous_spec` is that version, however many deploys follow, so a rollback never restores a version
-that has failed. Admission sets the field. The updater clears it when the update completes, and a rollback clears it too.
+The stack's revision marks a version as stable (manager/state/progress.py). When an update replaces that version, admission sets
+`Service.fallback`. While it is set, `previous_spec` is the stable spec, however many deploys follow, so a rollback never restores a version
+that has failed. The updater clears the field when the update completes, and a rollback clears it too.
 """
 
 from __future__ import annotations
@@ -16,7 +17,9 @@ from common.model.feature_gates import PREPARED_UPDATES
 from common.model.service import UpdateFallback
 from common.text.listening_ports import MAX_LISTED_PORTS
 from manager.state.canary import IN_PROGRESS_MESSAGE, is_update_paused
-from manager.state.dependencies import resolve_dependency
+from manager.state.dependencies import is_awaited_to_complete
+from manager.state.policy import service_policy
+from manager.state.progress_lookup import is_marked_stable
 from manager.state.slots import desired_replicas, is_job, should_task_run
 from manager.state.specs import changes_target_port, force_new_version, is_version_outdated
 from manager.store.base import StoreView
@@ -28,7 +31,7 @@ PORT_REPORT_DELAY = timedelta(seconds=4)  # uptime after which a worker has repo
 
 def with_fallback(view: StoreView, before: Service, after: Service) -> Service:
     """Return the updated service `after` with the version that it falls back to, if there is one that works."""
-    if COMPOSE_MODE_LABEL not in after.spec.labels or is_job(after):
+    if not service_policy(after).tracks_stable_version or is_job(after):
         return replace(after, fallback=None)
 
     if before.fallback and before.fallback.spec_version == after.spec_version.index:
@@ -37,6 +40,8 @@ def with_fallback(view: StoreView, before: Service, after: Service) -> Service:
         after = replace(after, previous_spec=before.previous_spec)
     elif after.spec_version != before.spec_version and not before.canary_state:
         after = replace(after, fallback=describe_working_version(view, before))
+    if after.fallback and after.spec_version != before.spec_version:
+        after = replace(after, fallback=replace(after.fallback, since=view.now))
     return _with_update_status(view, before, after) if after.fallback else after
 
 
@@ -58,9 +63,9 @@ def needs_new_tasks_to_verify(view: StoreView, service: Service, spec: ServiceSp
     return changes_target_port(service.spec, spec) and describe_working_version(view, service) is not None
 
 
-def rolls_back_by_default(service: Service) -> bool:
-    """Return whether the service's update follows the defaults of `shoal up`: a trial of the new version, and a rollback if it fails."""
-    return service.fallback is not None and service.spec.update_config is None
+def has_trial(service: Service) -> bool:
+    """Return whether the update tries one new task before it stops any other, and is rolled back if that fails."""
+    return service.fallback is not None and service_policy(service).update.has_trial
 
 
 def runs_fallback_version(service: Service, task: Task) -> bool:
@@ -80,7 +85,10 @@ def _with_update_status(view: StoreView, before: Service, after: Service) -> Ser
 
 
 def describe_working_version(view: StoreView, service: Service) -> UpdateFallback | None:
-    """Return the service's current version, or None unless it has worked and has not exited for good."""
+    """Return the service's current version, or None unless it has worked and has not exited for good.
+
+    A version that is replaced before a revision could mark it as stable is judged by its tasks so far.
+    """
     if is_awaited_to_complete(view, service):
         return None  # restoring a migration would run it again
     version = service.spec_version.index
@@ -91,9 +99,8 @@ def describe_working_version(view: StoreView, service: Service) -> UpdateFallbac
 
     tasks = [task for task in view.find(Task, "service", service.id) if _has_current_version(service, task)]
     live = [task for task in tasks if should_task_run(task)]
-    if not (live or service.stopped) or not (
-        state == "rollback_completed" or any(_has_worked(view, task) for task in tasks)
-    ):
+    is_proven = is_marked_stable(view, service) or state == "rollback_completed"
+    if not (live or service.stopped) or not (is_proven or any(_has_worked(view, task) for task in tasks)):
         return None
     running = [task for task in live if task.status.state is TaskState.RUNNING]
     if not running:  # it is being restarted or moved, or a user has stopped it for this update
@@ -116,15 +123,6 @@ def _open_ports(view: StoreView, service: Service, task: Task) -> list[str]:
         return []  # the list may be truncated
     ingress = (port for port in service.endpoint.ports if port.publish_mode == "ingress" and port.protocol == "tcp")
     return [port_key(port) for port in ingress if port.target_port not in closed]
-
-
-def is_awaited_to_complete(view: StoreView, service: Service) -> bool:
-    for dependent in view.find(Service, "depends_on", service.spec.name.lower()):
-        awaited = (dependency for dependency in dependent.spec.depends_on if dependency.condition == "completed")
-        targets = (resolve_dependency(view, dependent, dependency) for dependency in awaited)
-        if any(target is not None and target.id == service.id for target in targets):
-            return True
-    return False
 
 
 def _has_current_version(service: Service, task: Task) -> bool:

@@ -6,7 +6,7 @@ A slot is the position in a service that one running task fills. For a global se
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
 
 from msgspec.structs import replace
@@ -23,6 +23,7 @@ IdGenerator = Callable[[], str]
 MAX_TASKS_PER_RECONCILE = 2000  # tasks changed per reconcile; the commit triggers the next batch
 DEFAULT_RESTART_DELAY = 5 * SECOND
 COMPOSE_RESTART_DELAY = SECOND // 10  # matches docker compose
+NOT_UNBLOCKED = (0, 0)  # as `Service.unblocked_generation`: no version has been released since the service started
 FAILURE_STATES = (TaskState.FAILED, TaskState.REJECTED)
 EXITED_STATES = (TaskState.COMPLETE, *FAILURE_STATES)
 
@@ -69,14 +70,49 @@ def stable_spec_version(service: Service) -> Version:
     return Version(index=service.canary_state.previous_spec_version) if service.canary_state else service.spec_version
 
 
+def choose_task_version(service: Service, slot_tasks: Sequence[Task] = (), predecessor: Task | None = None) -> Version:
+    """Return the version of a slot's next task. `predecessor` is the task that it takes over from, unless the slot is vacant.
+
+    That is the current version once its dependencies allow it, and otherwise the stable one. A slot that an update or a canary has not
+    reached also keeps the stable version: the updater decides when it is that slot's turn.
+    """
+    current = service.spec_version
+    previous = predecessor.spec_version if predecessor else None
+    if is_job(service):
+        return current
+    if service.canary_state:
+        return current if previous == current else stable_spec_version(service)
+
+    stable = Version(index=service.fallback.spec_version) if service.fallback else None
+    if stable and previous == stable:
+        return stable
+    if not awaits_dependencies(service):
+        return current
+
+    # The stable version may not support the replicas that the update adds, and a user may have stopped it for the migration.
+    has_served = any(task.status.up_since or task.status.state in EXITED_STATES for task in slot_tasks)
+    if stable and has_served and service.unblocked_generation != NOT_UNBLOCKED:
+        return stable
+    was_released = previous is not None and previous.index == service.unblocked_generation[0]
+    has_run = predecessor is not None and predecessor.status.up_since is not None
+    return previous if previous and (was_released or has_run) else current
+
+
 def has_desired_version(service: Service, task: Task) -> bool:
     """Return whether the task's spec version is still desired. This is always true for a job, whose runs keep their version."""
-    return is_job(service) or task.spec_version in (service.spec_version, stable_spec_version(service))
+    if is_job(service) or task.spec_version == service.spec_version:
+        return True
+    return task.spec_version == choose_task_version(service, (task,))
 
 
 def awaits_dependencies(service: Service) -> bool:
     """Return whether `depends_on` still holds back the tasks of the current generation."""
     return bool(service.spec.depends_on) and service.unblocked_generation != current_generation(service)
+
+
+def without_dependency_wait(service: Service) -> Service:
+    """Return the service with its current version released. Earlier updates of its dependencies no longer restart it."""
+    return replace(service, unblocked_generation=current_generation(service), dependency_generations={})
 
 
 def timedelta_from_ns(value: int) -> timedelta:

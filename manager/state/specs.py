@@ -138,16 +138,22 @@ def target_port_overrides(service: Service, version: int) -> TargetPorts | None:
 def task_route_ports(service: Service, task: Task) -> tuple[int, ...]:
     """Return the ports on which the task serves configured routes. Routes added after its version do not count.
 
-    During an update, a new task is also expected to open the published ports that the fallback version has open.
+    During an update or its rollback, a new task is also expected to open the published ports that the fallback version has open.
     """
     ports, version = route_ports(service.spec), task.spec_version.index
     if ports and version in service.past_ports and _is_replaced_version(service, version):
         ports = {key: port for key, port in service.past_ports[version].routes.items() if key in ports}
     awaited = set(ports.values())
-    if service.fallback and task.spec_version == service.spec_version:
+    if task.spec_version == service.spec_version and (expected := _stable_open_ports(service)):
         published = _target_ports(service.spec).published
-        awaited.update(published[key] for key in service.fallback.open_ports if key in published)
+        awaited.update(published[key] for key in expected if key in published)
     return tuple(sorted(awaited))
+
+
+def _stable_open_ports(service: Service) -> list[str]:
+    if service.update_status and service.update_status.state == "rollback_started":
+        return service.restored_ports
+    return service.fallback.open_ports if service.fallback else []
 
 
 def _is_replaced_version(service: Service, version: int) -> bool:

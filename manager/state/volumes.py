@@ -305,13 +305,22 @@ def explain_volume_pinning(view: StoreView, name: str, ids: Iterable[str]) -> st
     placement = find_volume_placement(view, name)
     if ids == NO_ELIGIBLE_NODE and (conflict := find_volume_conflict(view, name)):
         return conflict
-    if placement is not None and placement.closed:
+    if placement is not None and (placement.closed or _is_copying_for_move(view, placement)):
         return f"volume {name} is moving to {describe_nodes(view, (placement.move_target,))}"
     if placement is not None and has_replica(view, placement) and view.get(Node, placement.primary) is None:
         if placement.spec.has_manual_failover:
             return f"volume {name} was on a removed node{_describe_failover(view, placement)}"
         return f"volume {name} was on a removed node and will fail over to a replica shortly"
     return f"volume {name} is on {describe_nodes(view, ids)}{_describe_failover(view, placement) if placement else ''}"
+
+
+def _is_copying_for_move(view: StoreView, placement: VolumePlacement) -> bool:
+    return bool(placement.move_target) and is_node_ready(view, placement.primary)
+
+
+def is_volume_wait(scheduling_error: str) -> bool:
+    """Return whether `explain_volume_pinning` has reported a move or a failover, after which the task can be scheduled."""
+    return " is moving to " in scheduling_error or " will fail over to " in scheduling_error
 
 
 def _describe_failover(view: StoreView, placement: VolumePlacement) -> str:

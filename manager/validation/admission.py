@@ -28,7 +28,15 @@ from manager.state.fallback import needs_new_tasks_to_verify, with_fallback
 from manager.state.runs import reschedule_job, start_job_run
 from manager.state.scale import preserve_autoscaled_replicas, with_replica_count
 from manager.state.scoped_view import view_for_caller
-from manager.state.slots import current_generation, current_job_iteration, desired_replicas, is_job, should_task_run
+from manager.state.slots import (
+    NOT_UNBLOCKED,
+    current_generation,
+    current_job_iteration,
+    desired_replicas,
+    is_job,
+    should_task_run,
+    without_dependency_wait,
+)
 from manager.state.specs import apply_service_spec, force_new_version, is_same_task_template, uses_ingress
 from manager.state.volumes import single_writer_volume
 from manager.store.base import StoreView
@@ -127,8 +135,26 @@ def admit_service_update(
     updated = replace(advance_job_iteration(view, service, updated), previous_spec=service.spec, update_status=None)
     if not service.canary_state or updated.spec_version != service.spec_version:  # scaling does not take over a canary
         updated = replace(updated, updated_by=identity.name if identity.role == DEPLOY else "")
-    updated = with_canary_state(view, service, updated)
+    updated = _with_released_generation(service, with_canary_state(view, service, updated))
     return _wake_to_verify_update(view, service, with_fallback(view, service, updated))
+
+
+def _with_released_generation(before: Service, after: Service) -> Service:
+    """Record which version is allowed to run while the new one waits for its dependencies."""
+    if before.stopped:
+        return replace(after, unblocked_generation=NOT_UNBLOCKED)
+    if after.spec.depends_on and not before.spec.depends_on:
+        return replace(after, unblocked_generation=current_generation(before))
+    return after
+
+
+def admit_forced_restart(view: StoreView, service: Service) -> Service:
+    """Replace all tasks, because a dependency with `restart` was updated. The spec is unchanged, so it is not checked again."""
+    restarted = with_fallback(view, service, replace(force_new_version(service), update_status=None))
+    is_new_fallback = restarted.fallback is not None and service.fallback is None
+    if not is_new_fallback:
+        return restarted
+    return replace(restarted, previous_spec=service.spec, previous_credentials=service.credentials)
 
 
 def admit_replica_count(service: Service, count: int) -> Service:
@@ -230,10 +256,10 @@ def _restore_previous_spec(view: StoreView, service: Service, message: str, iden
     restored = advance_job_iteration(view, service, apply_service_spec(service, spec, restored_version=version))
     status = UpdateStatus(state="rollback_started", started_at=view.now, message=message)
     return replace(
-        restored,
-        unblocked_generation=current_generation(restored),  # a rollback does not wait for dependencies
+        without_dependency_wait(restored),
         update_status=None if is_job(service) else status,
         fallback=None,
+        restored_ports=service.fallback.open_ports if service.fallback else [],
     )
 
 

@@ -14,12 +14,12 @@ from common.model import Deployment, Node, PinnedImage, Service, Stack, Task, Ta
 from common.model.feature_gates import PREPARED_UPDATES
 from common.model.shared import Platform
 from common.model.stack import MAX_REVISIONS
-from common.model.task import UNHEALTHY_ERROR, ClosedPorts
+from common.model.task import PORT_TIMEOUT_ERROR, UNHEALTHY_ERROR, ClosedPorts
 from manager.dispatcher.endpoints import build_service_endpoint
 from manager.stacks.revisions import default_rollback_revision
-from manager.state.revision_outcome import assess_revision
 from manager.state.slots import should_task_run
 from manager.state.specs import task_route_ports, task_spec
+from manager.state.task_failure import MAX_CONSECUTIVE_EXITS
 from manager.store.base import Change, PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.test_stacks import plan
@@ -63,6 +63,7 @@ RELEASES = {
     "turns-unhealthy": Release(UNHEALTHY_ERROR, TaskState.RUNNING, 3, TaskState.RUNNING),
     "crash-before-healthy": Release("non-zero exit (2)", TaskState.STARTING, 10),
 }
+SLOW_RELEASE = Release(UNHEALTHY_ERROR, TaskState.STARTING, 15, TaskState.RUNNING)
 ROUTE = {"x-shoal": {"web": "shop.example.com:80"}}
 PORT = {"ports": ["8080:80"]}
 VOLUME = {"volumes": ["data:/data"]}
@@ -104,6 +105,13 @@ class Site(Simulation):
         if changes := plan(self, Deployment(project=project, images=images, contents=contents)).changes:
             self.commit(*changes)
         self.run(seconds)
+
+    def finish_update(self, key: str = "web") -> None:
+        """Run until the update or its rollback has ended, which takes the whole deadline if a task stays unhealthy."""
+        for _ in range(80):
+            if self.update_state(key) not in ("updating", "rollback_started"):
+                return
+            self.advance(5)
 
     def run(self, seconds: float) -> None:
         for _ in range(int(seconds / TICK)):
@@ -147,11 +155,11 @@ class Site(Simulation):
         return stack
 
     def outcomes(self) -> list[str]:
-        return [assess_revision(self.view, self.stack, revision).status for revision in self.stack.revisions]
+        return [revision.status for revision in self.stack.revisions]
 
 
 def release_of(image: str) -> Release:
-    return RELEASES.get(image, Release(""))
+    return SLOW_RELEASE if image == "slow" else RELEASES.get(image, Release(""))
 
 
 def define_service(image: str, shape: Definition, **deploy: Any) -> Definition:
@@ -175,12 +183,14 @@ def test_last_good_version_serves_after_a_bad_release(name: str, shape: str, rep
     site = start_site(SHAPES[shape], replicas=replicas)
     original = site.serving_tasks()
     site.deploy(name, SHAPES[shape], replicas=replicas)
+    site.finish_update()
 
     assert site.serving() == ["good"] * replicas
     assert site.update_state() == "rollback_completed"
     assert RELEASES[name].error in site.named().update_status.message
     assert site.outcomes() == ["succeeded", "failed"]
-    assert len([task for task in site.tasks(site.named().id) if site.image(task) == name]) <= 1
+    attempts = MAX_CONSECUTIVE_EXITS if "restart" in SHAPES[shape] else 1
+    assert len([task for task in site.tasks(site.named().id) if site.image(task) == name]) <= attempts
 
     never_stops = RELEASES[name].fails_before_start or shape in ("route", "port")
     assert min(images.count("good") for images in site.history) == (replicas if never_stops else replicas - 1)
@@ -191,6 +201,7 @@ def test_last_good_version_serves_after_a_bad_release(name: str, shape: str, rep
 def test_bad_release_of_a_global_service_reaches_one_node(name: str) -> None:
     site = start_site(SHAPES["host-port"], nodes=3, mode="global")
     site.deploy(name, SHAPES["host-port"], mode="global")
+    site.finish_update()
     assert (site.serving(), site.update_state()) == (["good"] * 3, "rollback_completed")
     assert min(images.count("good") for images in site.history) == (3 if RELEASES[name].fails_before_start else 2)
 
@@ -261,6 +272,7 @@ def test_last_good_version_serves_after_two_bad_releases(shape: str, pause: floa
     site.deploy("crash-after-listening", SHAPES[shape], pause)
     site.change_leader()
     site.deploy("never-healthy", SHAPES[shape])
+    site.finish_update()
     assert (site.serving(), site.update_state()) == (["good"], "rollback_completed")
     assert shape != "route" or all("good" in images for images in site.history)
     assert default_rollback_revision(site.stack) == 1
@@ -415,7 +427,9 @@ def test_wrong_route_port_is_tried_on_a_new_task_and_rolled_back() -> None:
     backends = build_service_endpoint(site.view, f"{old.service_id}/ingress").backends
     assert [backend.target_ports.routes for backend in backends if backend.ready] == [{"shop.example.com": 80}]
 
-    status = TaskStatus(state=TaskState.RUNNING, timestamp=site.now, healthy=False, err=UNHEALTHY_ERROR)
+    status = TaskStatus(
+        state=TaskState.RUNNING, timestamp=site.now, healthy=False, err=f"{UNHEALTHY_ERROR}: {PORT_TIMEOUT_ERROR} 81"
+    )
     site.commit(PutObject(replace(new, status=status)))
     site.run(1)
     assert (site.serving_tasks(), site.named().spec.web[0].port) == ([old], 80)
@@ -440,6 +454,7 @@ def test_good_version_survives_overlapping_bad_releases_and_cluster_events(seed:
             site.run(1)
             site.set_node(node, availability="active")
     site.run(60)
+    site.finish_update()
     assert site.serving() == ["good"] * replicas
 
     site.deploy("better", shape, replicas=replicas)

@@ -111,7 +111,7 @@ def test_features_compose(seed: int) -> None:
 
 
 def scaling_uses_the_new_version(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(replicated, "stable_spec_version", lambda service: service.spec_version)
+    patch.setattr(replicated, "choose_task_version", lambda service, *_: service.spec_version)
 
 
 def blocked_runs_keep_their_spec(patch: pytest.MonkeyPatch) -> None:

@@ -1,15 +1,20 @@
 """Tests on the simulated cluster that each revision of a stack records whether it succeeded."""
 
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
 from common.model import Deployment, Service, Stack, Task
-from manager.state.revision_outcome import RevisionOutcome, assess_revision
+from manager.state.progress import describe_revision
 from manager.state.specs import task_spec
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.test_stacks import plan, two_node_cluster
+
+
+class RevisionOutcome(NamedTuple):
+    status: str
+    message: str = ""
 
 
 def start_cluster() -> Simulation:
@@ -32,7 +37,7 @@ def deploy(cluster: Simulation, image: str, *, seconds: float = 120, **options: 
 
 def outcomes(cluster: Simulation) -> list[RevisionOutcome]:
     (stack,) = cluster.view.all(Stack)
-    return [assess_revision(cluster.view, stack, revision) for revision in stack.revisions]
+    return [RevisionOutcome(revision.status, describe_revision(cluster.view, revision)) for revision in stack.revisions]
 
 
 def statuses(cluster: Simulation) -> list[str]:
@@ -61,24 +66,22 @@ def test_automatic_rollback_fails_the_revision_although_the_service_is_healthy()
     assert statuses(cluster) == ["succeeded", "failed", "succeeded"]
 
 
-def test_crash_fails_a_revision_only_soon_after_the_deploy() -> None:
-    for uptime, expected in ((15, "failed"), (60, "succeeded")):
+def test_crash_fails_a_revision_only_within_the_monitor_period() -> None:
+    for uptime, expected in ((3, "failed"), (6, "succeeded")):
         cluster = start_cluster()
         deploy(cluster, "app:1", seconds=uptime)
-        assert statuses(cluster) == ["succeeded"]
         cluster.change_leader()
         cluster.fails = lambda task: True
         cluster.advance(120)
         assert statuses(cluster) == [expected]
 
 
-def test_deploying_a_failed_revision_again_retries_it() -> None:
+def test_failed_revision_succeeds_when_its_service_recovers() -> None:
     cluster = start_cluster()
     deploy(cluster, "broken")
+    assert statuses(cluster) == ["failed"]
     cluster.fails = lambda task: False
     cluster.advance(600)
-    assert statuses(cluster) == ["failed"]
-    deploy(cluster, "broken")
     assert outcomes(cluster) == [RevisionOutcome("succeeded")]
 
 

@@ -2,6 +2,8 @@
 
 The task is "starting" until the ports accept connections, and "unhealthy" if that takes longer than PORT_TIMEOUT. Once the task is
 ready, its ports are not checked again unless the container restarts.
+
+For a task with a health check, the ports show whether an unhealthy task is still starting, for example because it runs a migration first.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ PORT_TIMEOUT = timedelta(minutes=5)
 OTHER_PORTS_TIMEOUT = timedelta(
     seconds=10
 )  # after the first port opens, so that one dead route cannot block the others
+MIN_LISTENING_TIME = timedelta(seconds=5)
 MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL = 0.05, 1.0  # seconds
 
 
@@ -46,6 +49,11 @@ class PortReadiness:
             return "healthy"
         timed_out = not self.open_ports and self._elapsed(self.first_check_at) >= PORT_TIMEOUT
         return "unhealthy" if timed_out else "starting"
+
+    def has_finished_starting(self, unhealthy_at: datetime) -> bool:
+        """Return whether a port has been open for as long as the health check took to fail, so that it would have failed again."""
+        verdict_time = unhealthy_at - (self.first_check_at or unhealthy_at)
+        return self._elapsed(self.first_open_at) >= max(verdict_time, MIN_LISTENING_TIME)
 
     def describe_wait(self, ports: Collection[int]) -> str:
         port = min(set(ports) - self.open_ports)

@@ -113,7 +113,7 @@ class TaskReconciler:
         if result.error:
             self._fail_task(tracked, result, now)
         elif result.action.kind is TaskActionKind.CHECK_PORTS:
-            if ports := tracked.awaited_ports:
+            if ports := tracked.checked_ports:
                 tracked.readiness.record_check(ports, result.listeners, now)
         elif result.action.kind is TaskActionKind.REMOVE and tracked.task is None:
             del self._tasks[task_id]
@@ -193,6 +193,7 @@ class TaskReconciler:
     def _set_status(self, task_id: str, tracked: TrackedTask, status: TaskStatus) -> None:
         tracked.status = status
         if status.state is TaskState.RUNNING and status.healthy:
+            tracked.was_ready = True
             tracked.readiness = PortReadiness()  # for a restart of the container
         self._status_changes[task_id] = status
 

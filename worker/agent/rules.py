@@ -12,7 +12,7 @@ from datetime import datetime
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import ContainerStatus, NetworkAttachment, Task, TaskState, TaskStatus
-from common.model.task import RESTARTING_MESSAGE, UNHEALTHY_ERROR, PortStatus
+from common.model.task import LISTENING_UNHEALTHY_MESSAGE, RESTARTING_MESSAGE, UNHEALTHY_ERROR, PortStatus
 from common.protocol.wire import Assignments
 from worker.agent.actions import TaskAction, TaskActionKind
 from worker.agent.base import ContainerPhase, ObservedContainer
@@ -30,6 +30,7 @@ class TrackedTask:
     pending_action: TaskAction | None = None
     dependencies_ready: bool = True  # all of the task's dependencies are assigned
     unhealthy: bool = False
+    was_ready: bool = False
     networks: tuple[str, ...] = ()
     files: tuple[str, ...] | None = None  # IDs of the container's secrets and configs; None if unknown
     readiness: PortReadiness = field(default_factory=PortReadiness)
@@ -47,6 +48,23 @@ class TrackedTask:
         if is_ready or observed is None or observed.health or observed.phase is ContainerPhase.CREATED:
             return ()
         return () if self.has_own_network_stack else self.route_ports
+
+    @property
+    def checked_ports(self) -> tuple[int, ...]:
+        """Return the ports to poll: the awaited ones, or those of a task whose health check has never passed."""
+        if self.observed is None or self.observed.health in ("", "healthy"):
+            return self.awaited_ports
+        is_decided = self.was_ready or self.status.message == LISTENING_UNHEALTHY_MESSAGE
+        if is_decided or self.has_own_network_stack or not self.tolerates_unhealthy:
+            return ()
+        return self.route_ports
+
+    @property
+    def is_unhealthy_despite_listening(self) -> bool:
+        unhealthy_at = self.status.up_since
+        if unhealthy_at is None or self.health != "unhealthy" or self.awaited_ports or not self.checked_ports:
+            return False
+        return self.readiness.has_finished_starting(unhealthy_at)
 
     @property
     def has_own_network_stack(self) -> bool:
@@ -189,6 +207,8 @@ def _advance_running(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
         if tracked.status.state is TaskState.RUNNING:
             message = RESTARTING_MESSAGE if health == "starting" else "started"
         return build_task_status(tracked, tracked.status.state, message, now, err)
+    if tracked.is_unhealthy_despite_listening:
+        return build_task_status(tracked, TaskState.RUNNING, LISTENING_UNHEALTHY_MESSAGE, now, err)
     return None
 
 
@@ -224,7 +244,7 @@ def next_action(tracked: TrackedTask) -> TaskActionKind | None:
             return TaskActionKind.STOP
         if tracked.has_stale_secrets_or_configs:
             return TaskActionKind.RENEW
-        return TaskActionKind.CHECK_PORTS if tracked.awaited_ports else None
+        return TaskActionKind.CHECK_PORTS if tracked.checked_ports else None
     if tracked.task is None:
         return TaskActionKind.REMOVE
     if phase is None and tracked.status.state is TaskState.PREPARING and tracked.dependencies_ready:

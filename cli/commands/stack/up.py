@@ -176,6 +176,8 @@ def _build_and_deploy(node: DeployTargetNode, project: ComposeProject, options: 
         "BuildInputs": build_inputs,
         "RenewVolumes": options.renew_anon_volumes,
     }
+    if options.force_recreate:
+        body["Recreate"] = [*(options.names or services)]
     plan = deploy_project(node, project, body, no_recreate=options.no_recreate, no_start=options.no_start)
     if options.force_recreate:
         recreate_unchanged_tasks(node.client, plan, options.names or services)

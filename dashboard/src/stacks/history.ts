@@ -30,7 +30,7 @@ export const fetchStackDetails = (name: string): Promise<StackDetails> => getJso
 /** Fetches the named stacks, and again when one is deployed or its health changes. Returns null until they are loaded. */
 export function useStackDetails(names: readonly string[]): [details: StackDetails[] | null, error: string] {
   const [result, setResult] = useState<[StackDetails[] | null, string]>([null, ""]);
-  const revisions = names.map((name) => `${name} ${stacks.value.get(name)?.revision}`);
+  const revisions = names.map((name) => [name, stacks.value.get(name)?.revision, stacks.value.get(name)?.status]);
   const states = [...services.value.values()]
     .filter(({ stack }) => names.includes(stack))
     .map(({ id, health }) => `${health?.state} ${healthByService.value.get(id)?.label} ${health?.why}`);

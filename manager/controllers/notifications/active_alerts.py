@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Collection, Iterator
 from itertools import islice
 
-from common.model import Alert, Node, Service, Task
+from common.model import Alert, Node, Service, Stack, Task
 from common.protocol import wire
 from manager.api.doctor import request_node_report
 from manager.api.expiry import find_expiring
@@ -93,6 +93,8 @@ def _affected_service_ids(view: StoreView, change: ObjectChange) -> Iterator[str
     match change.object:
         case Service(id=id) | Task(service_id=id):
             yield id
+        case Stack(current_revision=revision):
+            yield from (progress.service_id for progress in revision.progress.values() if progress.error)
         case Node(id=id) if _node_state(change.before) != _node_state(change.after):
             yield from (task.service_id for task in view.find(Task, "node", id))
 

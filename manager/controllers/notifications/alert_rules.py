@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 from msgspec.structs import replace
 
 from common.model import Alert, Node, Service, VolumePlacement
+from common.model.stack import REACHED_STATES, ROLLED_BACK
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding, sort_findings
 from manager.api.cluster_checks import (
     ClusterCheckInput,
@@ -25,12 +26,13 @@ from manager.api.volume_checks import loss_findings, replica_findings
 from manager.state.canary import awaits_approval
 from manager.state.health import HEALTHY, assess_health
 from manager.state.lookup import node_name
+from manager.state.progress_lookup import current_progress
 from manager.state.runs import last_run_error
 from manager.state.volumes import find_volume_placement, services_pinned_to_volume
 from manager.store.base import StoreView
 from manager.web_dns import HostnameChecker
 
-SERVICES, NODES, QUORUM, CERTIFICATES, DISK, WEB, BACKUPS, UPDATES, ACCOUNTS, LOSSES, REPLICATION = TOPICS = (
+SERVICES, NODES, QUORUM, CERTIFICATES, DISK, WEB, BACKUPS, UPDATES, ACCOUNTS, LOSSES, REPLICATION, DEPLOYS = TOPICS = (
     "services",
     "nodes",
     "quorum",
@@ -42,8 +44,9 @@ SERVICES, NODES, QUORUM, CERTIFICATES, DISK, WEB, BACKUPS, UPDATES, ACCOUNTS, LO
     "accounts",
     "losses",
     "replication",
+    "deploys",
 )
-SERVICE_TOPICS = (SERVICES, UPDATES)
+SERVICE_TOPICS = (SERVICES, UPDATES, DEPLOYS)
 VOLUME_TOPICS = (LOSSES, REPLICATION)
 NODE_TOPICS = (CERTIFICATES, DISK, BACKUPS)  # topics that only the node itself can check
 _CLUSTER_CHECKS = (
@@ -89,6 +92,12 @@ def service_alerts(view: StoreView, service: Service, hostnames: HostnameChecker
     for finding in service_findings(view, service, hostnames):
         yield _alert_from_finding(finding, service.spec.name, stack_name_of(service))
 
+    progress = current_progress(view, service)
+    if progress and progress.state == ROLLED_BACK:
+        text = f"the deploy of service {service.spec.name} failed: {progress.error}"
+        finding = DoctorFinding(level=WARNING, topic=DEPLOYS, text=text, next="fix the cause, then deploy again")
+        yield _alert_from_finding(finding, service.spec.name, stack_name_of(service))
+
 
 def expiry_alerts(expiring: Iterable[ExpiryFinding]) -> list[Alert]:
     return [replace(_alert_from_finding(finding, ""), subject=subject) for subject, finding in expiring]
@@ -112,6 +121,10 @@ def alert_resolution_message(view: StoreView, alert: Alert, reporting: Collectio
         service = next(iter(view.find(Service, "name", alert.subject)), None)
         if service is None:
             return f"service {alert.subject} was removed"
+        if alert.topic == DEPLOYS:
+            progress = current_progress(view, service)
+            is_deployed = progress is None or progress.state in REACHED_STATES
+            return f"service {alert.subject} runs its deployed version" if is_deployed else ""
         if alert.topic == UPDATES:
             return (
                 ""

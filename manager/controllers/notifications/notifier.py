@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import ShoalError
-from common.model import SECOND, Alert, Cluster, Node, Receiver, Service, Task
+from common.model import SECOND, Alert, Cluster, Node, Receiver, Service, Stack, Task
 from manager.context import Context
 from manager.controllers.notifications.active_alerts import AlertTracker
 from manager.controllers.notifications.alert_rules import alert_resolution_message
@@ -50,7 +50,7 @@ def unseal_destination(vault: Vault, receiver: Receiver) -> NotificationDestinat
 class AlertRecorder(Controller):
     """Stores the active alerts on each receiver. It is idle while no receiver exists."""
 
-    name, kinds, max_concurrent = "alerts", (Receiver, Service, Task, Node), 2
+    name, kinds, max_concurrent = "alerts", (Receiver, Service, Stack, Task, Node), 2
 
     def __init__(self, context: Context) -> None:
         self._context = context

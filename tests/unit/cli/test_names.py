@@ -231,7 +231,7 @@ def test_client_orders_the_stop_for_older_managers() -> None:
     ]
     waves: list[list[str]] = []
     client: Any = SimpleNamespace(
-        post=lambda path: None, get=lambda _, filters, status: waves.append(filters["id"]) or []
+        post=lambda path: None, get=lambda _, filters, **query: waves.append(filters["id"]) or []
     )
     stop_one_by_one(client, services, None)
     assert waves == [["worker"], ["proxy"], ["web"], ["db"], ["a"], ["b"]]

@@ -95,6 +95,7 @@ _ENTRIES: dict[str, Callable[[int], Any]] = {
     "Deployment.build_inputs": lambda n: (f"v{n}", digest(n)),
     "Deployment.contents": lambda n: (f"configs.v{n}", "AAAA"),
     "Deployment.credentials": lambda n: (f"v{n}", ""),
+    "Deployment.recreate": lambda n: "v0",
     "Deployment.only": lambda n: "v0",
     "Deployment.legacy_services": lambda n: (f"v{n}", {"image": "busybox"}),
     "Deployment.legacy_services[]": lambda n: (f"x-v{n}", "x"),

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from common.model import SECOND, NetworkAttachment, Task, TaskState, TaskStatus
 from common.model.service import CONTINUE
+from common.model.task import LISTENING_UNHEALTHY_MESSAGE
 from common.net.tcp_sockets import (
     ESTABLISHED,
     LISTEN,
@@ -55,6 +56,20 @@ class StartedTask:
     def record(self, actions: list[TaskAction]) -> None:
         self.actions += actions
         self.status = self.reconciler.take_status_changes().get("t1", self.status)
+
+
+def test_unhealthy_task_is_reported_as_listening_after_another_round_of_health_checks() -> None:
+    started = StartedTask(80, health="starting", on_unhealthy=CONTINUE)
+    started.check()
+    unhealthy = replace(RUNNING, health="unhealthy")
+    started.record(started.reconciler.on_container_change("t1", unhealthy, NOW + timedelta(seconds=50)))
+    started.check(after=timedelta(seconds=89))
+    for seconds in (90, 139):
+        started.check(tcp_socket(80), after=timedelta(seconds=seconds))
+    assert (started.status.state, started.status.message) == (TaskState.RUNNING, "started")
+
+    started.check(tcp_socket(80), after=timedelta(seconds=140))
+    assert (started.status.message, started.actions) == (LISTENING_UNHEALTHY_MESSAGE, [])
 
 
 def test_task_is_starting_until_its_port_accepts_connections() -> None:

@@ -1,0 +1,90 @@
+"""Follows a service through a stack deploy. The managers record the outcome in the revision, and this module only presents it."""
+
+from __future__ import annotations
+
+import math
+import time
+from typing import NamedTuple
+
+from cli.service.convergence import Convergence
+from cli.service.health import Service, ServiceHealth, monitor_period_override
+
+
+class DeployProgress(NamedTuple):
+    """Holds a service's `Progress` (manager/api/deploy_progress.py)."""
+
+    state: str
+    error: str = ""
+    task_id: str = ""
+    is_ready: bool = False
+    is_waiting: bool = False
+    seconds_left: int | None = None
+
+
+def read_progress(service: Service) -> DeployProgress | None:
+    """Return None if a manager of version 0.2.0 or earlier, which records no progress, is in the cluster."""
+    raw = service.get("Progress")
+    if raw is None:
+        return None
+    return DeployProgress(
+        state=raw["State"],
+        error=raw.get("Error", ""),
+        task_id=raw.get("TaskID", ""),
+        is_ready=raw.get("Ready", False),
+        is_waiting=raw.get("Waiting", False),
+        seconds_left=raw.get("SecondsLeft"),
+    )
+
+
+class RevisionConvergence(Convergence):
+    """Reads the recorded progress. Without one, it follows the service's update status, as Docker's client does."""
+
+    def assess(self, service: Service, health: ServiceHealth) -> ServiceHealth:
+        progress = read_progress(service)
+        if progress is None:
+            return super().assess(service, health)
+
+        self._update_state = (service.get("UpdateStatus") or {}).get("State", "")
+        self.has_update_failed = False
+        if progress.state == "deploying":
+            return self._assess_deploying(service, health, progress)
+        if progress.error:
+            return self._assess_failure(health, progress)
+        if health.failure_reason and self._update_state == "updating":
+            return health._replace(state="changing")  # a later update, which decides for itself
+        return health
+
+    def _assess_deploying(self, service: Service, health: ServiceHealth, progress: DeployProgress) -> ServiceHealth:
+        if progress.is_ready:
+            period = min(monitor_period_override(default=math.inf), self._max_monitor_period)
+            return self._await_monitor_period(health, period)
+        if service.get("Stopped"):
+            has_converged = self.stable_at <= time.monotonic()
+            return health if has_converged else health._replace(state="failed", reason="stopped during the deployment")
+
+        self.stable_at = math.inf
+        if progress.seconds_left is not None:
+            health = health._replace(reason=f"{health.reason} ({_format_time_left(progress.seconds_left)})")
+        if progress.is_waiting or health.failure_reason or health.dependency_failed:
+            return health._replace(state="changing", started=False, dependency_failed=False)
+        if health.is_healthy and self._update_state != "paused":  # a canary that awaits approval is paused
+            return health._replace(state="changing")
+        return health
+
+    def _assess_failure(self, health: ServiceHealth, progress: DeployProgress) -> ServiceHealth:
+        is_rolled_back = progress.state == "rolled back"
+        self.has_update_failed = progress.state != "failed" or self._update_state.endswith("paused")
+        if self.is_rolling_back:
+            return health._replace(state="changing", reason="restoring the previous version", dependency_failed=False)
+        if progress.state == "failed" and (health.failure_reason or health.dependency_failed):
+            return health
+
+        reason = progress.error
+        if is_rolled_back and self._update_state == "rollback_paused":
+            reason += f"; the previous version failed too: {health.reason}"
+        return health._replace(state="failed" if is_rolled_back or health.has_ended else "failing", reason=reason)
+
+
+def _format_time_left(seconds: int) -> str:
+    minutes = math.ceil(seconds / 60)
+    return "less than a minute left" if minutes <= 1 else f"{minutes} minutes left"

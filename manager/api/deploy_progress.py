@@ -1,0 +1,55 @@
+"""Reports a service's progress in a revision, which clients wait for after a deploy."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from common.model import Service
+from common.model.stack import DEPLOYING
+from manager.state.dependencies import is_replacing_tasks
+from manager.state.health import ServiceHealth
+from manager.state.progress import advance_progress, is_ready
+from manager.state.progress_lookup import find_service_stack, progress_in_revision
+from manager.state.task_counts import tasks_in_phase
+from manager.state.task_failure import slow_start_deadline
+from manager.state.volumes import is_volume_wait
+from manager.store.base import StoreView
+
+
+def progress_json(view: StoreView, service: Service, health: ServiceHealth, number: int) -> dict[str, Any] | None:
+    """Return the service's progress in revision `number`, or None if that is not recorded.
+
+    `Ready` means that only the monitor period remains. `TaskID` names the task that failed, or the slow one that has `SecondsLeft`.
+    `Waiting` means that the managers are still deciding, whatever the service's health says.
+    """
+    stack = find_service_stack(view, service)
+    revisions = (revision for revision in (stack.revisions if stack else ()) if revision.number == number)
+    progress = next((progress_in_revision(revision, service) for revision in revisions), None)
+    if progress is None:
+        return None
+
+    result: dict[str, Any] = {"State": progress.state, "Error": progress.error, "TaskID": progress.failed_task}
+    if progress.state != DEPLOYING:
+        return result
+    if advance_progress(view, progress, is_current=True).error:  # the leader is about to record a failure
+        return result | {"Waiting": True}
+    result["Ready"] = is_ready(view, service, health)
+    result["Waiting"] = _has_tolerated_delay(view, service)
+    return result | _slow_start_json(view, service)
+
+
+def _has_tolerated_delay(view: StoreView, service: Service) -> bool:
+    """Return whether a task waits for its volume, or the update is retrying one."""
+    task = next(tasks_in_phase(view, service, "delayed"), None)
+    if task and is_volume_wait(task.status.err):
+        return True
+    task = task or next(tasks_in_phase(view, service, "restarted"), None)
+    return task is not None and task.consecutive_restarts > 0 and is_replacing_tasks(service)
+
+
+def _slow_start_json(view: StoreView, service: Service) -> dict[str, Any]:
+    for phase in ("unhealthy", "starting") if is_replacing_tasks(service) else ():
+        task = next(tasks_in_phase(view, service, phase), None)
+        if task and (deadline := slow_start_deadline(view, service, task)):
+            return {"TaskID": task.id, "SecondsLeft": int((deadline - view.now).total_seconds())}
+    return {}

@@ -1,0 +1,58 @@
+"""Looks up what a stack's revisions have recorded about a service. manager/state/progress.py writes those records."""
+
+from __future__ import annotations
+
+from common.compose.names import STACK_LABEL
+from common.compose.service_names import compose_service_key
+from common.model import Revision, Service, Stack
+from common.model.stack import REACHED_STATES, ROLLED_BACK, SKIPPED, SUCCEEDED, ServiceProgress
+from manager.store.base import StoreView
+
+
+def find_service_stack(view: StoreView, service: Service) -> Stack | None:
+    name = service.spec.labels.get(STACK_LABEL)
+    return next(iter(view.find(Stack, "name", name)), None) if name else None
+
+
+def progress_in_revision(revision: Revision, service: Service) -> ServiceProgress | None:
+    progress = revision.progress.get(compose_service_key(service.spec.name, service.spec.labels))
+    return progress if progress and progress.service_id == service.id else None
+
+
+def current_progress(view: StoreView, service: Service) -> ServiceProgress | None:
+    stack = find_service_stack(view, service)
+    return progress_in_revision(stack.current_revision, service) if stack else None
+
+
+def is_marked_stable(view: StoreView, service: Service) -> bool:
+    """Return whether the service's current version has worked for its monitor period, whatever its state now."""
+    progress = current_progress(view, service)
+    return progress is not None and progress.stable_version == service.spec_version.index
+
+
+def is_skipped_migration(view: StoreView, service: Service) -> bool:
+    """Return whether a rollback has restored the service's definition without running it."""
+    progress = current_progress(view, service) if service.stopped else None
+    return progress is not None and progress.state == SKIPPED
+
+
+def find_running_revision(stack: Stack, service: Service) -> Revision:
+    """Return the revision whose definition of the service is in effect. It is an earlier one if the service was rolled back."""
+    latest = progress_in_revision(stack.current_revision, service)
+    version = service.spec_version.index
+    if latest is None or latest.spec_version == version:
+        return stack.current_revision
+
+    key = compose_service_key(service.spec.name, service.spec.labels)
+    for revision in reversed(stack.revisions[:-1]):
+        if progress := progress_in_revision(revision, service):
+            is_match = progress.spec_version == version
+            is_match |= (
+                progress.state in REACHED_STATES and progress.stable_version == version
+            )  # after a forced restart
+        else:  # version 0.2.0 recorded no progress
+            is_defined = key in revision.project.get("services", {})
+            is_match = is_defined and latest.state == ROLLED_BACK and revision.status == SUCCEEDED
+        if is_match:
+            return revision
+    return stack.current_revision
