@@ -109,7 +109,12 @@ async def _serve(
         context = Context(store, dispatcher, vault, backend.group, identity.node_id, settings.overlay_address_pools)
         migration = StoreMigrationEndpoints(store, settings, identity.node_id)
         retention = parse_image_retention(settings.image_retention)
-        loops = create_control_loops(vault=vault, heartbeat_age=dispatcher.heartbeat_age, image_retention=retention)
+        loops = create_control_loops(
+            vault=vault,
+            heartbeat_age=dispatcher.heartbeat_age,
+            leader_age=dispatcher.leader_age,
+            image_retention=retention,
+        )
         driver = ControlLoopDriver(
             store,
             histograms.instrument_loops(loops),

@@ -9,11 +9,12 @@ from functools import partial
 from cli.api.client import DaemonClient
 from cli.provision.findings import ERROR, WARNING, Finding
 from cli.provision.install import store_private_file
-from cli.provision.nodes import SSH_ADDRESS_LABEL, update_node
+from cli.provision.nodes import update_node
 from cli.provision.progress import HostProgress
 from cli.provision.remote import RemoteHost
 from cli.provision.removal import NodeRemoval, remove_node
 from cli.provision.upgrade.cluster import UpgradingCluster
+from common.protocol.node_access import SSH_ADDRESS_LABEL
 
 _BACKUP_DIR = "/var/lib/shoal/removed-clusters"
 

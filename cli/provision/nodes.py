@@ -11,8 +11,8 @@ from typing import Any
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
+from common.protocol.node_access import SSH_ADDRESS_LABEL
 
-SSH_ADDRESS_LABEL = "shoal.ssh-address"  # on a node: the SSH address with which it was added
 _MAX_UPDATE_ATTEMPTS = 10
 
 

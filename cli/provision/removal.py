@@ -14,10 +14,11 @@ from cli.api.ssh import SshDestination
 from cli.api.urls import object_path
 from cli.provision.facts import HostFacts
 from cli.provision.findings import ERROR, WARNING, Finding
-from cli.provision.nodes import SSH_ADDRESS_LABEL, ClusterNode, fetch_node, list_nodes, update_node
+from cli.provision.nodes import ClusterNode, fetch_node, list_nodes, update_node
 from cli.provision.plan import describe_foreign_node
 from cli.provision.progress import Report, wait_until
 from cli.provision.remote import RemoteHost
+from common.protocol.node_access import SSH_ADDRESS_LABEL
 
 _NODE_DATA_PATH = "shoal/v1/cluster/node-data"
 _VOLUMES_PATH = "/shoal/v1/cluster/volumes"

@@ -8,10 +8,6 @@ from common.model.shared import Mount
 from common.project_paths import CONFIG_FILE, FILES_IMAGE_LABEL, PATH_KIND_LABEL
 
 
-def is_project_volume(mount: Mount) -> bool:
-    return bool(_label(mount, PATH_KIND_LABEL))
-
-
 def is_unpinned_project_file(mount: Mount) -> bool:
     """Return whether the mount is a writable config file. Each node has its own copy, until the application changes one of them."""
     return _label(mount, PATH_KIND_LABEL) == CONFIG_FILE

@@ -119,6 +119,10 @@ class Dispatcher:
         """See NodeLiveness.heartbeat_age."""
         return self._context.liveness.heartbeat_age(node_id)
 
+    def leader_age(self) -> float:
+        """See NodeLiveness.leader_age."""
+        return self._context.liveness.leader_age()
+
     async def wait_for_endpoints_applied(self) -> None:
         """See EndpointDrainBarrier.wait_for_cluster."""
         await self._context.drain.wait_for_cluster()

@@ -197,10 +197,15 @@ class NodeLiveness:
         A decision based on this value must be committed with `leading`, together with a `PutObject` of the unchanged down node. The
         commit then fails if the node has returned in the meantime.
         """
+        leader_age = self.leader_age()
+        return min(leader_age, self._active_clock() - self._last_heartbeat_active.get(node_id, 0.0))
+
+    def leader_age(self) -> float:
+        """Return the seconds for which this process has run as the leader of the current term, or 0 on a follower."""
         term, now = self._store.term(), self._active_clock()
         if term != self._term:
             self._term, self._term_start = term, now
-        return now - max(self._last_heartbeat_active.get(node_id, 0.0), self._term_start) if term else 0.0
+        return now - self._term_start if term else 0.0
 
     async def _run_failure_detector(self) -> None:
         self.restart_grace_period()
@@ -235,7 +240,7 @@ class NodeLiveness:
             self._clock(),
             grace / CHECKS_PER_GRACE_PERIOD + grace / HEARTBEATS_PER_GRACE_PERIOD,
         )
-        self.heartbeat_age("")  # starts the count for a new term
+        self.leader_age()  # starts the count for a new term
         late = now - self._last_check > self._active_clock.gap
         if late or grace < self._grace_period or self._readiness.unready_reason:
             self._grace_start = now

@@ -45,6 +45,7 @@ def create_control_loops(
     ids: IdGenerator = random_object_id,
     vault: Vault | None = None,
     heartbeat_age: Callable[[str], float] = lambda node_id: 0.0,
+    leader_age: Callable[[], float] = lambda: 0.0,
     image_retention: ImageRetentionPolicy | None = None,
 ) -> list[ControlLoop]:
     """Return one instance of each loop, in pipeline order. Key rotation is included only if there is a `vault`."""
@@ -53,7 +54,7 @@ def create_control_loops(
         ClockRepairLoop(),
         SlotPinLoop(),
         VolumeLineageLoop(),
-        VolumePlacementLoop(heartbeat_age),
+        VolumePlacementLoop(heartbeat_age, leader_age),
         TraefikMiddlewareLoop(),
         ConstraintEnforcer(),
         OrderedStopLoop(),

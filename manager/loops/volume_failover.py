@@ -81,16 +81,17 @@ class VolumePlacementLoop:
     """Keys are "home:<placement id>", "service:<id>", "node:<id>", "volume:<name>" for a volume removal request, and
     "project:<name>" for a node's report about the volume of a project path.
 
-    `heartbeat_age` returns a lower bound on the seconds since the leader last received a node's heartbeat. It must not use the wall
-    clock, which can be changed.
+    `heartbeat_age` returns a lower bound on the seconds since the leader last received a node's heartbeat. `leader_age` returns the
+    seconds since its election. They must not use the wall clock, which can be changed.
     """
 
     name = "homes"
     serial = True
     kinds = (Service, Node, VolumePlacement, Volume, SlotPin)
 
-    def __init__(self, heartbeat_age: Callable[[str], float] = lambda node_id: 0.0) -> None:
+    def __init__(self, heartbeat_age: Callable[[str], float], leader_age: Callable[[], float]) -> None:
         self._heartbeat_age = heartbeat_age
+        self._leader_age = leader_age
         # Every key reconciles a whole group of colocated volumes. `_converged` holds the volumes that need no change in the current
         # view, so that the group's other keys do not repeat the work.
         self._view_key = (0, EPOCH)
@@ -252,7 +253,7 @@ class VolumePlacementLoop:
 
         The signs of such an outage are that the replica's node has restarted, and that this leader has never heard from the primary.
         """
-        leader_age = self._heartbeat_age("")  # no node has this ID
+        leader_age = self._leader_age()  # read first, because both ages grow
         is_outage = placement.states[replica_id].restarted and self._heartbeat_age(placement.primary) >= leader_age
         return placement.spec.failover_after / 10**9 * (OUTAGE_TIMEOUT_FACTOR if is_outage else 1)
 

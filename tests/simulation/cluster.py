@@ -75,13 +75,19 @@ class Simulation:
     def _create_queue(self) -> ReconcileQueue:
         retention = parse_image_retention(DaemonSettings().image_retention)
         return ReconcileQueue(
-            create_control_loops(self.new_id, heartbeat_age=self.heartbeat_age, image_retention=retention)
+            create_control_loops(
+                self.new_id, heartbeat_age=self.heartbeat_age, leader_age=self.leader_age, image_retention=retention
+            )
         )
 
     def heartbeat_age(self, node_id: str) -> float:
         """Return the seconds since the node's last heartbeat."""
         since = self._lost.get(node_id)
         return (self.now - since).total_seconds() if since else 0.0
+
+    def leader_age(self) -> float:
+        """Return the seconds since the last election. By default, the leader has never heard from a lost node."""
+        return 0.0
 
     def change_leader(self) -> None:
         """Discard everything that the control loops keep outside the store."""

@@ -81,6 +81,9 @@ class RestorableSimulation(Simulation):
     def heartbeat_age(self, node_id: str) -> float:
         return (self.now - max(self.heard_at.get(node_id, EPOCH), self._leader_since)).total_seconds()
 
+    def leader_age(self) -> float:
+        return (self.now - self._leader_since).total_seconds()
+
     def change_leader(self) -> None:
         self._leader_since = self.now
         super().change_leader()
