@@ -18,6 +18,7 @@ _MAX_NAME_WIDTH = 24
 _MIN_PROBLEM_HEIGHT = 10  # lines that problems can use even if services must be omitted
 _MAX_TEXT_LINES = 3  # for one problem, without its remedy
 _MAX_VOLUME_ROWS = 4
+_MAX_RESTART_CAUSE_LINES = 2
 _MAX_CROWDED_ROW_LINES = 2  # for one service, if not all addresses fit
 _UNLIMITED = 1 << 30
 _LEVELS = ("error", "warning", "ok")  # most severe first
@@ -44,10 +45,11 @@ class StatusReport:
         heading = self._heading()
         volumes = self._volume_section()
         height = self._limit(HEIGHT) - len(heading) - len(volumes)
-        left_by_services = height - len(self._service_section(_UNLIMITED))
+        left_by_services = height - len(self._service_section(_UNLIMITED)) - len(self._restart_section(0))
         problems = self._problem_section(max(left_by_services, _MIN_PROBLEM_HEIGHT))
-        services = self._service_section(height - len(problems))
-        lines = [*heading, *services, *volumes, *problems]
+        services = self._service_section(height - len(problems) - len(self._restart_section(0)))
+        restarts = self._restart_section(height - len(problems) - len(services))
+        lines = [*heading, *services, *restarts, *volumes, *problems]
         return [truncate_to_width(line, WIDTH) for line in lines] if self._trunc else lines
 
     def _limit(self, lines: int) -> int:
@@ -111,6 +113,34 @@ class StatusReport:
             else:
                 lines[0] = start + address
         return lines
+
+    def _restart_section(self, height: int) -> list[str]:
+        """List the latest restarts first. Even without any height, one line reports that there are some."""
+        services = [service for service in self._status["Services"] if service.get("Restarts")]  # 0.2.0 sends none
+        if not services:
+            return []
+        services.sort(key=lambda service: str(service["Restarts"]["LastAt"]), reverse=True)
+        rows = [self._restart_lines(service) for service in services]
+        lines = _fit_rows(rows, height - 1, "restarts")
+        if lines[0] != rows[0][0]:  # not even the first row fits
+            return ["Tasks have restarted recently: add --no-trunc to list the restarts"]
+        return ["", *lines]
+
+    def _restart_lines(self, service: Json) -> list[str]:
+        restarts = service["Restarts"]
+        name = self._short_name(service["DisplayName"])
+        age = format_timestamp_age(restarts["LastAt"]).lower()
+        if restarts["Truncated"]:
+            when = f"{restarts['Count']}+ times, last {age}"
+        elif restarts["Count"] > 1:
+            when = f"{restarts['Count']} times, last {age}"
+        else:
+            when = age
+        text = escape_control_chars(f"{name} restarted {when}: {restarts['LastError']}")
+        max_lines = self._limit(_MAX_RESTART_CAUSE_LINES)
+        return textwrap.wrap(
+            text, WIDTH, max_lines=max_lines, subsequent_indent="  ", placeholder=" …", break_on_hyphens=False
+        )
 
     def _volume_section(self) -> list[str]:
         volumes = self._status["Volumes"]

@@ -71,6 +71,9 @@ export function serviceHealth(service: Service, tasks: readonly Task[]): Service
   if (service.stopped) return status(state === "well" ? "off" : "busy", state === "well" ? "stopped" : "stopping");
   if (service.next && state === "well") return status(reason ? "warn" : "good", rest.running ? "running" : "scheduled");
   if (!desired) return status("off", service.wanted === 0 ? "scaled to 0" : "no eligible node");
+  const hasMajority = desired > 2 && running * 2 > desired; // with a majority running, most users are unaffected
+  if (service.restarts?.CrashLoop && state !== "failed")
+    return { ...status(hasMajority ? "warn" : "bad", "failing"), reason: service.restarts.LastError };
   if (service.trial?.asked) return status("warn", "awaiting approval");
   if (state === "well" && service.port_problem)
     return { ...status("warn", "port closed"), reason: service.port_problem };
@@ -80,7 +83,6 @@ export function serviceHealth(service: Service, tasks: readonly Task[]): Service
     return status("busy", update === "updating" ? update : "starting");
   }
   if (update.endsWith("paused")) return status("bad", update.replace("_", " ").replace(/^paused/, "update paused"));
-  const hasMajority = desired > 2 && running * 2 > desired; // with a majority running, most users are unaffected
   if (state === "failing")
     return { ...status(hasMajority ? "warn" : "bad", state), reason: reason.replace(/^its tasks keep failing: /, "") };
   if (running >= desired) return status("warn", "running");

@@ -29,6 +29,7 @@ export interface Service {
   version?: number; // the spec version that all tasks should run
   trial?: { since: number; asked: boolean } | null; // canary update; `asked` means it awaits approval
   next?: number; // next scheduled run of a job; 0 if it has no schedule
+  restarts?: { Count: number; Truncated: boolean; LastAt: string; LastError: string; CrashLoop: boolean } | null;
   port_problem?: string; // the tasks do not listen on a published or routed port
   update: { state: string; message: string } | null;
   created: number;

@@ -132,6 +132,7 @@ def _service_json(view: StoreView, service: Service, verdict: ServiceVerdict) ->
         "Reason": health.reason,
         "Ready": health.serving + health.done,
         "Desired": health.desired,
+        "Restarts": verdict.restarts,
         "URLs": service_urls(view, service),
         "Ports": serializers.service_json(service)["Endpoint"].get("Ports", []),
     }

@@ -18,6 +18,7 @@ from manager.state.canary import awaits_approval
 from manager.state.health import ServiceHealth, assess_health
 from manager.state.lookup import node_name
 from manager.state.problems import find_port_problem
+from manager.state.recent_restarts import RecentRestarts, find_recent_restarts
 from manager.state.slots import desired_replicas, service_mode_name
 from manager.store.base import StoreView
 
@@ -80,6 +81,7 @@ class ServiceSummary(ObjectSummary, frozen=True, gc=False):
     next_run: int = msgspec.field(name="next")
     port_problem: str = ""
     host_ports: list[str] = []  # the `ports` that are published only on the nodes of the tasks
+    restarts: RecentRestarts | None = None
 
 
 class TaskSummary(ObjectSummary, frozen=True, gc=False):
@@ -158,6 +160,7 @@ def summarize_service(view: StoreView, service: Service) -> ServiceSummary:
         if service.job_status and service.job_status.next_run
         else 0,
         port_problem=f"{port_problem.text}: {port_problem.remedy}" if port_problem else "",
+        restarts=find_recent_restarts(view, service),
     )
 
 

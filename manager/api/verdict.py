@@ -24,19 +24,22 @@ from manager.state.problems import (
     ROUTE,
     TASKS,
     ServiceProblem,
+    find_crash_loop_problem,
     find_port_problem,
     find_task_problem,
 )
+from manager.state.recent_restarts import RecentRestarts, find_recent_restarts
 from manager.store.base import StoreView
 from manager.validation.ignored_settings import unenforced_access_controls
 from manager.web_dns import HostnameChecker
 
 
 class ServiceVerdict(NamedTuple):
-    """Holds the health of a service's tasks and all of its problems, errors first."""
+    """Holds the health of a service's tasks, all of its problems (errors first) and its recent restarts."""
 
     health: ServiceHealth
     problems: list[ServiceProblem]
+    restarts: RecentRestarts | None
 
 
 class ServiceAssessor:
@@ -58,12 +61,17 @@ class ServiceAssessor:
     def assess(self, service: Service) -> ServiceVerdict:
         """Return the verdict. The automatic `.localhost` route is not part of it, because the service may not speak HTTP."""
         health = assess_health(self._view, service)
-        problems = [*filter(None, (find_task_problem(service, health), find_port_problem(self._view, service)))]
+        restarts = find_recent_restarts(self._view, service)
+        task_problem = find_task_problem(service, health)
+        if task_problem is None or task_problem.level != ERROR:
+            task_problem = find_crash_loop_problem(service, health, restarts) or task_problem
+
+        problems = [*filter(None, (task_problem, find_port_problem(self._view, service)))]
         if not service.stopped:
             for route in explicit_web_routes(service.spec):
                 problems += self._additional_route_problems(service, route, health)
         problems.sort(key=lambda problem: problem.level != ERROR)
-        return ServiceVerdict(health, problems)
+        return ServiceVerdict(health, problems, restarts)
 
     def _additional_route_problems(
         self, service: Service, route: WebRoute, health: ServiceHealth

@@ -86,8 +86,8 @@ class ClusterWatchApi(Endpoints):
                     for node in view.all(Node)
                     if errors[node.id] != previous.get(node.id)
                 ]
-                unhealthy = [id for id, service in services.items() if service.health.state != HEALTHY]
-                updates = {"nodes": nodes, "services": _refresh_service_summaries(view, unhealthy, services)}
+                expiring = [id for id, service in services.items() if _changes_with_time(service)]
+                updates = {"nodes": nodes, "services": _refresh_service_summaries(view, expiring, services)}
                 yield (
                     _encode_line("change", revision=view.revision, **updates)
                     if any(updates.values())
@@ -97,6 +97,10 @@ class ClusterWatchApi(Endpoints):
                 event = self._scope_event(stack, event)
                 if changed := summarize_store_commit(self._view(stack), event, errors, services):
                     yield _encode_line("change", revision=event.revision, **changed)
+
+
+def _changes_with_time(service: ServiceSummary) -> bool:
+    return service.health.state != HEALTHY or service.restarts is not None
 
 
 def _loop_time() -> float:

@@ -15,6 +15,7 @@ from common.text.listening_ports import format_ports
 from common.web.service_routes import explicit_web_routes
 from manager.state.canary import awaits_approval, is_update_paused
 from manager.state.health import CONVERGING, FAILING, HEALTHY, ServiceHealth
+from manager.state.recent_restarts import RecentRestarts
 from manager.state.runs import last_run_error
 from manager.state.task_counts import tasks_in_phase
 from manager.store.base import StoreView
@@ -47,6 +48,15 @@ def find_task_problem(service: Service, health: ServiceHealth) -> ServiceProblem
     if service.spec.schedule and (error := last_run_error(service)):
         return ServiceProblem(TASKS, WARNING, f"job {name}: {error}", f"`shoal service history {name}`")
     return None
+
+
+def find_crash_loop_problem(
+    service: Service, health: ServiceHealth, restarts: RecentRestarts | None
+) -> ServiceProblem | None:
+    if restarts is None or not restarts.crash_loop:
+        return None
+    text = f"service {service.spec.name} keeps crashing: {restarts.last_error}"
+    return ServiceProblem(TASKS, ERROR, text, _suggest_task_remedy(service, health))
 
 
 def _suggest_task_remedy(service: Service, health: ServiceHealth) -> str:

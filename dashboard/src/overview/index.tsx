@@ -1,6 +1,6 @@
 import { computed, signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
-import { connection, healthByService, nodes, currentTasksByService, services, stacks, tasksByService } from "../live";
+import { connection, healthByService, nodes, currentTasksByService, services, stacks } from "../live";
 import type { PageProps } from "../pages";
 import { pageUrl } from "../router";
 import { StackTable } from "../stacks/list";
@@ -10,7 +10,6 @@ import { LoadingPage } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { Status } from "../ui/status";
 import { TaskTooltip } from "../ui/task-grid";
-import { now } from "../ui/time";
 import { formatCount } from "../ui/units";
 import type { Route } from "../domains/routes";
 import { useRoutes } from "../domains/use-routes";
@@ -33,8 +32,6 @@ const problems = computed(() =>
     nodes.value.values(),
     services.value.values(),
     healthByService.value,
-    tasksByService.value,
-    now.value,
     routes.value,
     volumesWithLosses.value,
   ),

@@ -31,14 +31,9 @@ const task = (serviceId: string, slot: number, state: string, overrides: Partial
     ...overrides,
   }) as Task;
 
-function describeProblems(nodes: Node[], services: Service[], tasks: Task[] = []) {
-  const tasksByService = new Map(
-    services.map((service) => [service.id, tasks.filter((task) => task.service === service.id)]),
-  );
+function describeProblems(nodes: Node[], services: Service[]) {
   const health = new Map(services.map((service) => [service.id, serviceHealth(service, [])]));
-  return findProblems(nodes, services, health, tasksByService, NOW).map(({ title, reason }) =>
-    reason ? `${title}: ${reason}` : title,
-  );
+  return findProblems(nodes, services, health).map(({ title, reason }) => (reason ? `${title}: ${reason}` : title));
 }
 
 test("problems are sorted by severity and include their reason", () => {
@@ -66,20 +61,14 @@ test("loss of quorum is listed first", () => {
   expect(describeProblems(nodes, [])[0]).toContain("The managers have lost quorum");
 });
 
-test("a crash-looping service is listed, and old failures are ignored", () => {
-  const failures = (serviceId: string, since: number) =>
-    [1, 2, 3].map(() => task(serviceId, 1, "failed", { since, error: "exit 1" }));
-  const tasks = [...failures("bad", NOW - 60), ...failures("old", NOW - 6000)];
-  expect(describeProblems([node("one")], [service("bad", "well", 1, 1), service("old", "well", 1, 1)], tasks)).toEqual([
-    "bad keeps failing: exit 1 (3 times in the last 10 minutes)",
+test("a crash loop is listed while its task runs, and past restarts are not", () => {
+  const restarted = (name: string, CrashLoop: boolean): Service => ({
+    ...service(name, "well", 1, 1),
+    restarts: { Count: 3, Truncated: false, LastAt: "", LastError: "exit 1", CrashLoop },
+  });
+  expect(describeProblems([], [restarted("bad", true), restarted("old", false)])).toEqual([
+    "bad keeps failing: exit 1",
   ]);
-});
-
-test("failures of an earlier version are ignored", () => {
-  const tasks = [1, 2, 3].map(() => task("web", 1, "failed", { error: "SyntaxError", version: 1 }));
-  const web = service("web", "well", 1, 1);
-  expect(describeProblems([], [{ ...web, version: 1 }], tasks)).toHaveLength(1);
-  expect(describeProblems([], [{ ...web, version: 2 }], tasks)).toEqual([]);
 });
 
 test("a task that waits to restart after a crash is not shown as ready", () => {
@@ -123,7 +112,7 @@ test("unreachable routes are listed unless their service is down", () => {
   const services = [service("web", "well", 1, 1), service("dead", "failed", 0, 1, "exit 1")];
   const health = new Map(services.map((service) => [service.id, serviceHealth(service, [])]));
   const routes = [route("web", "the CA rejected the order"), route("dead", "no task runs")];
-  expect(findProblems([], services, health, new Map(), NOW, routes).map(({ title }) => title)).toEqual([
+  expect(findProblems([], services, health, routes).map(({ title }) => title)).toEqual([
     "dead is down",
     "web.example.com is down",
     "one cannot route web traffic",

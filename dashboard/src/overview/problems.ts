@@ -1,7 +1,7 @@
 /** Pure functions that list the cluster's problems and their causes, most severe first. */
 import { type ServiceHealth, nodeHealth } from "../health";
 import { pageUrl } from "../url";
-import type { Node, Service, Task } from "../state";
+import type { Node, Service } from "../state";
 import type { Tone } from "../ui/status";
 import { compareNames } from "../ui/order";
 import { formatCount } from "../ui/units";
@@ -20,10 +20,6 @@ interface RankedProblem extends Problem {
   rank: number; // sorted in ascending order
 }
 
-const CRASH_LOOP_THRESHOLD = 3; // recent task failures that mark a service as failing repeatedly
-const RECENT_FAILURE_SECONDS = 600; // seconds for which a failure counts as recent
-const FAILED_STATES = new Set(["failed", "rejected"]);
-
 function quorumProblems(nodes: readonly Node[]): RankedProblem[] {
   const managers = nodes.filter((nodeProblem) => nodeProblem.role === "manager");
   const ready = managers.filter((nodeProblem) => nodeProblem.state === "ready").length;
@@ -41,19 +37,13 @@ function nodeProblem(node: Node): RankedProblem | undefined {
   return { key: node.id, tone, title, reason, href: pageUrl("nodes", node.id), rank: tone === "bad" ? 2 : 5 };
 }
 
-/**
- * Returns a service's problem, if any. `failed` holds the recently failed tasks of its current version, so that a crash-looping
- * service stays listed while it briefly runs between failures.
- */
-function serviceProblem(service: Service, health: ServiceHealth, failed: readonly Task[]): RankedProblem | undefined {
+function serviceProblem(service: Service, health: ServiceHealth): RankedProblem | undefined {
   const { tone, label, reason, running, desired } = health;
   const base = { key: service.id, tone, reason, href: pageUrl("services", service.id) };
   if (label.endsWith("paused")) return { ...base, title: `${service.name}: ${label}`, rank: running ? 4 : 1 };
-  if (label === "failing" || failed.length >= CRASH_LOOP_THRESHOLD) {
-    const { error } = failed.reduce((a, b) => (a.since > b.since ? a : b), failed[0] ?? { since: 0, error: "" });
-    const frequency = error && `${error} (${formatCount(failed.length, "time")} in the last 10 minutes)`;
+  if (label === "failing") {
     const severity = desired > 2 ? ({ tone: "warn", rank: 3.5 } as const) : ({ tone: "bad", rank: 1 } as const);
-    return { ...base, title: `${service.name} keeps failing`, reason: frequency || reason, ...severity };
+    return { ...base, title: `${service.name} keeps failing`, ...severity };
   }
   if (service.next && label === "scheduled" && reason) return { ...base, title: `${service.name} failed`, rank: 4 };
   if (tone === "bad" && !running) return { ...base, title: `${service.name} is down`, rank: 1 };
@@ -90,13 +80,10 @@ function* lossProblems(volumes: readonly Volume[]): Generator<RankedProblem> {
   }
 }
 
-/** Lists the cluster's problems. `now` is in Unix seconds and is used to ignore old failures. */
 export function findProblems(
   nodes: Iterable<Node>,
   services: Iterable<Service>,
   health: ReadonlyMap<string, ServiceHealth>,
-  tasks: ReadonlyMap<string, readonly Task[]>,
-  now: number,
   routes: readonly Route[] = [],
   volumes: readonly Volume[] = [],
 ): Problem[] {
@@ -109,9 +96,7 @@ export function findProblems(
   for (const node of allNodes) problems.push(nodeProblem(node));
   for (const service of services) {
     const state = health.get(service.id);
-    const failedRecently = (task: Task): boolean =>
-      FAILED_STATES.has(task.state) && task.version === service.version && task.since > now - RECENT_FAILURE_SECONDS;
-    if (state) problems.push(serviceProblem(service, state, tasks.get(service.id)?.filter(failedRecently) ?? []));
+    if (state) problems.push(serviceProblem(service, state));
   }
   return problems
     .filter((problem) => problem !== undefined)

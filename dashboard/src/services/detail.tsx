@@ -92,6 +92,15 @@ function DomainsSection({ urls, service }: { urls: readonly string[]; service: s
   );
 }
 
+function RecentRestarts({ restarts }: { restarts: NonNullable<Service["restarts"]> }) {
+  return (
+    <span>
+      {restarts.Count}
+      {restarts.Truncated && "+"}, last <RelativeTime at={Date.parse(restarts.LastAt) / 1000} />: {restarts.LastError}
+    </span>
+  );
+}
+
 export function ServiceDetail({ service }: { service: Service }) {
   const state = healthByService.value.get(service.id)!;
   const tasks = tasksByService.value.get(service.id) ?? [];
@@ -117,6 +126,7 @@ export function ServiceDetail({ service }: { service: Service }) {
           ["Mode", service.mode],
           ["Autoscaling", service.follows],
           ["Next run", !!service.next && !service.stopped && <AbsoluteTime time={service.next} />],
+          ["Recent restarts", service.restarts && <RecentRestarts restarts={service.restarts} />],
           ["Updated", <RelativeTime at={service.updated} />],
           ["Created", <RelativeTime at={service.created} />],
           ["Last update", service.update?.message !== state.reason && service.update?.message],

@@ -48,6 +48,19 @@ def test_large_report_fits_one_screen_and_shows_failures_first() -> None:
     assert sum("check the logs" in line for line in StatusReport(status, addresses, trunc=False).lines()) == 9
 
 
+@pytest.mark.parametrize("count", [1, 5, 15, 16, 17, 18, 19, 50])
+def test_restarts_are_mentioned_within_one_screen(count: int) -> None:
+    restarts = {"Count": 4, "Truncated": True, "LastAt": AT, "LastError": "out of memory \033[2J" + " and more" * 50}
+    status = report(Services=[service(f"shop_web{number}") | {"Restarts": restarts} for number in range(count)])
+    lines = StatusReport(status, {}).lines()
+    assert len(lines) <= 23
+    assert "restarted" in "".join(lines)
+
+    complete = "\n".join(StatusReport(status, {}, trunc=False).lines())
+    assert complete.count("restarted 4+ times, last ") == complete.count("ago: out of memory") == count
+    assert "\033" not in complete
+
+
 def test_report_shows_addresses_lag_and_backup() -> None:
     status = report(Volumes=[volume("shop_data") | {"Node": "db1"}])
     title, deploy, *rest = StatusReport(status, {"shop_web": ["https://shop.example.com", "db1:22"]}).lines()

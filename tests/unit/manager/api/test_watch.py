@@ -83,6 +83,7 @@ async def test_first_line_is_a_full_snapshot(manager: Api) -> None:
         "trial": None,
         "next": 0,
         "port_problem": "",
+        "restarts": None,
         "host_ports": [],
         "created": 0,
         "updated": 0,
