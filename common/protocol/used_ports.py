@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 
 USED_PORTS_HEADER = "X-Shoal-Held-Ports"
 YIELDING_PORTS_HEADER = "X-Shoal-Yielding-Ports"
+PROXY_PORTS_HEADER = "X-Shoal-Proxy-Ports"
 REGISTRY_OWNER = "Shoal's own registry"
 _MAX_HEADER_LENGTH = 6000  # characters; conflicts with ports beyond the cutoff are detected when the service runs
 _CONTAINER_PREFIX = "container "
@@ -34,7 +35,20 @@ def yielding_ports_header(ports: Iterable[int]) -> dict[str, str]:
 
 
 def parse_yielding_ports(headers: Mapping[str, str]) -> set[int]:
-    return {int(entry) for entry in headers.get(YIELDING_PORTS_HEADER, "").split(",") if entry.isdecimal()}
+    return _parse_port_list(headers.get(YIELDING_PORTS_HEADER, ""))
+
+
+def proxy_ports_header(ports: Iterable[int]) -> dict[str, str]:
+    """Build the header for the TCP ports that the proxy holds for routes outside `localhost`."""
+    return {PROXY_PORTS_HEADER: ",".join(map(str, sorted(ports)))}
+
+
+def parse_proxy_ports(headers: Mapping[str, str]) -> set[int]:
+    return _parse_port_list(headers.get(PROXY_PORTS_HEADER, ""))
+
+
+def _parse_port_list(text: str) -> set[int]:
+    return {int(entry) for entry in text.split(",") if entry.isdecimal()}
 
 
 def is_port_owner_a_container(owner: str) -> bool:

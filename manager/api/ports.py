@@ -21,7 +21,9 @@ _PROC_NET_DIR = Path("/proc/self/net")
 async def local_port_owners(request: web.Request) -> dict[str, str]:
     """Map each port in use ("8080/tcp") to its owner: a process, a container or the registry."""
     yielding = used_ports.parse_yielding_ports(request.headers)
-    listening = await asyncio.to_thread(lambda: [*listening_tcp_ports(_PROC_NET_DIR, yielding)])
+    listening = await asyncio.to_thread(lambda: {*listening_tcp_ports(_PROC_NET_DIR, yielding)})
+    # Admission decides about the proxy's ports, from the routes that remain after the request.
+    listening -= {f"{port}/tcp" for port in used_ports.parse_proxy_ports(request.headers)}
     owners = used_ports.parse_used_ports(request.headers)
     if caller.current_caller().role == DEPLOY:
         owners = {

@@ -83,6 +83,21 @@ def test_registry_names_work_while_a_project_publishes_port_5000(
     wait_for_page(shoald, "http://localhost:5000/v2/tool/tags/list", '"tags":["1"]')
 
 
+@pytest.mark.usefixtures("services")
+def test_switch_from_port_80_to_a_domain_can_be_rolled_back(shoald: Daemon, tmp_path: Path) -> None:
+    directory = tmp_path / "site"
+    assert up(shoald, directory, ["80:80"]).returncode == 0
+    file = directory / "compose.yaml"
+    file.write_text(file.read_text().replace("ports: ['80:80']", "x-shoal: {web: 'site.internal:80'}"))
+    assert shoald.shoal("up", "-d", "-f", str(file)).returncode == 0
+    assert "site.internal" in shoald.shoal("web", "ls").stdout
+
+    result = shoald.shoal("rollback", "site")
+    assert result.returncode == 0, result.stderr
+    assert "another process" not in result.stdout + result.stderr
+    wait_for_page(shoald, "http://localhost/", "version 1")
+
+
 def test_automatic_routes_release_ports_80_and_443(shoald: Daemon, services: Services, tmp_path: Path) -> None:
     assert up(shoald, tmp_path / "first", ["8080:80"]).returncode == 0
     wait_for_page(shoald, "https://web.first.localhost/", "version 1")

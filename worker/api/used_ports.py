@@ -28,4 +28,8 @@ def used_ports_headers(
     exposed = [address.port for address in registry if not address.is_loopback]
     loopback = {address.port for address in registry if address.is_loopback}
     yielding = (loopback - networks.registry_sockets.conflicts) | networks.proxy_sockets.yielding_ports()
-    return used_ports.used_ports_header(owners, exposed) | used_ports.yielding_ports_header(yielding)
+    return (
+        used_ports.used_ports_header(owners, exposed)
+        | used_ports.yielding_ports_header(yielding)
+        | used_ports.proxy_ports_header(networks.proxy_sockets.exposed_ports())
+    )

@@ -30,8 +30,9 @@ from worker.network.services import balance
 from worker.network.services.balance import Backends, IngressMesh, LoadBalancerFrontend
 from worker.network.services.healthports import HealthPortServer
 from worker.network.services.ingress import IngressPorts
+from worker.network.services.proxy_sockets import ProxySockets
 from worker.network.services.relays import PortRelaySupervisor
-from worker.network.services.service_ports import backend_addresses, plan_published_ports
+from worker.network.services.service_ports import PublishedPorts, backend_addresses, plan_published_ports
 from worker.network.services.vips import VipBalancer
 
 SUBNET_RELEASE_TIMEOUT = 30.0  # seconds
@@ -52,7 +53,7 @@ class ClusterNetworkManager:
     on_mesh_changed: Callable[[], None]
     health_ports: HealthPortServer
     local_node: Callable[[], LocalNodeInfo]
-    proxy_ports: tuple[int, ...]
+    proxy_sockets: ProxySockets
 
     def __post_init__(self) -> None:
         self._endpoints: Sequence[ServiceEndpoint] | None = None
@@ -137,10 +138,11 @@ class ClusterNetworkManager:
             await self.bridges.set_up(network)
         mesh = self._build_mesh(network, endpoints)
         plan = plan_published_ports(endpoints, mesh)
+        self._take_ports_from_proxy(plan)
         await self.ingress.set_ports(plan.frontends, mesh)
         taken = set(self.ingress.conflicting_ports)
         relays = {number: port for number, port in plan.relays.items() if f"{number}/tcp" not in taken}
-        web = set(self.proxy_ports) if any(endpoint.web for endpoint in endpoints) else set()
+        web = set(self.proxy_sockets.config.ports) if any(endpoint.web for endpoint in endpoints) else set()
         self.firewall.set_listening_ports(relays.keys() | plan.health.keys() | web)
         if mesh != self.mesh:
             self.mesh = mesh
@@ -148,6 +150,12 @@ class ClusterNetworkManager:
         await self.relays.set_ports(relays, mesh.host_addresses)
         await self.health_ports.set_ports(plan.health)
         await self._tear_down_idle_ingress()
+
+    def _take_ports_from_proxy(self, plan: PublishedPorts) -> None:
+        """Free a port that replaces the last route. The proxy is updated after the network, too late for the port's reservation."""
+        for port in self.proxy_sockets.config.ports:
+            if port in plan.relays or balance.nft_port_frontend("tcp", port) in plan.frontends:
+                self.proxy_sockets.release_port(port)
 
     async def _tear_down_idle_ingress(self) -> None:
         """Tear down the ingress bridge if no service needs it. The network itself stays registered on every node."""

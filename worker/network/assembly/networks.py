@@ -143,7 +143,7 @@ class LocalNetworkManager:
             self.ingress_changed.set,
             self._health_ports,
             plane.local_node,
-            listen.ports,
+            self.proxy_sockets,
         )
         self._encryption = EncryptionSwitch(
             self._catalog, self._records, self._bridges, self._sandboxes, plane.local_node

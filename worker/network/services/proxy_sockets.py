@@ -91,9 +91,18 @@ class ProxySockets:
         """Release a loopback-only port by shutting down its sockets in every process. Return False for any other port."""
         if port not in self.yielding_ports():
             return False
-        self._shut_down_port(next(kind for kind, number in self._ports.items() if number == port))
-        self._on_yield()
+        self.release_port(port)
         return True
+
+    def release_port(self, port: int) -> None:
+        """Stop listening on the port, on whichever addresses. Idempotent."""
+        if self.is_listening_on(port):
+            self._shut_down_port(next(kind for kind, number in self._ports.items() if number == port))
+            self._on_yield()
+
+    def exposed_ports(self) -> set[int]:
+        """Return the ports that the proxy holds for routes outside `localhost`."""
+        return {*filter(self.is_listening_on, self._ports.values())} - self.yielding_ports()
 
     def _shut_down_port(self, kind: str) -> None:
         for sock in self._listeners[kind]:
