@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import io
 import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from pathlib import Path
 from urllib.parse import quote
 
@@ -13,7 +15,10 @@ import msgspec
 
 from common.api.parse import parse_base64_json_header
 from common.errors import Unavailable, error_from_status
+from common.model import Target
+from common.model.volume_restore import VolumeRestore
 from common.net.internal_http import create_internal_session
+from common.protocol.backup_api import RESTORE_PATH, RESTORED_STATUS, SNAPSHOT_ID_PREFIX
 from common.protocol.cluster_recovery import SAVE_BACKUP_PATH, SaveBackupRequest, SaveBackupResponse
 from common.protocol.gitops_api import REPOSITORY_PATH, FetchGitProjectRequest, FetchGitProjectResponse
 
@@ -51,26 +56,59 @@ class LocalDaemonClient:
         """Kill the container of a task on any node."""
         await self._post(f"/containers/{quote(id, safe='')}/kill", b"", KILL_TIMEOUT)
 
+    async def restore_volume(
+        self, restore: VolumeRestore, target: Target, report: Callable[[int], Awaitable[None]]
+    ) -> None:
+        """Have the restore's node replace the volume's data, and `report` the progress in percent."""
+        request = {
+            "Volume": restore.volume,
+            "Target": target.name,
+            "Account": target,
+            "On": restore.node_id,
+            "At": SNAPSHOT_ID_PREFIX + restore.snapshot,
+            "SetAside": True,
+            "Operation": restore.id,
+            "Canceled": restore.canceled,
+        }
+        is_restored = False
+        async with self._open(RESTORE_PATH, msgspec.json.encode(request), None) as response:
+            async for line in response.content:
+                message = msgspec.json.decode(line)
+                if error := message.get("errorDetail"):
+                    raise error_from_status(error.get("code", 500), error["message"])
+                if progress := message.get("progressDetail"):
+                    await report(100 * progress["current"] // progress["total"])
+                is_restored = is_restored or message.get("status") == RESTORED_STATUS
+        if not is_restored:
+            raise Unavailable("lost the connection to the volume's node")
+
     async def _post(self, path: str, body: bytes, timeout: float) -> bytes:
+        async with self._open(path, body, timeout) as response:
+            return await response.read()
+
+    @asynccontextmanager
+    async def _open(self, path: str, body: bytes, timeout: float | None) -> AsyncIterator[aiohttp.ClientResponse]:
         headers = {"Content-Type": "application/json"}
         connector = aiohttp.UnixConnector(str(self._socket))
         try:
-            async with create_internal_session(connector, headers=headers) as session, asyncio.timeout(timeout):
-                status, data = await _post_when_listening(session, f"http://node{path}", body)
+            async with (
+                create_internal_session(connector, headers=headers) as session,
+                asyncio.timeout(timeout),
+                await _post_when_listening(session, f"http://node{path}", body) as response,
+            ):
+                if response.status >= 400:
+                    raise error_from_status(response.status, msgspec.json.decode(await response.read())["message"])
+                yield response
         except (aiohttp.ClientError, OSError) as error:
             reason = str(error) or type(error).__name__
             raise Unavailable(f"cannot connect to the manager's local daemon at {self._socket}: {reason}") from None
-        if status >= 400:
-            raise error_from_status(status, msgspec.json.decode(data)["message"])
-        return data
 
 
-async def _post_when_listening(session: aiohttp.ClientSession, url: str, body: bytes) -> tuple[int, bytes]:
+async def _post_when_listening(session: aiohttp.ClientSession, url: str, body: bytes) -> aiohttp.ClientResponse:
     deadline = time.monotonic() + STARTUP_TIMEOUT
     while True:
         try:
-            async with session.post(url, data=io.BytesIO(body)) as response:
-                return response.status, await response.read()
+            return await session.post(url, data=io.BytesIO(body))
         except aiohttp.ClientConnectorError:
             if time.monotonic() > deadline:
                 raise

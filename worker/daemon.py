@@ -76,7 +76,7 @@ from worker.api.registry_managers import RetryingManagerClient
 from worker.api.tunnel import listing, ok_to_stop, usage
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.api.tunnel.proxy import RemoteContainerProxy
-from worker.api.tunnel.remote_backups import BackupRouter, PeerBackupHandler
+from worker.api.tunnel.remote_backups import BackupRouter, PeerBackupHandler, restore_in_place_route
 from worker.api.tunnel.server import run_tunnel_server
 from worker.builder.builder import LocalImageBuilder
 from worker.builder.layout import BuildDirectoryLayout
@@ -380,6 +380,7 @@ class WorkerDaemon:
             *ok_to_stop.routes(manager, pool),
             *usage.ClusterUsageEndpoints(manager, pool).routes(),
             *backups.backup_routes(router),
+            restore_in_place_route(router),
             *backup_targets.BackupTargetEndpoints(operations, manager, self._membership).routes(),
             *self._cluster_recovery_routes(),
             *project_files.routes(files),

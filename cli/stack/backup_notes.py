@@ -64,5 +64,5 @@ def _describe_earlier_backups(client: DaemonClient, target: str, new_volumes: li
         if name in newest:
             yield (
                 f"volume {name} is new and starts empty, but target {target} has a backup of it from {newest[name]['Time'][:19]}Z. "
-                f"To use that data, stop its services and run `shoal volume restore {name} --from {shlex.quote(target)} --rename-existing`"
+                f"To use that data, run `shoal volume restore {name} --from {shlex.quote(target)} --in-place`"
             )

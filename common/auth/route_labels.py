@@ -27,6 +27,7 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/project": "plan stacks",
     "/recover": "recover the cluster",
     "/repository": "deploy from repositories",
+    "/restores": "restore volumes",
     "/restore": "restore the cluster",
     "/session": "build images",
     "/stacks/{name}/files": "send project files",

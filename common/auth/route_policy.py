@@ -176,6 +176,8 @@ POST   /shoal/v1/cluster/migrate                                         manager
 GET    /shoal/v1/cluster/references                  deploy view         managers
 POST   /shoal/v1/cluster/recover
 POST   /shoal/v1/cluster/restore
+DELETE /shoal/v1/cluster/restores/{id}                                   managers
+GET    /shoal/v1/cluster/restores/{id}                                   managers
 GET    /shoal/v1/cluster/node-data/{id}                                  managers
 GET    /shoal/v1/cluster/nodes/{id}/absence                 view
 GET    /shoal/v1/cluster/pins                        deploy view         managers
@@ -257,6 +259,8 @@ POST   /shoal/v1/volumes/backup                                          tunnel
 POST   /shoal/v1/volumes/check                                           tunnel
 POST   /shoal/v1/volumes/check-files                                     tunnel
 POST   /shoal/v1/volumes/restore                                         tunnel
+POST   /shoal/v1/volumes/restore/in-place
+POST   /shoal/v1/volumes/restore/plan                                    tunnel
 POST   /shoal/v1/volumes/snapshots                                       tunnel
 GET    /shoal/v1/volumes/targets
 POST   /shoal/v1/volumes/targets

@@ -42,6 +42,7 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
             "places_all_volumes",
             "shared_paths",
             "backup_plan",
+            "volume_restores",
         )
     ),
     model.Node: StoredKind(label="nodes", event_type="node", audited=("spec",)),

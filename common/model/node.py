@@ -19,6 +19,7 @@ from common.model.shared import Driver, GenericResource, Platform
 from common.model.slot_pin import AnonymousVolume
 from common.model.task import NetworkAttachment
 from common.model.volume_copy import VolumeCopy
+from common.model.volume_restore import VolumeRestore
 from common.model.web import ProxyListenConfig, WebConfig
 
 
@@ -279,6 +280,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     - `removed_nodes`: the certificate expiry of each node that was removed with a valid certificate (manager/auth/ca/removal.py).
     - `removed_at`: the removal time of recently removed nodes.
     - `grant_salt`: keeps former managers from deriving current grant keys (common/auth/grants.py).
+    - `volume_restores`: the active in-place restores, and the most recent finished ones.
     - `recoveries`: how often the cluster was recovered from a backup target.
     - `backup_branches`: the restores and recoveries that led to this cluster, oldest first.
     - `backup_id`: replaces the cluster ID in the snapshots of a recovered cluster. Nodes receive it with their certificates.
@@ -312,6 +314,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     web: WebConfig = WebConfig()
     backup_plan: ClusterBackupPlan | None = None
     backup_status: ClusterBackupStatus = ClusterBackupStatus()
+    volume_restores: list[VolumeRestore] = []
     recoveries: int = 0
     backup_branches: list[BackupBranch] = []
     backup_id: str = ""

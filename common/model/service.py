@@ -546,6 +546,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `dependency_generations`: the same pair for each dependency with `restart`, as of that time.
     - `stopped`: a user has stopped all tasks, regardless of the spec. A new spec clears it.
     - `stop`: set while an ordered stop is in progress. With `pending_delete`, the service is deleted afterward.
+    - `resumes_after_restore`: an in-place restore stopped the service, and starts it again. A user's stop clears it.
     - `canary_state`: the canary state, written only by manager/state/canary.py.
     - `fallback`: set while `previous_spec` is the last version that worked (manager/state/fallback.py).
     - `restored_ports`: the fallback's `open_ports`, which the tasks of a rollback must open again.
@@ -571,6 +572,7 @@ class Service(Object, frozen=True, kw_only=True):
     stopped: bool = False
     stop: StopProgress | None = None
     restored_ports: list[str] = []
+    resumes_after_restore: bool = False
     canary_state: CanaryState | None = field(name="Trial", default=None)
     fallback: UpdateFallback | None = None
     updated_by: str = ""

@@ -11,6 +11,9 @@ TARGETS_PATH = "/shoal/v1/targets"  # on the manager's UNIX socket
 BACKUP_SITE_PATH = f"{TARGETS_PATH}/work"
 RESTORED_VOLUME_PATH = f"{TARGETS_PATH}/home"
 EXPECTED_BACKUPS_PATH = f"{TARGETS_PATH}/expected"
+BEGIN_RESTORE_PATH = f"{TARGETS_PATH}/restore"
+RESTORE_PATH = "/shoal/v1/volumes/restore"  # on the daemon's socket
+RESTORED_STATUS = "Restored"  # of the progress message that confirms a restore
 # Selects a snapshot by ID in the time field of a restore request. An older node rejects this, whereas it would ignore a new field.
 SNAPSHOT_ID_PREFIX = "snapshot:"
 
@@ -34,6 +37,15 @@ class RestoredVolume(msgspec.Struct, frozen=True, kw_only=True):
 
     volume: str
     node_id: str
+
+
+class BeginRestoreRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """Hands an in-place restore to the managers. `target` includes the credentials, so that any leader can use it."""
+
+    volume: str
+    node_id: str
+    snapshot: str
+    target: Target
 
 
 class BackupSite(msgspec.Struct, frozen=True, kw_only=True):

@@ -40,6 +40,7 @@ from manager.api.usage import UsageHistoryApi
 from manager.api.users import UsersApi
 from manager.api.volume_choice import VolumeChoiceApi
 from manager.api.volume_losses import VolumeLossesApi
+from manager.api.volume_restores import VolumeRestoresApi
 from manager.api.volumes import VolumesApi
 from manager.api.watch import ClusterWatchApi
 from manager.api.web import WebRoutesApi
@@ -85,6 +86,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         VolumesApi,
         VolumeChoiceApi,
         VolumeLossesApi,
+        VolumeRestoresApi,
         SlotPinsApi,
         ReferencesApi,
         PruneCheckApi,

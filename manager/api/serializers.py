@@ -54,6 +54,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "respecified_at",
         "scaled_at",
         "stop",
+        "resumes_after_restore",
         "unblocked_generation",
         "dependency_generations",
     ),

@@ -50,7 +50,7 @@ class ServiceStartStopApi(Endpoints):
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             check_managers_support(view, OPERATIONS, "ordered stops")
             stopped = mark_stopped_in_order(view, _require_services(view, body.services), body.timeout)
-            return [PutObject(service) for service in stopped], None
+            return [PutObject(replace(service, resumes_after_restore=False)) for service in stopped], None
 
         return await self._commit_and_respond(build)
 
@@ -70,7 +70,8 @@ class ServiceStartStopApi(Endpoints):
     async def stop(self, request: web.Request) -> web.Response:
         def mark_stopped(view: StoreView, service: Service) -> Sequence[Change]:
             check_managers_support(view, STOPPED, "stopped services")
-            return () if service.stopped else (PutObject(replace(service, stopped=True)),)
+            stopped = replace(service, stopped=True, resumes_after_restore=False)
+            return () if stopped == service else (PutObject(stopped),)
 
         return await self._update_service(request, mark_stopped)
 

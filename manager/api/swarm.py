@@ -224,6 +224,7 @@ def _cluster_json(cluster: Cluster) -> dict[str, Any]:
         join_secrets=JoinSecrets(),
         unlock_key=b"",
         network_keys=0,
+        volume_restores=[],
     )
     raw = serializers.object_json(redacted)
     raw.pop("JoinSecrets", None)

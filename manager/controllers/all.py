@@ -13,6 +13,7 @@ from manager.controllers.notifications.notifier import AlertNotifier, AlertRecor
 from manager.controllers.registry_credentials.refresher import RegistryCredentialRefresher
 from manager.controllers.runner import Controller
 from manager.controllers.stop_timeouts import StopTimeoutController
+from manager.controllers.volume_restores import VolumeRestoreController
 from manager.local_daemon import LocalDaemonClient
 from manager.state.rehearsal import is_rehearsal
 
@@ -25,6 +26,7 @@ def all_controllers(
         RegistryCredentialRefresher(context, daemon.log_in),
         Autoscaler(context.store, context.dispatcher.query_loads),
         StopTimeoutController(context.store, daemon.kill_container),
+        VolumeRestoreController(context.store, context.vault, daemon.restore_volume),
     ]
     if is_rehearsal(context.store.view()):
         return essential  # the others deploy, or act on accounts and receivers that the real cluster uses

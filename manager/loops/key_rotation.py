@@ -113,6 +113,10 @@ def _reencrypt_cluster(cluster: Cluster, vault: Vault, key: bytes) -> Cluster:
         cluster,
         backup_plan=plan
         and replace(plan, passphrase=vault.reseal(CLUSTER_BACKUP_PASSPHRASE_CONTEXT, plan.passphrase, key)),
+        volume_restores=[
+            replace(restore, sealed_target=vault.reseal(restore.id, restore.sealed_target, key))
+            for restore in cluster.volume_restores
+        ],
         join_secrets=JoinSecrets(**secrets),
         unlock_key=vault.reseal(cluster.id, cluster.unlock_key, key),
         root_ca=_reencrypt_root_ca(cluster.root_ca, vault, key),

@@ -96,6 +96,8 @@ def assess_health(view: StoreView, service: Service) -> ServiceHealth:
     if service.stopped:
         stopping = not all(is_task_stopped(view, task) for task in view.find(Task, "service", service.id))
         state, reason = (CONVERGING, describe_stop_wait(view, service)) if stopping else (HEALTHY, "")
+        if service.resumes_after_restore:
+            state, reason = CONVERGING, reason or "waiting for its volume to be restored"
     elif service.spec.schedule:
         state, reason = _assess_scheduled_job(view, service)
     elif update and is_update_paused(service) and not awaits_approval(service):

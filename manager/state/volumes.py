@@ -99,6 +99,10 @@ def task_mounts_volume(view: StoreView, task: Task, name: str) -> bool:
     return spec is not None and name in _resolve_names(task, filter(is_placeable_volume, _matching_mounts(spec, name)))
 
 
+def service_mounts_volume(service: Service, name: str) -> bool:
+    return any(mount.type == "volume" for mount in _matching_mounts(service.spec.task_template, name))
+
+
 def _matching_mounts(spec: TaskSpec, name: str) -> list[Mount]:
     """Return the mounts through which a task in some slot uses the volume."""
     mounts = spec.container_spec.mounts if spec.container_spec else ()

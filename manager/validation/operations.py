@@ -5,15 +5,36 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from common.errors import Conflict
-from common.model import Service
+from common.model import Service, Volume, VolumePlacement
+from common.model.volume_restore import VolumeRestore
+from manager.state.volume_restores import active_restores, is_held_by_restore
 from manager.store.base import Change, PutObject, StoreView
 
 
 def check_operations_undisturbed(view: StoreView, changes: Sequence[Change]) -> None:
-    """Raise Conflict if the changes start a service that is being removed."""
-    for change in changes:
-        if isinstance(change, PutObject) and isinstance(change.object, Service) and not change.object.stopped:
-            _check_not_being_removed(view.get(Service, change.object.id))
+    """Raise Conflict if the changes start a service that is being removed, or use a volume that is being restored."""
+    restores = active_restores(view)
+    for subject in (change.object for change in changes if isinstance(change, PutObject)):
+        if isinstance(subject, Service) and not subject.stopped:
+            _check_not_being_removed(view.get(Service, subject.id))
+        for restore in restores:
+            if _disturbs_restore(subject, restore):
+                name = restore.volume
+                raise Conflict(
+                    f"volume {name} is being restored: try again afterward, or run `shoal volume restore {name} --cancel`",
+                    ("volume", name),
+                )
+
+
+def _disturbs_restore(subject: object, restore: VolumeRestore) -> bool:
+    match subject:
+        case Service():
+            return not subject.stopped and not subject.pending_delete and is_held_by_restore(subject, restore)
+        case Volume():  # a removal
+            return subject.spec.name == restore.volume
+        case VolumePlacement():
+            return subject.spec.name == restore.volume and bool(subject.move_target or subject.revert_to)
+    return False
 
 
 def _check_not_being_removed(service: Service | None) -> None:

@@ -30,6 +30,7 @@ from common.model.feature_gates import (
     DATA_PATH_ENCRYPTION,
     INTERVAL_SCHEDULES,
     MANUAL_FAILOVER,
+    OPERATIONS,
     REBALANCING,
     RECEIVERS,
     REGISTRY_CREDENTIALS,
@@ -45,6 +46,7 @@ from common.version import NODE_VERSION
 from common.web.route_support import uses_gated_route_options
 from manager.state.cron import is_interval_schedule
 from manager.state.lookup import summarize_names
+from manager.state.volume_restores import active_restores
 from manager.store.base import CommitEvent, StoreView
 
 
@@ -115,6 +117,8 @@ def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str
     for field, label, uses in _GATED_SERVICE_FEATURES:
         if field not in features and (names := [item.spec.name for item in view.all(Service) if uses(item.spec)]):
             parts.append(f"{label} ({summarize_names(names)})")
+    if OPERATIONS not in features and (names := [restore.volume for restore in active_restores(view)]):
+        parts.append(f"in-place restores ({summarize_names(names)})")
     if REBALANCING not in features and any(item.auto_rebalance or item.rebalancing_since for item in view.all(Cluster)):
         parts.append("rebalancing (swarm update --rebalance)")
     if DATA_PATH_ENCRYPTION not in features and any(item.data_path_encryption for item in view.all(Cluster)):

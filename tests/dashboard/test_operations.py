@@ -98,7 +98,7 @@ def test_restore_replaces_the_data_and_keeps_the_previous_data(page: Page, shoal
     assert shoald.docker("service", "ps", "-q", "shop_seed") == seed_tasks
 
 
-def test_failed_restore_restarts_the_service_with_its_data(page: Page, shoald: Daemon) -> None:
+def test_unreadable_backup_leaves_the_service_running_with_its_data(page: Page, shoald: Daemon) -> None:
     expect_stack_running(page)
     note_file(shoald, "shop_data").write_text("current")
     open_oldest_backup(page)

@@ -1,5 +1,7 @@
 """Tests that the manager finishes a stop, a removal and a restore whose client was killed."""
 
+import os
+import signal
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -79,3 +81,45 @@ def test_down_finishes_and_refuses_deploys_until_then(project: Project, gate: Pa
     (gate / "open").touch()
     until(lambda: "shop_data" not in project.host.docker("volume", "ls", "-q").split(), "the volume is removed")
     assert not shoal(project, "service", "ls", "-q")
+
+
+def test_restore_finishes_after_the_client_and_the_manager_are_killed(project: Project, gate: Path) -> None:
+    def note(volume: str) -> Path:
+        return Path(project.host.call_api(f"/volumes/{volume}")["Mountpoint"], "note")
+
+    restore = ("volume", "restore", "shop_data", "--in-place", "--from", str(project.directory / "backups"))
+    note("shop_data").write_text("saved")
+    shoal(project, "volume", "backup", "shop_data", "--to", restore[-1])
+    note("shop_data").write_text("current")
+    assert "no matching snapshot" in error_of(project, *restore, "--snapshot", "00000000")
+    assert not (gate / "signaled").exists()
+
+    kill_while_web_stops(project, gate, *restore)
+    for command in (("up", "-d"), ("down", "-v")):
+        assert "is being restored" in error_of(project, *command)
+    manager_pid = project.host.manager_pid()
+    assert manager_pid
+    os.kill(manager_pid, signal.SIGKILL)
+    (gate / "open").touch()
+    until(lambda: "shop_data.before-1" in project.host.docker("volume", "ls", "-q"), "the data is replaced", timeout=90)
+    assert "Restored volume shop_data" in shoal(project, "volume", "restore", "shop_data", "--wait")
+    assert running(project) == {"shop_web", "shop_db"}
+    assert (note("shop_data").read_text(), note("shop_data.before-1").read_text()) == ("saved", "current")
+
+    # A new leader repeats the request of a restore whose result it has not seen.
+    id = project.host.call_api("/shoal/v1/cluster/restores/shop_data")["ID"]
+    repeated = {"Volume": "shop_data", "Target": restore[-1], "Operation": id}
+    assert project.host.call_api("/shoal/v1/volumes/restore", "POST", body=repeated)["status"] == "Restored"
+
+
+def test_failed_restore_keeps_the_data_and_respects_a_later_stop(project: Project, gate: Path) -> None:
+    backups = gate / "backups"
+    shoal(project, "volume", "backup", "shop_data", "--to", str(backups))
+    shoal(project, "exec", "shop_db", "touch", "/data/current")
+    kill_while_web_stops(project, gate, "volume", "restore", "shop_data", "--in-place", "--from", str(backups))
+    backups.rename(gate / "unplugged")
+    shoal(project, "compose", "kill", "web")
+
+    assert "failed to restore volume shop_data" in error_of(project, "volume", "restore", "shop_data", "--wait")
+    until(lambda: running(project) == {"shop_db"}, "only db runs again")
+    assert Path(project.host.call_api("/volumes/shop_data")["Mountpoint"], "current").exists()

@@ -214,3 +214,16 @@ def test_a_removed_volume_takes_its_copies_along(cluster_lab: ClusterLab) -> Non
         directory = Path(call_host_api(host, "/info")["DockerRootDir"]) / "volumes" / ".copies"
         assert "shop_data" not in volume_names(host)
         assert host.run("sh", "-c", f"ls {directory} 2>/dev/null || true").split() == []
+
+
+@pytest.mark.usefixtures("shop")
+def test_replicated_volume_is_restored_in_place_on_its_primary(cluster_lab: ClusterLab) -> None:
+    manager = cluster_lab.managers[0]
+    primary = primary_host(cluster_lab)
+    manager.shoal("volume", "target", "add", "in-place", "/var/lib/in-place")
+    manager.shoal("volume", "backup", "shop_data", "--to", "in-place")
+    manager.shoal("exec", "shop_db", "touch", "/data/later")
+    manager.shoal("volume", "restore", "shop_data", "--from", "in-place", "--in-place")
+    assert primary_host(cluster_lab) is primary
+    assert manager.shoal("exec", "shop_db", "ls", "/data").split() == ["runs"]
+    assert not volume_status(cluster_lab)["Losses"]

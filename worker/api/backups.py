@@ -9,12 +9,14 @@ import msgspec
 from aiohttp import web
 
 from common.api import http
+from common.errors import ShoalError
 from common.masking import mask_credentials
 from common.model import Target
 from common.model.base import EngineSpec
 from worker.api.registries import stream_json_messages
 from worker.storage.backups.operations import BackupOperations, TargetRef
 from worker.storage.backups.repository import ProgressMessages
+from worker.storage.backups.snapshots import BackupSnapshot
 
 VOLUMES_PATH = "/shoal/v1/volumes"
 
@@ -52,6 +54,9 @@ class RestoreVolumeRequest(BackupRequestBase, frozen=True, kw_only=True):
 
     `to` is the new volume's name, if different. `at` is a time, formatted like `since` for logs, or `snapshot:ID`. `node` is a
     node ID prefix that limits the choice to that node's snapshots. `set_aside` renames any existing volume with the new volume's name.
+
+    The leader sets `operation` to the ID of an in-place restore, which is carried out only once. With `canceled`, the request
+    fails unless that has already happened.
     """
 
     volume: str
@@ -59,6 +64,8 @@ class RestoreVolumeRequest(BackupRequestBase, frozen=True, kw_only=True):
     at: str = ""
     node: str = ""
     set_aside: bool = False
+    operation: str = ""
+    canceled: bool = False
 
     def format_command(self) -> str:
         """Return the equivalent command line, without the flags that select a snapshot."""
@@ -84,6 +91,9 @@ class BackupExecutor(Protocol):
 
     def restore(self, request: RestoreVolumeRequest) -> ProgressMessages: ...
 
+    async def plan_restore(self, request: RestoreVolumeRequest) -> BackupSnapshot:
+        """Return the snapshot that an in-place restore would use, without changing anything."""
+
     def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages: ...
 
     async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> Any: ...
@@ -99,6 +109,10 @@ class LocalBackupExecutor:
         return self._backups.back_up(request.volume, request.resolved_target, request.key)
 
     def restore(self, request: RestoreVolumeRequest) -> ProgressMessages:
+        if request.operation:
+            return self._backups.restore_once(
+                request.operation, request.volume, request.resolved_target, request.at, canceled=request.canceled
+            )
         return self._backups.restore(
             request.volume,
             request.resolved_target,
@@ -108,6 +122,12 @@ class LocalBackupExecutor:
             key=request.key,
             set_aside=request.set_aside,
             command=request.format_command(),
+        )
+
+    async def plan_restore(self, request: RestoreVolumeRequest) -> BackupSnapshot:
+        command = f"{request.format_command()} --in-place"
+        return await self._backups.plan_restore_in_place(
+            request.volume, request.resolved_target, at=request.at, node=request.node, key=request.key, command=command
         )
 
     def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages:
@@ -133,8 +153,11 @@ def backup_routes(executor: BackupExecutor) -> list[web.RouteDef]:
 
     async def restore(request: web.Request) -> web.StreamResponse:
         return await stream_json_messages(
-            request, executor.restore(await http.read_json(request, RestoreVolumeRequest))
+            request, executor.restore(await http.read_json(request, RestoreVolumeRequest)), _error_with_status
         )
+
+    async def plan_restore(request: web.Request) -> web.Response:
+        return http.json_response(await executor.plan_restore(await http.read_json(request, RestoreVolumeRequest)))
 
     async def check(request: web.Request) -> web.StreamResponse:
         return await stream_json_messages(
@@ -145,5 +168,11 @@ def backup_routes(executor: BackupExecutor) -> list[web.RouteDef]:
         web.post(f"{VOLUMES_PATH}/backup", back_up),
         web.post(f"{VOLUMES_PATH}/snapshots", snapshots),
         web.post(f"{VOLUMES_PATH}/restore", restore),
+        web.post(f"{VOLUMES_PATH}/restore/plan", plan_restore),
         web.post(f"{VOLUMES_PATH}/check", check),
     ]
+
+
+def _error_with_status(error: ShoalError) -> dict[str, Any]:
+    """Include the status, from which the leader decides whether to retry."""
+    return {"code": error.status, "message": error.message}

@@ -101,7 +101,9 @@ def _parse_name_and_tag(name: str, tag: str) -> ImageReference:
 
 
 async def stream_json_messages(
-    request: web.Request, messages: AsyncGenerator[dict[str, Any], None]
+    request: web.Request,
+    messages: AsyncGenerator[dict[str, Any], None],
+    detail: Callable[[ShoalError], dict[str, Any]] | None = None,
 ) -> web.StreamResponse:
     """Stream messages as JSON lines. Failures are HTTP errors before the first line, and JSON messages after it."""
     async with aclosing(messages):
@@ -109,7 +111,9 @@ async def stream_json_messages(
             first = await anext(messages, None)
         lines = (json_line(**message) async for message in messages)
         return await http.stream_response(
-            request, stream_with_json_error(json_line(**first) if first else b"", lines), must_complete=True
+            request,
+            stream_with_json_error(json_line(**first) if first else b"", lines, detail or _error_detail),
+            must_complete=True,
         )
 
 

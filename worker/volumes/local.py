@@ -23,6 +23,7 @@ from typing import Any
 import msgspec
 import structlog
 
+from common.aio.shielded_thread import await_shielded
 from common.errors import Conflict, InvalidArgument, NoSpace, NotFound
 from common.fs.durable import fsync_directory, write_file_atomically
 from common.ids import check_name, random_hex_id
@@ -36,7 +37,7 @@ from worker.images.jobs import run_subprocess_job
 from worker.images.layout import remove_tree, translate_disk_full
 from worker.images.overlay import mounts_below
 from worker.runtime.syscalls import MNT_DETACH, UMOUNT_NOFOLLOW, open_in_root, syncfs, unmount
-from worker.volumes.base import ANONYMOUS_LABEL, FIRST_CREATED, VolumeInfo, check_volume_driver
+from worker.volumes.base import ANONYMOUS_LABEL, FIRST_CREATED, RESTORE_ID_LABEL, VolumeInfo, check_volume_driver
 from worker.volumes.epoch_record import (
     EPOCH_FILE,
     TRANSITION_DIR,
@@ -49,6 +50,7 @@ from worker.volumes.epoch_record import (
 from worker.volumes.options import mount_volume, validate_volume_options
 from worker.volumes.pool.layout import BALLAST_DIR
 from worker.volumes.project_record import has_application_data
+from worker.volumes.replacement import UNDO_DIR, prepare_undo, undo_replacement
 
 log = structlog.get_logger()
 
@@ -76,6 +78,8 @@ class LocalVolumeStore:
     async def load_and_recover(self) -> None:
         """Load the volumes and their mount state, and clean up any that a crash left partly created or removed."""
         self._directory.mkdir(parents=True, exist_ok=True, mode=0o711)
+        for staging in [*self._directory.glob(".new-*")]:
+            undo_replacement(staging)
         for directory in [*self._directory.iterdir()]:
             if directory == self.replicas_dir or directory.name == BALLAST_DIR:
                 continue
@@ -157,27 +161,53 @@ class LocalVolumeStore:
             self.being_restored.add(name)
             await asyncio.to_thread((staging / "_data").mkdir, parents=True, mode=0o755)
             yield staging / "_data"
-            if set_aside and name in self._volumes:
-                replaced = self._volumes[name].labels or {}
-                labels = {**{key: value for key, value in replaced.items() if key != FIRST_CREATED}, **(labels or {})}
-                await self.rename_stale_volume(name, self._primary_epochs.get(name) or 1)
+            await asyncio.to_thread(_sync_filesystem, staging)  # slow, so it comes before the volume is set aside
             async with self._locks[name]:
-                self._require_name_free(name)
                 record = VolumeEpochRecord(
                     epoch=max(epoch + 1, self._primary_epochs.get(name, 0)),
                     lineage=lineage or new_lineage_id(),
                     restored_at=datetime.now(UTC),
                 )
-                await self._create(name, {}, dict(labels or {}), record, staging)
+                if set_aside and name in self._volumes:
+                    await await_shielded(self._replace_volume(name, labels or {}, record, staging))
+                else:
+                    self._require_name_free(name)
+                    await await_shielded(self._create(name, {}, dict(labels or {}), record, staging))
         finally:
             self.being_restored.discard(name)
             self.changed.set()
             await remove_tree(staging)
 
+    async def _replace_volume(
+        self, name: str, labels: Mapping[str, str], record: VolumeEpochRecord, staging: Path
+    ) -> None:
+        """Set the volume aside and give its name to `staging`, or else change nothing. The caller holds the volume's lock."""
+        self._require_idle(name)
+        info = self.get(name)
+        previous = self._epoch_records.get(name) or VolumeEpochRecord(epoch=0)
+        aside = self.choose_set_aside_name(name, self._primary_epochs.get(name) or 1)
+        inherited = {key: value for key, value in (info.labels or {}).items() if key != FIRST_CREATED}
+
+        try:
+            with translate_disk_full("the volume"):
+                self._write_epoch_record(name, previous)
+                await asyncio.to_thread(prepare_undo, staging, name, aside)
+                self._set_aside(info, aside)
+                await self._create(name, {}, {**inherited, **labels}, record, staging)
+        except (OSError, NoSpace):
+            if undo_replacement(staging):
+                self._volumes.pop(aside, None)
+                self._epoch_records.pop(aside, None)
+                self._volumes[name] = info
+                self._epoch_records[name] = previous
+                self._list_cache = None
+            raise
+        await remove_tree(self._directory / name / UNDO_DIR)
+
     def label_restored_volume(self, name: str, labels: Mapping[str, str]) -> None:
         """Give a restored volume the labels of a mount, as if that mount had created it. Volumes with labels of their own keep them."""
         info = self._volumes.get(name)
-        if info is not None and labels and (info.labels or {}).keys() == {FIRST_CREATED}:
+        if info is not None and labels and (info.labels or {}).keys() - {RESTORE_ID_LABEL} == {FIRST_CREATED}:
             info = msgspec.structs.replace(info, labels={**labels, **(info.labels or {})})
             with translate_disk_full("the volume"):
                 write_file_atomically(self._directory / name / "volume.json", msgspec.json.encode(info))
@@ -301,12 +331,15 @@ class LocalVolumeStore:
             info = self.get(name)
             self._require_idle(name)
             new_name = self.choose_set_aside_name(name, epoch)
-            record = self._epoch_records.get(name) or VolumeEpochRecord(epoch=0)
-            self._write_epoch_record(
-                name, VolumeEpochRecord(epoch=record.epoch, lineage=record.lineage, original_name=name)
-            )
-            self._rename(info, new_name)
+            self._set_aside(info, new_name)
         return new_name
+
+    def _set_aside(self, info: VolumeInfo, new_name: str) -> None:
+        record = self._epoch_records.get(info.name) or VolumeEpochRecord(epoch=0)
+        self._write_epoch_record(
+            info.name, VolumeEpochRecord(epoch=record.epoch, lineage=record.lineage, original_name=info.name)
+        )
+        self._rename(info, new_name)
 
     def choose_set_aside_name(self, name: str, epoch: int) -> str:
         """Return an unused name for data of the volume that predates the given epoch."""

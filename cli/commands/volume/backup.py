@@ -9,6 +9,7 @@ import click
 
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
+from cli.commands.volume.in_place import cancel_restore, follow_restore, restore_in_place
 from cli.escape import escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option, no_progress_option, quiet_option
@@ -141,6 +142,7 @@ def _resolve_node_id(session: CliSession, name: str) -> str:
     cls=ShoalCommand,
     usage="VOLUME [--from TARGET]",
     examples=[
+        "shoal volume restore shop_data --in-place",
         "shoal volume restore data --from offsite --to data-before",
         "shoal volume restore data --from offsite --at 2026-05-01T12:00:00Z --on node3",
     ],
@@ -153,6 +155,9 @@ def _resolve_node_id(session: CliSession, name: str) -> str:
     help="Backup target to restore from (default: the target of the volume's backup schedule)",
 )
 @click.option("--to", default="", metavar="NAME", help="Name of the new volume (default: the original name)")
+@click.option("--in-place", is_flag=True, help="Stop the volume's services, replace its data, and start them again")
+@click.option("--wait", is_flag=True, help="Wait for the volume's latest in-place restore, and show its result")
+@click.option("--cancel", is_flag=True, help="Abort the volume's in-place restore")
 @click.option("--rename-existing", "set_aside", is_flag=True, help="If a volume with that name exists, rename it first")
 @click.option(
     "--at",
@@ -182,6 +187,9 @@ def restore(
     volume: str,
     target: str,
     to: str,
+    in_place: bool,
+    wait: bool,
+    cancel: bool,
     set_aside: bool,
     at: str,
     snapshot: str,
@@ -190,7 +198,20 @@ def restore(
     key_file: str,
     quiet: bool,
 ) -> None:
-    """Always creates a new volume and never overwrites an existing one."""
+    """Never overwrites data. With --in-place or --rename-existing, the current data is kept as VOLUME.before-N.
+
+    The cluster finishes an in-place restore even if this command is interrupted.
+    """
+    if (wait or cancel) and any((in_place, target, to, set_aside, at, snapshot, node, on, key_file)):
+        raise click.UsageError("--wait and --cancel apply to a restore that has begun, and take no other options")
+    if cancel:
+        cancel_restore(session.client, volume, quiet=quiet)
+        return
+    if wait:
+        follow_restore(session.client, volume, quiet=quiet)
+        return
+    if in_place and to:
+        raise click.UsageError("--in-place and --to are mutually exclusive")
     if snapshot and at:
         raise click.UsageError("--snapshot and --at are mutually exclusive")
     request = {
@@ -203,7 +224,10 @@ def restore(
         "SetAside": set_aside,
         **read_backup_key_file(key_file),
     }
-    _post_with_progress(session, "restore", request, quiet=quiet)
+    if in_place:
+        restore_in_place(session.client, request, quiet=quiet)
+    else:
+        _post_with_progress(session, "restore", request, quiet=quiet)
 
 
 @click.command(

@@ -1,10 +1,9 @@
 /** Lists and restores backups with the requests of `shoal volume snapshots` and `shoal volume restore`. */
-import { formatProgress, postWithProgress, sendJson } from "../api";
-import { startServices, stopServices } from "../services/lifecycle";
-import type { Service } from "../state";
+import { formatProgress, getJson, postWithProgress, sendJson } from "../api";
 import type { ReportProgress } from "../ui/toast";
 
 export const BACKUPS_PATH = "/shoal/v1/volumes";
+const POLL_INTERVAL_MS = 500;
 
 export interface Target {
   Name: string;
@@ -25,7 +24,11 @@ export interface RestoreRequest {
   At: string;
   To: string;
   On: string; // "" for the node that has the volume
-  SetAside: boolean;
+}
+
+interface RestoreStatus {
+  State: "stopping" | "restoring" | "restored" | "failed";
+  Message: string;
 }
 
 /** Returns the backups of one volume, or of all if `Volume` is "", newest first. */
@@ -34,27 +37,28 @@ export async function fetchSnapshots(Target: string, Volume: string, On: string)
   return snapshots.reverse();
 }
 
-/** Stops `services` for the duration of a restore. A failed restore changes no data, so they start again then too. */
-export async function restoreBackup(
-  request: RestoreRequest,
-  services: readonly Service[],
-  report: ReportProgress,
-): Promise<void> {
-  const errors: string[] = [];
-  try {
-    await stopServices(services, report);
-    report("Reading the backup.");
-    await postWithProgress(`${BACKUPS_PATH}/restore`, request, (message) => report(`${formatProgress(message)}.`));
-  } catch (error) {
-    errors.push(`Failed to restore ${request.Volume}: ${(error as Error).message}`);
-  }
+export async function restoreAsNewVolume(request: RestoreRequest, report: ReportProgress): Promise<void> {
+  report("Reading the backup.");
+  await postWithProgress(`${BACKUPS_PATH}/restore`, request, (message) => report(`${formatProgress(message)}.`)).catch(
+    (error: Error) => failRestore(request, error.message),
+  );
+}
 
-  const wereRunning = services.filter(({ stopped }) => !stopped);
-  try {
-    await startServices(wereRunning);
-  } catch (error) {
-    const names = wereRunning.map(({ name }) => name).join(", ");
-    errors.push(`Failed to start ${names} again: ${(error as Error).message}`);
+/** Follows a restore for which the managers stop and restart the volume's services. It continues if the tab closes. */
+export async function restoreInPlace(request: RestoreRequest, report: ReportProgress): Promise<void> {
+  const { ID } = await sendJson<{ ID: string }>("POST", `${BACKUPS_PATH}/restore/in-place`, request).catch(
+    ({ message }: Error) => failRestore(request, message.replace("page not found", "upgrade the cluster first")),
+  );
+  for (;;) {
+    const { State, Message } = await getJson<RestoreStatus>(`/shoal/v1/cluster/restores/${ID}`);
+    if (State === "failed") failRestore(request, Message);
+    if (State === "restored" && Message) throw new Error(`Restored ${request.Volume}, but ${Message}`);
+    if (State === "restored") return;
+    report(`Restoring ${request.Volume}: ${Message}.`);
+    await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
   }
-  if (errors.length) throw new Error(errors.join("\n"));
+}
+
+function failRestore({ Volume }: RestoreRequest, reason: string): never {
+  throw new Error(`Failed to restore ${Volume}: ${reason}`);
 }

@@ -6,7 +6,7 @@ import { Form } from "../ui/form";
 import { AbsoluteTime } from "../ui/time";
 import { runWithProgress } from "../ui/toast";
 import { type Volume, primaryState, toUnixSeconds } from "../volumes/cluster";
-import { type Snapshot, restoreBackup } from "./requests";
+import { type Snapshot, restoreAsNewVolume, restoreInPlace } from "./requests";
 
 interface Props {
   snapshot: Snapshot;
@@ -69,15 +69,10 @@ export function RestoreDialog({ snapshot, target, volume, onClose, onRestored }:
       At: `snapshot:${snapshot.ID}`,
       To: name,
       On: volumeNode ? "" : chosenNode,
-      SetAside: replaces,
     };
-    const affected = replaces ? findServicesToStop(volume) : [];
+    const restore = replaces ? restoreInPlace : restoreAsNewVolume;
     onClose();
-    await runWithProgress(
-      `Restoring ${name}.`,
-      (report) => restoreBackup(request, affected, report),
-      `Restored ${name}.`,
-    );
+    await runWithProgress(`Restoring ${name}.`, (report) => restore(request, report), `Restored ${name}.`);
     onRestored();
   };
   return (

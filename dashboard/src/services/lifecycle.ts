@@ -1,8 +1,7 @@
-/** Stops and starts services with the requests of `shoal stop` and `shoal start`. */
+/** Stops and starts services with the requests of `shoal stop` and `shoal start`. The managers apply the order. */
 import { ApiError, getJson, sendJson } from "../api";
 import type { Service } from "../state";
 import type { ReportProgress } from "../ui/toast";
-import { type DependentSpec, groupByStopOrder } from "./stop-order";
 
 const ONE_OFF_LABEL = "shoal.one-off";
 const POLL_INTERVAL_MS = 500;
@@ -10,7 +9,7 @@ const MAX_IDS_PER_QUERY = 32;
 
 interface ServiceStatus {
   ID: string;
-  Spec: DependentSpec;
+  Spec: { Name: string; Labels?: Record<string, string> };
   Stopped?: boolean;
   Health: { State: string };
 }
@@ -25,13 +24,22 @@ async function fetchStatuses(ids: readonly string[]): Promise<ServiceStatus[]> {
   return statuses;
 }
 
-async function requestAction(id: string, action: "stop" | "start"): Promise<void> {
+async function requestAction(services: readonly Service[], action: "stop" | "start"): Promise<void> {
+  const existing = await fetchStatuses(services.map(({ id }) => id)); // one-off commands can disappear at any time
   try {
-    await sendJson("POST", `/shoal/v1/cluster/services/${id}/${action}`);
+    await sendJson("POST", `/shoal/v1/cluster/services/${action}`, { Services: existing.map(({ ID }) => ID) });
   } catch (error) {
-    // The job of a one-off command can disappear at any time.
-    if (!(error instanceof ApiError && error.status === 404)) throw error;
+    if (!isOlderManagerError(error)) throw error;
+    // Managers of release 0.2.0 or older take one service per request, and would run a one-off command again.
+    for (const { ID, Spec } of existing) {
+      if (action === "start" && Spec.Labels?.[ONE_OFF_LABEL] !== undefined) continue;
+      await sendJson("POST", `/shoal/v1/cluster/services/${ID}/${action}`);
+    }
   }
+}
+
+function isOlderManagerError(error: unknown): boolean {
+  return error instanceof ApiError && (error.status === 403 || /page not found|older release/.test(error.message));
 }
 
 async function waitUntilStopped(ids: readonly string[], report: ReportProgress): Promise<void> {
@@ -47,20 +55,16 @@ async function waitUntilStopped(ids: readonly string[], report: ReportProgress):
   }
 }
 
-/** Stops each service after those that depend on it, and waits for all tasks to exit. */
+/** Requests the stop, and waits for all tasks to exit. */
 export async function stopServices(services: readonly Service[], report: ReportProgress): Promise<void> {
-  const statuses = await fetchStatuses(services.map(({ id }) => id));
-  for (const group of groupByStopOrder(statuses)) {
-    const ids = group.map(({ ID }) => ID);
-    for (const id of ids) await requestAction(id, "stop");
-    await waitUntilStopped(ids, report);
-  }
+  await requestAction(services, "stop");
+  await waitUntilStopped(
+    services.map(({ id }) => id),
+    report,
+  );
 }
 
-/** Starts the services without waiting for their tasks. Skips one-off commands, which must not run twice. */
-export async function startServices(services: readonly Service[]): Promise<void> {
-  const statuses = await fetchStatuses(services.map(({ id }) => id));
-  for (const { ID, Spec } of groupByStopOrder(statuses).flat().reverse()) {
-    if (Spec.Labels?.[ONE_OFF_LABEL] === undefined) await requestAction(ID, "start");
-  }
+/** Starts the services without waiting for their tasks. */
+export function startServices(services: readonly Service[]): Promise<void> {
+  return requestAction(services, "start");
 }

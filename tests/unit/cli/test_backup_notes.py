@@ -34,7 +34,7 @@ def find_notes(
 def test_new_volume_with_earlier_backups_is_reported() -> None:
     [note] = find_notes()
     assert "from 2026-05-01T12:00:00Z" in note
-    assert "shoal volume restore shop_data --from offsite --rename-existing" in note
+    assert "shoal volume restore shop_data --from offsite --in-place" in note
 
 
 @pytest.mark.parametrize("options", [{"exists": True}, {"snapshot": {**SNAPSHOT, "Tags": ["empty"]}}])

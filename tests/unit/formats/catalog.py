@@ -310,6 +310,7 @@ MESSAGES: dict[str, Any] = {
     "project files check response": common.protocol.project_files_api.CheckFilesResponse,
     "backup site request": common.protocol.backup_api.BackupSiteRequest,
     "backup site response": common.protocol.backup_api.BackupSite,
+    "in-place restore request": common.protocol.backup_api.BeginRestoreRequest,
     "volume restored report": common.protocol.backup_api.RestoredVolume,
     "backup from replica request": worker.storage.backups.from_replica.ReplicaBackupRequest,
     "API listener config": common.protocol.users_api.ApiListenerConfig,

@@ -9,17 +9,22 @@ from datetime import UTC, datetime
 from typing import Any, TypeVar
 
 import msgspec
+from aiohttp import web
 from msgspec.structs import replace
 
+from common.api import http
 from common.compose.names import STACK_LABEL
 from common.errors import Forbidden, InvalidArgument, ShoalError, Unavailable
 from common.net.tunnel_api import NodeLocation
 from common.protocol.backup_api import (
     BACKUP_SITE_PATH,
+    BEGIN_RESTORE_PATH,
     EXPECTED_BACKUPS_PATH,
+    RESTORED_STATUS,
     RESTORED_VOLUME_PATH,
     BackupSite,
     BackupSiteRequest,
+    BeginRestoreRequest,
     ExpectedBackups,
     RestoredVolume,
     ScheduledVolume,
@@ -68,14 +73,43 @@ class BackupRouter:
         """Restore a volume and report it to the manager. If the volume's primary was lost, the restoring node becomes the primary."""
         name = request.to or request.volume
         node, request = await self._choose_node(request, request.volume, restored=name)
+        is_restored = False  # another node reports its failure in a message
         async with aclosing(
             self._run_remotely(node, "restore", request) if node else self.local.restore(request)
         ) as messages:
             async for message in messages:
+                is_restored = is_restored or message.get("status") == RESTORED_STATUS
                 yield message
-        if self.manager.has_local_manager:
+        if is_restored and self.manager.has_local_manager:
             node_id = node.node_id if node else self.local_node_id()
             await self.manager.call("POST", RESTORED_VOLUME_PATH, RestoredVolume(volume=name, node_id=node_id))
+
+    async def plan_restore(self, request: RestoreVolumeRequest) -> BackupSnapshot:
+        return await self._plan_restore_on(
+            *await self._choose_node(request, request.volume, strict=True, restored=request.volume)
+        )
+
+    async def _plan_restore_on(self, node: NodeLocation | None, request: RestoreVolumeRequest) -> BackupSnapshot:
+        if node is None:
+            return await self.local.plan_restore(request)
+        async with aclosing(post_to_node(self.pool, node, f"{VOLUMES_PATH}/restore/plan", request)) as lines:
+            return msgspec.json.decode(b"".join([line async for line in lines]), type=BackupSnapshot)
+
+    async def begin_restore_in_place(self, request: RestoreVolumeRequest) -> dict[str, Any]:
+        """Check that the volume's node can read the backup, before any service stops. Then hand the restore to the managers."""
+        self.manager.require_local_manager()
+        if not request.volume or request.to not in ("", request.volume):
+            raise InvalidArgument("an in-place restore keeps the volume's name: set Volume, and omit To")
+        node, request = await self._choose_node(request, request.volume, strict=True, restored=request.volume)
+        snapshot = await self._plan_restore_on(node, request)
+
+        target = request.full_target or self.targets.find(request.target)
+        if request.key.strip() != target.key.strip():
+            target = replace(target, key=request.key.strip() or target.key)
+        node_id = node.node_id if node else self.local_node_id()
+        body = BeginRestoreRequest(volume=request.volume, node_id=node_id, snapshot=snapshot.id, target=target)
+        begun = msgspec.json.decode(await self.manager.call("POST", BEGIN_RESTORE_PATH, body))
+        return {"ID": begun["ID"], "Time": snapshot.time}
 
     async def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages:
         """Check a repository. A test restore also fails if a scheduled backup is missing or overdue."""
@@ -186,6 +220,14 @@ class BackupRouter:
         return replace(request, full_target=target)
 
 
+def restore_in_place_route(router: BackupRouter) -> web.RouteDef:
+    async def begin(request: web.Request) -> web.Response:
+        body = await http.read_json(request, RestoreVolumeRequest)
+        return http.json_response(await router.begin_restore_in_place(body))
+
+    return web.post(f"{VOLUMES_PATH}/restore/in-place", begin)
+
+
 class PeerBackupHandler(LocalBackupExecutor):
     """Runs backup operations for manager nodes. Only service volumes can be backed up, unless `--managers-reach all` is set."""
 
@@ -210,6 +252,9 @@ class PeerBackupHandler(LocalBackupExecutor):
 
     def restore(self, request: RestoreVolumeRequest) -> ProgressMessages:
         return super().restore(_require_credentials(request))
+
+    async def plan_restore(self, request: RestoreVolumeRequest) -> BackupSnapshot:
+        return await super().plan_restore(_require_credentials(request))
 
     def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages:
         return super().check_repository(_require_credentials(request))

@@ -15,6 +15,7 @@ from common.errors import Conflict, Forbidden, NotFound, ShoalError
 from common.masking import mask_credentials
 from common.model import Target
 from common.model.cluster_backups import REHEARSAL_IS_READ_ONLY
+from common.protocol.backup_api import RESTORED_STATUS
 from common.settings import DaemonSettings
 from worker.host.events import EventBus
 from worker.host.locks import KeyedLocks
@@ -40,7 +41,7 @@ from worker.storage.backups.staging import BackupHooks, stage_volume_for_backup
 from worker.storage.backups.subprocesses import require_backup_tools
 from worker.storage.backups.targets import BackupTargetStore, generate_backup_repo_key
 from worker.storage.replication.quiesce import VolumeQuiescer
-from worker.volumes.base import FIRST_CREATED, original_creation_time
+from worker.volumes.base import FIRST_CREATED, RESTORE_ID_LABEL, original_creation_time
 from worker.volumes.local import LocalVolumeStore
 
 log = structlog.get_logger()
@@ -89,6 +90,7 @@ class BackupOperations:
 
     def __post_init__(self) -> None:
         self._init_locks = KeyedLocks()
+        self._restore_locks = KeyedLocks()
         self.in_progress: Mapping[str, BackupProgress] = {}  # by volume
         self.targets = BackupTargetStore(self.settings.root / "backups")
 
@@ -249,6 +251,7 @@ class BackupOperations:
         key: str = "",
         set_aside: bool = False,
         command: str = "",
+        operation: str = "",
     ) -> ProgressMessages:
         """Restore a snapshot into a new volume, which appears only once it is complete.
 
@@ -265,10 +268,40 @@ class BackupOperations:
         repository = await self.open_repository(ref, key)
         snapshots = await repository.list_snapshots(name)
         snapshot = select_backup_snapshot(snapshots, name, query, command)
-        restoring = self.restore_snapshot(repository, snapshot, snapshots, to=to, set_aside=set_aside)
+        restoring = self.restore_snapshot(
+            repository, snapshot, snapshots, to=to, set_aside=set_aside, operation=operation
+        )
         async with aclosing(restoring) as messages:
             async for message in messages:
                 yield message
+
+    async def plan_restore_in_place(
+        self, name: str, ref: TargetRef, *, at: str, node: str, key: str, command: str
+    ) -> BackupSnapshot:
+        """Return the snapshot that `restore` would select. Raises its errors, and Conflict if the volume cannot be replaced."""
+        if name in self.volumes.names() and self.volumes.get(name).options:
+            raise Conflict(
+                f"volume {name} mounts another file system, so it cannot be replaced: restore with --to, and copy the files",
+                ("volume", name),
+            )
+        query = self._complete_query(name, parse_restore_point(at)._replace(node=node))
+        repository = await self.open_repository(ref, key)
+        return select_backup_snapshot(await repository.list_snapshots(name), name, query, command)
+
+    async def restore_once(
+        self, operation: str, name: str, ref: TargetRef, at: str, *, canceled: bool
+    ) -> ProgressMessages:
+        """Replace a volume's data, unless an earlier attempt at the in-place restore `operation` has done so."""
+        async with self._restore_locks[name]:
+            labels = self.volumes.get(name).labels if name in self.volumes.names() else None
+            if labels and labels.get(RESTORE_ID_LABEL) == operation:
+                yield progress_message(name, RESTORED_STATUS)
+                return
+            if canceled:
+                raise Conflict("the restore was canceled", ("volume", name))
+            async with aclosing(self.restore(name, ref, at=at, set_aside=True, operation=operation)) as messages:
+                async for message in messages:
+                    yield message
 
     def _complete_query(self, name: str, query: SnapshotQuery) -> SnapshotQuery:
         return query._replace(lineage=self.volume_lineage(name), origins=(self.node_id(), self.cluster_tag))
@@ -286,6 +319,7 @@ class BackupOperations:
         *,
         to: str = "",
         set_aside: bool = False,
+        operation: str = "",
     ) -> ProgressMessages:
         """Create a volume from `snapshot`, one of the repository's `snapshots`.
 
@@ -297,6 +331,8 @@ class BackupOperations:
         lineage, epoch = snapshot.lineage, max(member.epoch or 0 for member in members)
         if to != snapshot.volume:
             labels, lineage, epoch = {FIRST_CREATED: f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"}, "", 0
+        if operation:
+            labels[RESTORE_ID_LABEL] = operation
         yield progress_message(to, "Restoring")
         if set_aside:
             await self.quiescer.release_volume(to)
@@ -308,7 +344,7 @@ class BackupOperations:
         ):
             async for message in messages:
                 yield {**message, "id": to}
-        yield progress_message(to, "Restored")
+        yield progress_message(to, RESTORED_STATUS)
         taken = f"{snapshot.time:%Y-%m-%d %H:%M:%S} UTC (snapshot {snapshot.id[:8]})"
         yield {"status": f"Restored volume {to} from the backup of {snapshot.volume} taken at {taken}"}
 

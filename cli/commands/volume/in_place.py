@@ -1,0 +1,80 @@
+"""Requests or cancels an in-place restore, which the managers carry out, and shows its progress."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from cli.api.client import UNKNOWN_ENDPOINT_MESSAGE, DaemonClient
+from cli.api.errors import ApiError, CliError
+from cli.api.urls import CLUSTER_PATH, object_path
+from cli.escape import echo
+from cli.names.actions import POLL_INTERVAL, wait_until_started
+from cli.show.status_area import StatusLines
+
+RESTORE_IN_PLACE_PATH = "/shoal/v1/volumes/restore/in-place"
+
+
+def restore_in_place(client: DaemonClient, request: dict[str, Any], *, quiet: bool) -> None:
+    volume = request["Volume"]
+    try:
+        begun = client.post(RESTORE_IN_PLACE_PATH, request)
+    except ApiError as error:
+        if error.reason != UNKNOWN_ENDPOINT_MESSAGE:
+            raise
+        raise CliError(
+            "the daemon runs an older release without --in-place: upgrade it, or stop the services and use --rename-existing"
+        ) from None
+
+    if not quiet:
+        echo(f"Restoring volume {volume} from the backup taken at {begun['Time'][:19].replace('T', ' ')} UTC")
+    follow_restore(client, volume, begun["ID"], quiet=quiet)
+
+
+def follow_restore(client: DaemonClient, volume: str, id: str = "", *, quiet: bool) -> None:
+    """Wait for a restore, by default the volume's latest, and then for its services. Raises CliError if either fails."""
+    restore = _wait_for_restore(client, id or volume, volume, quiet=quiet)
+    if restore["State"] == "failed":
+        raise CliError(f"failed to restore volume {volume}: {restore['Message']}")
+    if not quiet:
+        echo(f"Restored volume {volume} from snapshot {restore['Snapshot'][:8]}")
+    if restore["Message"]:
+        raise CliError(restore["Message"])
+    _wait_for_services(client, restore)
+
+
+def cancel_restore(client: DaemonClient, volume: str, *, quiet: bool) -> None:
+    id = client.delete(CLUSTER_PATH + object_path("restores", volume))["ID"]
+    restore = _wait_for_restore(client, id, volume, quiet=quiet)
+    if restore["State"] == "restored":
+        raise CliError(f"volume {volume} was already restored: its previous data is in {volume}.before-N")
+    if not quiet:
+        echo(f"Volume {volume}: {restore['Message']}")
+    _wait_for_services(client, restore)
+
+
+def _wait_for_restore(client: DaemonClient, id: str, volume: str, *, quiet: bool) -> dict[str, Any]:
+    title = f"volume {volume}"
+    lines = StatusLines([title], quiet=quiet)
+    try:
+        with lines:
+            while True:
+                restore: dict[str, Any] = client.get(CLUSTER_PATH + object_path("restores", id))
+                if restore["State"] in ("restored", "failed"):
+                    lines.set_status(title, restore["State"], transient=True)
+                    return restore
+                lines.set_status(title, restore["Message"], "yellow")
+                time.sleep(POLL_INTERVAL)
+    except (KeyboardInterrupt, CliError) as error:
+        if not isinstance(error, ApiError) or error.status >= 500:
+            echo(
+                f"The cluster continues the restore: see `shoal volume restore {volume} --wait` or `--cancel`.",
+                err=True,
+            )
+        raise
+
+
+def _wait_for_services(client: DaemonClient, restore: dict[str, Any]) -> None:
+    if ids := restore["Restarted"]:
+        services = client.get("/services", filters={"id": ids})
+        wait_until_started(client, [service for service in services if not service.get("Stopped")])

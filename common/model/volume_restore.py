@@ -1,0 +1,34 @@
+"""Defines the record of an in-place restore, for which the managers stop and restart a volume's services."""
+
+from __future__ import annotations
+
+from common.model.base import Spec
+
+STOPPING, RESTORING, RESTORED, RESTORE_FAILED = "stopping", "restoring", "restored", "failed"
+
+
+class VolumeRestore(Spec, frozen=True, kw_only=True):
+    """Records the restore of `volume` from `snapshot` on one node (manager/stacks/volume_restore.py).
+
+    - `sealed_target`: the backup target with its credentials, encrypted by the Vault. It is dropped when the restore ends.
+    - `services`: the IDs of the services that must have stopped. `restarted` lists those that were started at the end.
+    - `percent`: the progress, in steps of 10.
+    - `canceled`: a user wants it to end without replacing the data.
+    - `error`: why the last attempt failed, or why a service could not be started.
+    """
+
+    id: str
+    volume: str
+    node_id: str
+    snapshot: str
+    state: str
+    sealed_target: bytes = b""
+    services: list[str] = []
+    restarted: list[str] = []
+    percent: int = 0
+    canceled: bool = False
+    error: str = ""
+
+    @property
+    def is_active(self) -> bool:
+        return self.state in (STOPPING, RESTORING)

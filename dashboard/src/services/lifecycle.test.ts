@@ -1,0 +1,30 @@
+import { beforeEach, expect, test, vi } from "vitest";
+import { ApiError, getJson, sendJson } from "../api";
+import type { Service } from "../state";
+import { startServices, stopServices } from "./lifecycle";
+
+vi.mock("../api", () => ({ ApiError: class extends Error {}, getJson: vi.fn(), sendJson: vi.fn() }));
+
+const services = [{ id: "web" }, { id: "run" }, { id: "deleted" }] as Service[];
+
+beforeEach(() => {
+  vi.resetAllMocks();
+  const stopped = { Stopped: true, Health: { State: "well" } };
+  vi.mocked(getJson).mockResolvedValue([
+    { ID: "web", Spec: { Name: "web" }, ...stopped },
+    { ID: "run", Spec: { Name: "run", Labels: { "shoal.one-off": "attached" } }, ...stopped },
+  ]);
+});
+
+test("one request stops all services that still exist", async () => {
+  await stopServices(services, vi.fn());
+  expect(vi.mocked(sendJson).mock.calls).toEqual([
+    ["POST", "/shoal/v1/cluster/services/stop", { Services: ["web", "run"] }],
+  ]);
+});
+
+test("older managers start each service, except for one-off commands", async () => {
+  vi.mocked(sendJson).mockRejectedValueOnce(new ApiError("page not found", 404));
+  await startServices(services);
+  expect(vi.mocked(sendJson).mock.calls.slice(1)).toEqual([["POST", "/shoal/v1/cluster/services/web/start"]]);
+});

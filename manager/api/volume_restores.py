@@ -1,0 +1,95 @@
+"""Endpoints that begin, show and cancel in-place restores. The local daemon begins one after it has found the backup."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from common.api import http
+from common.errors import Conflict, NotFound
+from common.ids import random_object_id
+from common.model.feature_gates import OPERATIONS
+from common.model.volume_restore import STOPPING, VolumeRestore
+from common.protocol.backup_api import BEGIN_RESTORE_PATH, BeginRestoreRequest
+from manager.api.base import Endpoints
+from manager.stacks.volume_restore import begin_restore, find_restore_blockers, store_restore
+from manager.state.lookup import summarize_names
+from manager.state.volume_restores import active_restores, find_restore
+from manager.store.base import Change, StoreView
+from manager.validation.version_skew import check_managers_support
+
+PATH = "/shoal/v1/cluster/restores/{id}"  # or a volume's name, for its latest restore
+
+
+class VolumeRestoresApi(Endpoints):
+    def routes(self) -> list[web.RouteDef]:
+        return [web.post(BEGIN_RESTORE_PATH, self.begin), web.get(PATH, self.inspect), web.delete(PATH, self.cancel)]
+
+    async def begin(self, request: web.Request) -> web.Response:
+        """Begin a restore, or return the active one if it restores the same snapshot."""
+        body = await http.read_json(request, BeginRestoreRequest)
+        id = random_object_id()
+        sealed = self._context.vault.seal(id, msgspec.json.encode(body.target))
+        restore = VolumeRestore(
+            id=id,
+            volume=body.volume,
+            node_id=body.node_id,
+            snapshot=body.snapshot,
+            state=STOPPING,
+            sealed_target=sealed,
+        )
+
+        def build(view: StoreView) -> tuple[Sequence[Change], str]:
+            check_managers_support(view, OPERATIONS, "in-place restores")
+            for other in active_restores(view):
+                if (other.volume, other.node_id, other.snapshot) == (body.volume, body.node_id, body.snapshot):
+                    return [], other.id
+            return begin_restore(view, restore), id
+
+        return http.json_response({"ID": await self._context.transact(build)})
+
+    async def inspect(self, request: web.Request) -> web.Response:
+        view = self._context.view
+        return http.json_response(_restore_json(view, _require_restore(view, request.match_info["id"])))
+
+    async def cancel(self, request: web.Request) -> web.Response:
+        def build(view: StoreView) -> tuple[Sequence[Change], str]:
+            restore = _require_restore(view, request.match_info["id"])
+            if not restore.is_active:
+                raise Conflict(
+                    f"the restore of volume {restore.volume} has already ended: {restore.error or restore.state}"
+                )
+            return [store_restore(view, replace(restore, canceled=True))], restore.id
+
+        return http.json_response({"ID": await self._context.transact(build)})
+
+
+def _require_restore(view: StoreView, reference: str) -> VolumeRestore:
+    if restore := find_restore(view, reference):
+        return restore
+    raise NotFound(f"no in-place restore found for {reference}")
+
+
+def _restore_json(view: StoreView, restore: VolumeRestore) -> dict[str, Any]:
+    return {
+        "ID": restore.id,
+        "Volume": restore.volume,
+        "Snapshot": restore.snapshot,
+        "State": restore.state,
+        "Message": _describe_progress(view, restore) if restore.is_active else restore.error,
+        "Restarted": restore.restarted,
+    }
+
+
+def _describe_progress(view: StoreView, restore: VolumeRestore) -> str:
+    if restore.canceled:
+        return "waiting for the node to abandon the restore"
+    if blockers := find_restore_blockers(view, restore):
+        return f"waiting for {summarize_names(sorted(service.spec.name for service in blockers))} to stop"
+    if restore.error:
+        return f"retrying: {restore.error}"
+    return f"reading the backup ({restore.percent}%)" if restore.percent else "reading the backup"
