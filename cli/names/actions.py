@@ -47,20 +47,23 @@ def _request_stop(client: DaemonClient, services: list[Service], timeout: int | 
             raise
 
 
-def request_start(client: DaemonClient, services: list[Service]) -> None:
-    """Start all services or none. The managers enforce the start order."""
+def request_start(client: DaemonClient, services: list[Service], *, run_skipped: bool = False) -> list[Service]:
+    """Start the services in one request, and return them. A migration that a rollback skipped needs `run_skipped`."""
     try:
-        client.post(f"{CLUSTER_PATH}/services/start", {"Services": _ids(services)})
+        response = client.post(
+            f"{CLUSTER_PATH}/services/start", {"Services": _ids(services), "RunSkipped": run_skipped}
+        )
     except ApiError as error:
         if not is_older_manager_error(error):
             raise
         start_one_by_one(client, services)
+        return services
+    return [service for service in services if service["ID"] not in response["Skipped"]]
 
 
 def start_services_and_wait(client: DaemonClient, services: Iterable[Service]) -> None:
     services = _without_one_offs(services)
-    request_start(client, services)
-    wait_until_started(client, services)
+    wait_until_started(client, request_start(client, services, run_skipped=len(services) == 1))
 
 
 def wait_until_started(client: DaemonClient, services: list[Service]) -> None:
@@ -132,7 +135,7 @@ def restart_services_in_order(
         if tasks:
             client.post(CLUSTER_PATH + object_path("services", service["ID"], "start"))
         else:
-            start_services_and_wait(client, [service])
+            wait_until_started(client, request_start(client, [service], run_skipped=services == [service]))
 
 
 def _without_one_offs(services: Iterable[Service]) -> list[Service]:

@@ -58,7 +58,7 @@ class StackRemovalApi(Endpoints):
         return [
             web.post(f"{PATH}/down", self.take_down),
             web.delete(PATH, self.remove_stack),
-            web.delete(f"{PATH}/services", self.remove_services),
+            web.delete("/shoal/v1/cluster/stacks/{name}/services", self.remove_services),
         ]
 
     async def take_down(self, request: web.Request) -> web.Response:

@@ -16,6 +16,7 @@ from common.one_off import ONE_OFF_LABEL
 from manager.api.base import Endpoints
 from manager.stacks.rerun import start_service
 from manager.state.lookup import require_object
+from manager.state.progress_lookup import is_skipped_migration
 from manager.state.stop_order import mark_stopped_in_order
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support
@@ -26,9 +27,11 @@ SERVICES_PATH = "/shoal/v1/cluster/services"
 
 class StartServicesRequest(EngineSpec, frozen=True, kw_only=True):
     services: list[str]  # IDs or names
+    run_skipped: bool = False  # also start the migrations that a rollback restored without running them
 
 
-class StopServicesRequest(StartServicesRequest, frozen=True, kw_only=True):
+class StopServicesRequest(EngineSpec, frozen=True, kw_only=True):
+    services: list[str]  # IDs or names
     timeout: int | None = None  # seconds until tasks are killed; a negative value is ignored
 
 
@@ -58,14 +61,19 @@ class ServiceStartStopApi(Endpoints):
         """Start all services or none. One-off commands are skipped, because they must not run twice."""
         body = await http.read_json(request, StartServicesRequest)
 
-        def build(view: StoreView) -> tuple[Sequence[Change], None]:
+        def build(view: StoreView) -> tuple[Sequence[Change], list[str]]:
             changes: list[Change] = []
+            skipped = []
             for service in _require_services(view, body.services):
-                if ONE_OFF_LABEL not in service.spec.labels:
+                if ONE_OFF_LABEL in service.spec.labels or (
+                    is_skipped_migration(view, service) and not body.run_skipped
+                ):
+                    skipped.append(service.id)
+                else:
                     changes += start_service(view, service, random_object_id)
-            return changes, None
+            return changes, skipped
 
-        return await self._commit_and_respond(build)
+        return http.json_response({"Skipped": await self._context.transact(build)})
 
     async def stop(self, request: web.Request) -> web.Response:
         def mark_stopped(view: StoreView, service: Service) -> Sequence[Change]:

@@ -17,6 +17,7 @@ from common.one_off import ONE_OFF_LABEL
 from manager.stacks.rerun import start_service
 from manager.state.dependencies import resolve_dependency
 from manager.state.health import FAILED, assess_health
+from manager.state.progress_lookup import is_skipped_migration
 from manager.state.references import ReferenceReason, find_references, referencing_services
 from manager.state.stop_order import is_stopping, mark_stopped_in_order
 from manager.state.volume_restores import active_restores
@@ -99,7 +100,9 @@ def _resume_service(view: StoreView, service: Service) -> list[Change]:
     """Start the service after its dependencies. If a user had stopped one, it ran without that, and does not wait now."""
     for dependency in service.spec.depends_on:
         target = resolve_dependency(view, service, dependency)
-        if target and target.stopped and dependency.required and not target.resumes_after_restore:
+        if target is None or not dependency.required or is_skipped_migration(view, target):
+            continue
+        if target.stopped and not target.resumes_after_restore:
             return [PutObject(replace(service, stopped=False))]
     return [*start_service(view, service, random_object_id)]
 

@@ -24,10 +24,13 @@ async function fetchStatuses(ids: readonly string[]): Promise<ServiceStatus[]> {
   return statuses;
 }
 
-async function requestAction(services: readonly Service[], action: "stop" | "start"): Promise<void> {
+async function requestAction(services: readonly Service[], action: "stop" | "start", options = {}): Promise<void> {
   const existing = await fetchStatuses(services.map(({ id }) => id)); // one-off commands can disappear at any time
   try {
-    await sendJson("POST", `/shoal/v1/cluster/services/${action}`, { Services: existing.map(({ ID }) => ID) });
+    await sendJson("POST", `/shoal/v1/cluster/services/${action}`, {
+      Services: existing.map(({ ID }) => ID),
+      ...options,
+    });
   } catch (error) {
     if (!isOlderManagerError(error)) throw error;
     // Managers of release 0.2.0 or older take one service per request, and would run a one-off command again.
@@ -64,7 +67,7 @@ export async function stopServices(services: readonly Service[], report: ReportP
   );
 }
 
-/** Starts the services without waiting for their tasks. */
-export function startServices(services: readonly Service[]): Promise<void> {
-  return requestAction(services, "start");
+/** Starts the services without waiting for their tasks. A migration that a rollback skipped needs `RunSkipped`. */
+export function startServices(services: readonly Service[], RunSkipped = false): Promise<void> {
+  return requestAction(services, "start", { RunSkipped });
 }

@@ -244,7 +244,7 @@ async def test_request_that_includes_a_service_of_another_stack_changes_nothing(
     assert real == missing
     assert real[0] == 404
     assert not any(service.stopped for service in cluster.manager.store.view().all(Service))
-    assert (await request_with_name("shop_it"))[0] == 204
+    assert (await request_with_name("shop_it"))[0] in (200, 204)
     assert (await cluster.call_as(ALICE, "POST", f"{STACKS}/shop/down", {"Volumes": True}))[0] == 200
 
 
