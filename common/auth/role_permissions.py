@@ -25,7 +25,7 @@ networks                      change  shared  see  -    /networks
 secrets                       change  shared  see  -    /secrets
 configs                       change  shared  see  -    /configs
 volumes                       use     -       see  -    /volumes
-backups of volumes            -       -       -    -    /shoal/v1/volumes
+backups of volumes            -       -       -    -    /shoal/v1/volumes /shoal/v1/cluster/restores
 placement of volumes          see     -       see  -    /shoal/v1/cluster/volumes
 pins of tasks                 see     -       see  -    /shoal/v1/cluster/pins
 stacks and their revisions    change  -       see  -    /shoal/v1/cluster/stacks /shoal/v1/stacks /shoal/v1/cluster/logs /dashboard/project

@@ -94,10 +94,7 @@ def assess_health(view: StoreView, service: Service) -> ServiceHealth:
     counts, update = count_service_tasks(view, service), service.update_status
     is_unreachable = False  # no node could bind a published port
     if service.stopped:
-        stopping = not all(is_task_stopped(view, task) for task in view.find(Task, "service", service.id))
-        state, reason = (CONVERGING, describe_stop_wait(view, service)) if stopping else (HEALTHY, "")
-        if service.resumes_after_restore:
-            state, reason = CONVERGING, reason or "waiting for its volume to be restored"
+        state, reason = _assess_stopped_service(view, service)
     elif service.spec.schedule:
         state, reason = _assess_scheduled_job(view, service)
     elif update and is_update_paused(service) and not awaits_approval(service):
@@ -130,6 +127,14 @@ def assess_health(view: StoreView, service: Service) -> ServiceHealth:
     if state == _DEPENDENCY_FAILED:
         return replace(health, state=DEGRADED, dependency_failed=True)
     return replace(health, state=CONVERGING, awaits_approval=True) if state == _AWAITING_APPROVAL else health
+
+
+def _assess_stopped_service(view: StoreView, service: Service) -> Assessment:
+    if not all(is_task_stopped(view, task) for task in view.find(Task, "service", service.id)):
+        return CONVERGING, describe_stop_wait(view, service)
+    if service.resumes_after_restore:
+        return CONVERGING, "waiting for its volume to be restored"
+    return HEALTHY, ""
 
 
 def _assess_scheduled_job(view: StoreView, service: Service) -> Assessment:

@@ -132,7 +132,7 @@ _ENDPOINTS: dict[str, tuple[Json, Send]] = {
     "StoredBlobsReport": ({"node_id": NODE}, _post(registry_api.REPORT_HELD)),
     "CheckBlobReplication": ({}, _post(registry_api.CHECK_REPLICATION)),
 }
-# Request types whose handlers need a CA, a running node or an external service. Only their parsing is measured.
+# Request types whose handlers need a CA, a running node, deployed services or an external service. Only their parsing is measured.
 _PARSED_ONLY = {
     *("CreateUserRequest", "UpdateUserRequest", "CredentialUseReport", "ServerCertificateRequest", "SwarmJoinRequest"),
     *(
@@ -149,6 +149,7 @@ _PARSED_ONLY = {
     ),
     *("VolumeCreateRequest", "ContainerUpdateRequest", "ExecRequest", "_ExecStartRequest", "_RemovePathsRequest"),
     *("ContainerConfig", "FetchGitProjectRequest", "BackupRequest", "SetBackupScheduleRequest", "RecoverRequest"),
+    *("StartServicesRequest", "StopServicesRequest", "StackRemovalRequest", "BeginRestoreRequest"),
 }
 # Lists that another check limits further than the parser does.
 _LOWER_LIMITS = {

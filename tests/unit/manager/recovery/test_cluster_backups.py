@@ -171,7 +171,13 @@ async def test_rehearsal_runs_no_controller_with_effects_outside_the_cluster(ser
     await server.put(replace(server.cluster, is_rehearsal=True))
     context = dataclasses.replace(server.context, dispatcher=Mock())
     names = {type(controller).__name__ for controller in all_controllers(context, Mock(), Mock(), 60)}
-    assert names == {"ManagerMembershipController", "RegistryCredentialRefresher", "Autoscaler"}
+    assert names == {
+        "ManagerMembershipController",
+        "RegistryCredentialRefresher",
+        "Autoscaler",
+        "StopTimeoutController",
+        "VolumeRestoreController",
+    }
 
 
 async def test_only_nodes_that_use_the_backup_id_join_a_recovered_cluster(server: Manager) -> None:
