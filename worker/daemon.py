@@ -37,6 +37,7 @@ from worker.api import (
     checkup,
     cluster,
     cluster_recovery,
+    content,
     dashboard,
     diskusage,
     doctor,
@@ -384,6 +385,7 @@ class WorkerDaemon:
             *backup_targets.BackupTargetEndpoints(operations, manager, self._membership).routes(),
             *self._cluster_recovery_routes(),
             *project_files.routes(files),
+            *content.routes(self._builder, files),
         ]
 
     def _cluster_recovery_routes(self) -> list[web.RouteDef]:

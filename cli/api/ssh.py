@@ -1,6 +1,6 @@
 """Runs commands on servers through the system's `ssh`, so that keys, agents, jump hosts and host key checks work as usual.
 
-Except on Windows, ssh processes for one destination share a login, which outlives the last of them by a minute.
+Except on Windows, ssh processes for one destination share a login, which outlives the last of them by ten minutes.
 """
 
 from __future__ import annotations
@@ -140,7 +140,7 @@ def _sharing_options(destination: SshDestination) -> list[str]:
         return []
     # %C covers the resolved host, port and user. Two aliases can resolve to the same private address behind different jump hosts.
     scope = zlib.crc32(os.fsencode(f"{destination} {os.environ.get('SHOAL_CONFIG', '')}"))
-    return ["ControlMaster=auto", f"ControlPath={directory}/{scope:08x}%C", "ControlPersist=60"]
+    return ["ControlMaster=auto", f"ControlPath={directory}/{scope:08x}%C", "ControlPersist=600"]
 
 
 def _private_control_dir() -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import os
 import tarfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from cli.api.errors import CliError
 from cli.copy.pack import tar_member
@@ -89,12 +89,13 @@ class BuildContextDirectory:
             else self._external_dockerfile
         )
 
-    def walk(self) -> Iterator[tuple[str, str]]:
+    def walk(self, is_needed: Callable[[str], bool] | None = None) -> Iterator[tuple[str, str]]:
         """Yield (path, archive name) for each included entry. Raises CliError.
 
-        An excluded directory is omitted even if some of its contents are included.
+        An excluded directory is omitted even if some of its contents are included. A name that `is_needed` rejects is skipped with
+        all its contents.
         """
-        return self._walk(self.root, "")
+        return self._walk(self.root, "", is_needed)
 
     def ignored_files_sent_to_builder(self) -> list[str]:
         """Return the files that .dockerignore excludes but that are sent anyway, because the builder reads them.
@@ -114,7 +115,7 @@ class BuildContextDirectory:
         except InvalidArgument as error:
             raise CliError(error.message) from None
 
-    def _walk(self, directory: str, prefix: str) -> Iterator[tuple[str, str]]:
+    def _walk(self, directory: str, prefix: str, is_needed: Callable[[str], bool] | None) -> Iterator[tuple[str, str]]:
         try:
             with os.scandir(directory) as scan:
                 entries = sorted(scan, key=lambda entry: entry.name)
@@ -122,11 +123,13 @@ class BuildContextDirectory:
             raise CliError(f"cannot read {directory}: {error.strerror or error}") from None
         for entry in entries:
             name = prefix + entry.name
+            if is_needed and not is_needed(name):
+                continue
             included = self._is_included(name)
             if included:
                 yield entry.path, name
             if entry.is_dir(follow_symlinks=False) and (included or self._may_include_descendants(name)):
-                yield from self._walk(entry.path, f"{name}/")
+                yield from self._walk(entry.path, f"{name}/", is_needed)
 
     def _is_included(self, name: str) -> bool:
         """Return whether an entry is sent. The builder reads the Dockerfile and .dockerignore, so both are always sent."""

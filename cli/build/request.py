@@ -8,15 +8,22 @@ import os
 import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from socket import gethostname
 from typing import Any, NamedTuple
 
 from cli.api.client import DaemonClient
+from cli.api.response import DaemonResponse
 from cli.build.context import open_build_context
-from cli.build.incremental import IncrementalBuildContext
-from cli.build.named_contexts import open_named_contexts
+from cli.build.context_tree import ContextTree, is_large_context, scan_contexts
+from cli.build.named_contexts import NamedBuildContexts, open_named_contexts
 from cli.build.ssh_agents import SshAgent, forward_ssh_agents
+from cli.content_upload import ContentUpload, ProgressDisplay
 from cli.credentials import CredentialStore, encode_auth_header
+from common.fs.file_tree import FileChanged
 from common.notation.fields import parse_csv_options
+from common.protocol.content_transfer import BUILD_FROM_CONTENT_PATH
+from common.protocol.context_transfer import encode_transfer_record
 
 SECRETS_HEADER = "X-Shoal-Build-Secrets"  # a header keeps secrets out of URLs and files
 _SECRET_FIELDS = ("id", "src", "source", "env", "type")
@@ -34,9 +41,29 @@ class BuildSources(NamedTuple):
     agents: Sequence[SshAgent] = ()
 
 
+@dataclass(eq=False)
+class ContextUpload:
+    """Describes how to send a scanned context. `was_used` stays False if the build had to send an archive instead.
+
+    `cache_image` is an earlier result of the same build. Daemons up to 0.2.0 do not get it, because they would reuse stale steps.
+    """
+
+    tree: ContextTree
+    name: str
+    stack: str = ""
+    cache_image: str = ""
+    show_progress: ProgressDisplay | None = None
+    was_used: bool = False
+
+
 @contextmanager
 def stream_build(
-    client: DaemonClient, query: Mapping[str, Any], sources: BuildSources, *, compress: bool = False
+    client: DaemonClient,
+    query: Mapping[str, Any],
+    sources: BuildSources,
+    *,
+    compress: bool = False,
+    upload: ContextUpload | None = None,
 ) -> Iterator[Iterator[dict[str, Any]]]:
     """Start a build and yield its event stream. Raises CliError.
 
@@ -58,14 +85,42 @@ def stream_build(
         if sources.agents:
             query |= {"buildid": os.urandom(16).hex(), "ssh": [id for id, _ in sources.agents]}
             stack.enter_context(forward_ssh_agents(client, query["buildid"], sources.agents))
-        listing = IncrementalBuildContext(context.directory) if context.directory and not compress else None
-        response = listing.start_build(client, query, headers) if listing and listing.is_large else None
+
+        directory = context.directory
+        if upload is None and directory and not compress and is_large_context(directory):
+            upload = ContextUpload(scan_contexts(directory, {}), f"{directory.root} on {gethostname()}")
+        response = _start_from_content(client, upload, named, query, headers) if upload else None
         if response is None:
             body = _gzip_chunks(context.body) if compress else context.body
             response = client.stream(
                 "POST", "/build", query=query, body=body, content_type="application/x-tar", headers=headers
             )
         yield stack.enter_context(response).iter_json()
+
+
+def _start_from_content(
+    client: DaemonClient,
+    upload: ContextUpload,
+    named: NamedBuildContexts,
+    query: Mapping[str, Any],
+    headers: Mapping[str, str],
+) -> DaemonResponse | None:
+    """Start the build with the content transfer, or return None if it needs an archive."""
+    tree = upload.tree
+    has_cloned_context = len(named.directories) > len(tree.locations)
+    if has_cloned_context or tree.has_devices:
+        return None
+
+    query = {**query, "partial": tree.is_partial, "contexts": json.dumps(named.locations | tree.locations)}
+    if upload.cache_image:
+        query["cachefrom"] = json.dumps([upload.cache_image, *json.loads(query.get("cachefrom", "[]"))])
+    content = ContentUpload(client, upload.stack, upload.name, tree.files, upload.show_progress)
+    try:
+        response = content.post(BUILD_FROM_CONTENT_PATH, query, headers, encode_transfer_record(tree.dockerfile))
+    except FileChanged:
+        return None  # an archive takes each file as it is at that moment
+    upload.was_used = response is not None
+    return response
 
 
 def _gzip_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:

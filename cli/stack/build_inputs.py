@@ -1,94 +1,118 @@
-"""Computes a digest of everything in a project that determines a service's image, so that a change is noticed without a build."""
+"""Records what a service's image was built from, so that `plan` and `up` recognize an unchanged image without a build.
+
+A record is "SCOPE:DIGEST". It digests the same scan that the build uploaded, so an edit during a deploy counts as a change. An image
+that was not built from such a scan has a checkout digest instead (checkout_digest.py), which never justifies skipping a build.
+"""
 
 from __future__ import annotations
 
 import hashlib
 import os
+import re
 import stat
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
+from enum import StrEnum
+from functools import cached_property
 
 from cli.api.errors import CliError
+from cli.build.context_tree import ContextTree, scan_contexts
 from cli.build.directory import BuildContextDirectory
 from cli.build.dockerfile_scan import WHOLE_CONTEXT
+from cli.build.named_contexts import IMAGE_CONTEXT_PREFIX
+from cli.compose.find import ComposeProject
 from cli.stack.build_config import ServiceImageBuild
-from common.compose.build_contexts import is_local_build_context
-from common.errors import InvalidArgument
-from common.fs.dockerignore import IgnoreMatcher
-from common.fs.local_files import open_scanned_file
+from cli.stack.checkout_digest import digest_build_inputs
+from common.compose.build_contexts import SERVICE_PREFIX, is_local_build_context
+from common.protocol.content_transfer import TreeEntry
 
-_IMAGE_SETTINGS = ("target", "labels", "buildargs", "platform")  # the other parameters only control how a build runs
+_IMAGE_SETTINGS = ("target", "labels", "buildargs", "platform", "networkmode", "extrahosts", "t")
+_REMOTE_SOURCE = re.compile(r"\w+:/|git@")  # the scan collapses the two slashes of a URL
 
 
-def digest_build_inputs(builds: Mapping[str, ServiceImageBuild]) -> dict[str, str]:
-    """Return the digest of each build's settings and files, by service. `builds` must list dependencies first.
+class ContextScope(StrEnum):
+    USED = "used"  # the files that the Dockerfile names
+    WHOLE = "whole"  # needed if a base image has ONBUILD triggers
 
-    Modification times and the project's location do not count, so every checkout has the same digest. It is "" if the files cannot
-    be read, which the build then reports.
-    """
-    digests: dict[str, str] = {}
-    for name, build in builds.items():
-        twin = next((other for other in digests if builds[other] == build), None)
-        if twin is not None:
-            digests[name] = digests[twin]
-            continue
+
+class BuildInputs:
+    """Scans the contexts of one deploy's builds, each at most once."""
+
+    def __init__(self, project: ComposeProject, builds: Mapping[str, ServiceImageBuild]) -> None:
+        self._services = project.compose["services"]
+        self._builds = builds
+        self._trees: dict[tuple[object, ...], ContextTree] = {}
+        self.uploaded_scopes: dict[str, ContextScope | None] = {}  # by service; None for an archive
+
+    def scan(self, name: str, scope: ContextScope) -> ContextTree | None:
+        """Return the files of a service's build, or None if its context is not a directory. Raises CliError."""
+        build = self._builds[name]
+        sources = build.sources
+        if not os.path.isdir(sources.location):
+            return None
+
+        key = (sources.location, sources.dockerfile, sources.inline_dockerfile, scope, *sources.contexts.items())
+        if key not in self._trees:
+            directory = BuildContextDirectory(sources.location, sources.dockerfile, sources.inline_dockerfile)
+            references = build.scan_dockerfile()
+            is_understood = bool(references.images)  # it is not in UTF-16, for example
+            paths = references.paths if is_understood and scope is ContextScope.USED else [WHOLE_CONTEXT]
+            self._trees[key] = scan_contexts(directory, sources.contexts, paths)
+        return self._trees[key]
+
+    def create_record(self, name: str) -> str:
+        return self._compute_record(name, self.uploaded_scopes.get(name))
+
+    def matches(self, name: str, record: str) -> bool:
+        return record == self._compute_record(name, _parse_scope(record))
+
+    def determines_image(self, name: str, record: str) -> bool:
+        """Return whether the record covers everything that the build would check for changes, apart from base images."""
+        build = self._builds[name]
+        if _parse_scope(record) is None or build.query.get("nocache") or build.query.get("pull"):
+            return False
+        if any(map(_REMOTE_SOURCE.match, build.scan_dockerfile().paths)):
+            return False
+        return all(
+            location.startswith((SERVICE_PREFIX, IMAGE_CONTEXT_PREFIX)) or is_local_build_context(location)
+            for location in build.sources.contexts.values()
+        )
+
+    @cached_property
+    def _checkout_digests(self) -> dict[str, str]:
+        return digest_build_inputs(self._builds)
+
+    def _compute_record(self, name: str, scope: ContextScope | None) -> str:
+        if scope is None:
+            return self._checkout_digests[name]
         try:
-            digests[name] = _digest_build(build, digests)
-        except (CliError, OSError):
-            digests[name] = ""
-    return digests
+            return f"{scope}:{self._digest_build(name, scope)}"
+        except CliError:
+            return ""  # the build reports the unreadable file
 
-
-def _digest_build(build: ServiceImageBuild, digests: Mapping[str, str]) -> str:
-    sources = build.sources
-    parts: list[object] = [build.query.get(key) for key in _IMAGE_SETTINGS]
-    if is_local_build_context(sources.location):
-        directory = BuildContextDirectory(sources.location, sources.dockerfile, sources.inline_dockerfile)
-        parts += [directory.read_dockerfile(), _digest_files(directory, build.scan_dockerfile().paths)]
-    else:
-        parts += [sources.location, sources.dockerfile, sources.inline_dockerfile]
-
-    services = build.services_used_as_contexts
-    for name, location in sorted(sources.contexts.items()):
-        if name in services:
-            parts += [name, digests.get(services[name], location)]
-        elif is_local_build_context(location):
-            parts += [name, _digest_files(BuildContextDirectory(location, None), [WHOLE_CONTEXT])]
+    def _digest_build(self, name: str, scope: ContextScope) -> str:
+        build = self._builds[name]
+        parts: list[object] = [build.query.get(key) for key in _IMAGE_SETTINGS]
+        locations = dict(build.sources.contexts)
+        if tree := self.scan(name, scope):
+            parts += [tree.dockerfile, *map(_describe_entry, tree.files.entries)]
+            locations |= tree.locations
         else:
-            parts += [name, location]
-    return hashlib.sha256(ascii(parts).encode()).hexdigest()
+            parts += [build.sources.location, build.sources.dockerfile, build.sources.inline_dockerfile]
+
+        for context, service in build.services_used_as_contexts.items():
+            if service in self._builds:
+                locations[context] = self._digest_build(service, ContextScope.USED)
+            else:
+                locations[context] = str(self._services[service]["image"])
+        parts += sorted(locations.items())
+        return hashlib.sha256(ascii(parts).encode()).hexdigest()
 
 
-def _digest_files(directory: BuildContextDirectory, patterns: Collection[str]) -> str:
-    """Digest the entries of the context that match the patterns, or lie below a match."""
-    entries = [*directory.walk()] if patterns else []
-    digest = hashlib.sha256()
-    for path, name in _select_entries(entries, patterns):
-        digest.update(ascii((name, _describe_entry(path))).encode())
-    return digest.hexdigest()
+def _parse_scope(record: str) -> ContextScope | None:
+    return next((scope for scope in ContextScope if record.startswith(f"{scope}:")), None)
 
 
-def _select_entries(entries: list[tuple[str, str]], patterns: Collection[str]) -> list[tuple[str, str]]:
-    if WHOLE_CONTEXT in patterns or any(pattern.startswith("!") for pattern in patterns):
-        return entries
-    try:
-        matches = IgnoreMatcher(patterns).excludes  # sources have the same wildcards as .dockerignore
-    except InvalidArgument:
-        return entries
-
-    # COPY follows a link in its source path, to any file of the context.
-    for path, name in entries:
-        is_in_source = any(pattern == name or pattern.startswith(f"{name}/") for pattern in patterns)
-        if (is_in_source or matches(name)) and os.path.islink(path):
-            return entries
-    return [(path, name) for path, name in entries if matches(name)]
-
-
-def _describe_entry(path: str) -> str:
-    mode = os.lstat(path).st_mode
-    if stat.S_ISLNK(mode):
-        return f"link {os.readlink(path)}"
-    if not stat.S_ISREG(mode):
-        return f"type {stat.S_IFMT(mode)}"
-    with open(path, "rb", buffering=0, opener=open_scanned_file) as file:
-        content = hashlib.file_digest(file, "sha256").hexdigest()
-    return f"executable {content}" if mode & stat.S_IXUSR else content  # other permissions depend on the umask
+def _describe_entry(entry: TreeEntry) -> tuple[object, ...]:
+    """Omit what differs between checkouts: times, a symlink's permissions, and the bit in which the usual umasks differ."""
+    mode = stat.S_IFLNK if stat.S_ISLNK(entry.mode) else entry.mode & ~stat.S_IWGRP
+    return entry.name, mode, entry.digest, entry.link

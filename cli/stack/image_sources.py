@@ -1,7 +1,8 @@
 """Decides for each service with `build` whether a deploy builds its image or runs the published one that `image` names.
 
 As in Compose, an image that exists is used instead of built. Unlike Compose, a deploy also picks up changed code without --build:
-once the cluster has built an image, or its build inputs have changed, every deploy builds it.
+once the cluster has built an image, or its build inputs have changed, the service runs a built image. `plan` and `up` both use
+`_ImageSelection.states` to decide whether that image is up to date.
 """
 
 from __future__ import annotations
@@ -17,12 +18,13 @@ from cli.api.errors import ApiError
 from cli.compose.find import ComposeProject
 from cli.image_digest import resolve_image_digest
 from cli.show.status_area import StatusLines
-from cli.stack.build_config import ServiceImageBuild, plan_builds
+from cli.stack.build_config import plan_builds
 from cli.stack.build_flags import BuildFlags
-from cli.stack.build_inputs import digest_build_inputs
+from cli.stack.build_inputs import BuildInputs
 from cli.stack.images import (
     build_project_images,
     find_built_images,
+    find_latest_build,
     has_built_image,
     has_local_image,
     target_image_name,
@@ -31,7 +33,6 @@ from cli.stack.node import DeployTargetNode
 from cli.stack.plan import Plan
 from cli.stack.request import build_deployment, send_deployment, stack_api_path
 from cli.stack.shared_images import normalize_image_name
-from common.compose.build_contexts import is_local_build_context
 from common.compose.images import UNBUILT_DIGEST
 from common.notation.references import split_image_reference
 
@@ -51,6 +52,12 @@ class _Source(Enum):
     BUILD = auto()
     EXISTING = auto()
     REGISTRY_OR_BUILD = auto()  # depends on whether the registry has the image
+
+
+class _ImageState(Enum):
+    UNCHANGED = auto()  # the deployed image is kept without a build
+    UNKNOWN = auto()  # only a build can show whether the image changes
+    CHANGED = auto()
 
 
 class _DeployedImage(NamedTuple):
@@ -73,9 +80,10 @@ def prepare_project_images(
     for name in selection.published:
         image = project.compose["services"][name]["image"]
         lines.set_status(name, f"using the existing image {image}; pass --build to build it")
-    built = build_project_images(node, remaining, lines)
+    unchanged = {name: selection.predict_image(name) for name in selection.find_services(_ImageState.UNCHANGED)}
+    built = build_project_images(node, remaining, lines, selection.inputs, unchanged)
     lines.finish()
-    return ProjectImages(built, selection.inputs)
+    return ProjectImages(built, {name: selection.record_inputs(name) for name in selection.builds})
 
 
 def plan_without_building(node: DeployTargetNode, project: ComposeProject, flags: BuildFlags) -> Plan:
@@ -85,16 +93,14 @@ def plan_without_building(node: DeployTargetNode, project: ComposeProject, flags
         built = find_built_images(node, selection.project_without_published_builds())
         return _request_plan(node, project, built, flags)
 
-    names = [name for name in selection.builds if name not in selection.published]
-    expected = {name: selection.predict_image(name) for name in names}
+    expected = {name: selection.predict_image(name) for name in selection.states}
     plan = _request_plan(node, project, expected, flags)
     for step in plan["Steps"]:
         for field in (*step.get("Fields", ()), *step.get("Shown", ())):
             if UNBUILT_DIGEST in field.get("New", ""):
                 field["New"] = field["New"].replace(f"@{UNBUILT_DIGEST}", " (to be built)")
 
-    unknown = [name for name in names if expected[name][1] != UNBUILT_DIGEST and not selection.can_predict(name)]
-    if unknown:
+    if unknown := selection.find_services(_ImageState.UNKNOWN):
         note = f"Images were not built, so this plan may not include image changes for: {', '.join(unknown)}"
         plan["Notes"] = [*(plan.get("Notes") or ()), note]
     return plan
@@ -110,7 +116,7 @@ def _request_plan(
 
 
 class _ImageSelection:
-    """Determines which of the selected services with `build` run a published image."""
+    """Determines which of the selected services with `build` run a published image, and which need a build."""
 
     def __init__(self, node: DeployTargetNode, project: ComposeProject, flags: BuildFlags, lines: StatusLines) -> None:
         self._node = node
@@ -118,6 +124,7 @@ class _ImageSelection:
         self._flags = flags
         self._revision: Mapping[str, Any] | None = None
         self.builds = plan_builds(project)
+        self.inputs = BuildInputs(project, self.builds)
 
         sources = {name: self._choose_source(name) for name in self.builds}
         services = project.compose["services"]
@@ -126,23 +133,57 @@ class _ImageSelection:
         self.published = [name for name in sources if sources[name] is _Source.EXISTING or name in found]
 
     @cached_property
-    def inputs(self) -> dict[str, str]:
-        return digest_build_inputs(self.builds)
+    def states(self) -> dict[str, _ImageState]:
+        """The state of each image that the cluster builds, by service."""
+        names = [name for name in self.builds if name not in self.published]
+        states = {name: self._compare_inputs(name) for name in names}
+
+        # The image may have been deleted, or replaced by `shoal compose build`.
+        for name in names:
+            if states[name] is _ImageState.UNCHANGED and not self._is_latest_build_deployed(name):
+                states[name] = _ImageState.CHANGED
+
+        for name in names:  # dependencies come first
+            bases = self.builds[name].services_used_as_contexts.values()
+            has_rebuilt_base = any(states[base] is not _ImageState.UNCHANGED for base in bases if base in states)
+            if has_rebuilt_base and states[name] is _ImageState.UNCHANGED:
+                states[name] = _ImageState.UNKNOWN
+        return states
+
+    def find_services(self, state: _ImageState) -> list[str]:
+        return [name for name in self.states if self.states[name] is state]
+
+    def record_inputs(self, name: str) -> str:
+        """Return the service's `BuildInputs` in the deployment. Call it after the builds."""
+        if self.states.get(name) is _ImageState.UNCHANGED:
+            return self._find_deployed(name).build_inputs
+        return self.inputs.create_record(name)
 
     def project_without_published_builds(self) -> ComposeProject:
         return _without_builds(self._project, self.published)
 
     def predict_image(self, name: str) -> tuple[str, str]:
         """Return the (image, digest) that a build would produce, as far as that is known."""
+        if self.states[name] is _ImageState.CHANGED:
+            return target_image_name(self._node, self._project, name), UNBUILT_DIGEST
+        deployed = self._find_deployed(name)
+        return deployed.name, deployed.digest
+
+    def _compare_inputs(self, name: str) -> _ImageState:
         target = target_image_name(self._node, self._project, name)
         deployed = self._find_deployed(name)
-        if self._is_build_of(deployed, target) and not self._have_inputs_changed(name):
-            return deployed.name, deployed.digest
-        return target, UNBUILT_DIGEST
+        if not self._is_build_of(deployed, target) or self._have_inputs_changed(name):
+            return _ImageState.CHANGED
 
-    def can_predict(self, name: str) -> bool:
-        """Return whether unchanged build inputs mean an unchanged image."""
-        return bool(self._find_deployed(name).build_inputs) and _is_determined_by_inputs(self.builds[name])
+        policy = self._flags.pull or self._project.compose["services"][name].get("pull_policy")
+        if self._flags.build or policy == "build" or not self.inputs.determines_image(name, deployed.build_inputs):
+            return _ImageState.UNKNOWN
+        return _ImageState.UNCHANGED
+
+    def _is_latest_build_deployed(self, name: str) -> bool:
+        deployed = self._find_deployed(name)
+        latest = find_latest_build(self._node, target_image_name(self._node, self._project, name))
+        return latest == (deployed.name, deployed.digest)
 
     def _is_build_of(self, deployed: _DeployedImage, target: str) -> bool:
         if self._node.registry:
@@ -183,7 +224,7 @@ class _ImageSelection:
 
     def _have_inputs_changed(self, name: str) -> bool:
         recorded = self._find_deployed(name).build_inputs
-        return bool(recorded) and recorded != self.inputs[name]
+        return bool(recorded) and not self.inputs.matches(name, recorded)
 
     def _find_deployed(self, name: str) -> _DeployedImage:
         if self._revision is None:
@@ -222,11 +263,6 @@ def _fetch_current_revision(node: DeployTargetNode, stack: str) -> Mapping[str, 
             raise
         return {}
     return revisions[-1] if revisions else {}
-
-
-def _is_determined_by_inputs(build: ServiceImageBuild) -> bool:
-    is_always_rebuilt = build.query.get("nocache") or build.query.get("pull")
-    return is_local_build_context(build.sources.location) and not is_always_rebuilt
 
 
 def _without_builds(project: ComposeProject, names: Collection[str]) -> ComposeProject:

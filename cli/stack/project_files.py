@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject
+from cli.content_upload import ContentUpload
 from cli.escape import echo, escape_control_chars
 from cli.show.progress import with_progress_bar
 from cli.stack.node import DeployTargetNode
 from cli.stack.plan import FieldChange, Plan, Step
 from common.compose.names import Sections
 from common.composefile.project_paths import find_project_paths
+from common.fs.file_tree import stream_tar
 from common.project_paths import display_path
-from common.projectfiles.archive import archive_size, stream_archive
+from common.projectfiles.archive import listing_to_tree
 from common.projectfiles.conflicts import check_no_conflicts, check_not_on_nodes, describe_kept_files
 from common.projectfiles.listing import DIRECTORY, encode_listing
 from common.projectfiles.mounts import FileDelivery, plan_project_paths
+from common.protocol.content_transfer import FILES_FROM_CONTENT_PATH
 from common.text.sizes import format_size
 
 _FIND_DIRECTORIES_PATH = "/shoal/v1/directories/nodes"  # common/protocol/project_files_api.py imports the model
@@ -29,6 +34,7 @@ class ProjectFileSender:
     def __init__(self, node: DeployTargetNode, project: ComposeProject, sections: Sections) -> None:
         self._client = node.client
         self._compose = project.compose
+        self._stack = project.name
         self._files_path = "/shoal/v1" + object_path("stacks", project.name, "files")
         deployed = node.deployed_paths(project.name)
         if deployed.outdated_manager:
@@ -83,13 +89,20 @@ class ProjectFileSender:
     def _upload(self, delivery: FileDelivery) -> None:
         shown = escape_control_chars(display_path(delivery.path))
         echo(f"Sending {shown} ({_describe_files(delivery)})", err=True)
-        chunks = stream_archive(delivery.location, delivery.listing)
-        body = with_progress_bar(chunks, f"Sending {shown}", archive_size(delivery.listing))
         query = {"tag": delivery.image.rpartition(":")[2]}
+
+        def show_progress(chunks: Iterable[bytes], total: int) -> Iterable[bytes]:
+            return with_progress_bar(chunks, f"Sending {shown}", total)
+
         with reporting_compose_errors():
-            response = self._client.stream(
-                "POST", self._files_path, query=query, body=body, content_type="application/x-tar"
-            )
+            tree = listing_to_tree(delivery.location, delivery.listing)
+            upload = ContentUpload(self._client, self._stack, f"path {delivery.path}", tree, show_progress)
+            response = upload.post(FILES_FROM_CONTENT_PATH, query)
+            if response is None:  # 0.2.0
+                archive = show_progress(stream_tar(tree.entries, tree.read), 0)
+                response = self._client.stream(
+                    "POST", self._files_path, query=query, body=archive, content_type="application/x-tar"
+                )
         response.close()
 
     def add_to_plan(self, plan: Plan) -> Plan:

@@ -37,7 +37,7 @@ nodes                         see     see     see  -    /nodes /info
 session and versions          see     see     see  see  /_ping /version /auth /dashboard/session
 metrics                       -       -       see  see  /metrics
 events and state of a node    -       -       see  -    /events /system /shoal/v1/checkup /shoal/v1/cluster/nodes
-images on nodes, and builds   build   -       see  -    /images /build /shoal/v1/build
+images on nodes, and builds   build   -       see  -    /images /build /shoal/v1/build /shoal/v1/content
 BuildKit, commits, Git sync   -       -       -    -    /commit /grpc /session /shoal/v1/repository
 plugins                       -       -       see  -    /plugins
 the swarm                     -       -       -    -    /swarm

@@ -1,73 +1,43 @@
-"""Streams the files of a listing as a tar archive, in constant memory."""
+"""Converts a listing to the tree that becomes its files image."""
 
 from __future__ import annotations
 
-import hashlib
 import os
-import tarfile
+import stat
 from collections.abc import Iterator
 
 from common.errors import InvalidArgument
-from common.fs.local_files import open_scanned_file
-from common.projectfiles.listing import (
-    CHUNK_SIZE,
-    DIRECTORY,
-    SYMLINK,
-    FileEntry,
-    Listing,
-    format_digest,
-    relative_name,
-)
+from common.fs.file_tree import LocalTree, stream_tar
+from common.projectfiles.listing import DIRECTORY, SYMLINK, FileEntry, Listing, relative_name
+from common.protocol.content_transfer import TreeEntry
+
+
+def listing_to_tree(source: str, listing: Listing) -> LocalTree:
+    """Return the tree of a listing of `source`. Blocking. Raises InvalidArgument."""
+    root = os.path.realpath(source)
+    tree = LocalTree()
+    for name, entry in sorted(listing.items()):
+        path = os.path.normpath(os.path.join(root, relative_name(name)))
+        tree.add(_to_tree_entry(name, entry, path), path)
+    return tree
 
 
 def stream_archive(source: str, listing: Listing) -> Iterator[bytes]:
-    """Yield the archive of a listing of `source`. Blocking. Raises InvalidArgument if a file differs from its entry."""
-    root = os.path.realpath(source)
-    for name, entry in sorted(listing.items()):
-        header = tarfile.TarInfo(name)
-        header.mode = entry.mode
-        if entry.kind == DIRECTORY:
-            header.type = tarfile.DIRTYPE
-            yield _encode_header(header)
-        elif entry.kind == SYMLINK:
-            header.type = tarfile.SYMTYPE
-            header.linkname = entry.content
-            yield _encode_header(header)
-        elif not entry.size:  # it may be a mount point, in place of the project's file
-            yield _encode_header(header)
-        else:
-            path = os.path.normpath(os.path.join(root, relative_name(name)))
-            yield from _stream_file(path, header, entry)
-    yield bytes(2 * tarfile.BLOCKSIZE)
+    """Yield the tar archive of a listing of `source`. Blocking. Raises InvalidArgument if a file differs from its entry."""
+    tree = listing_to_tree(source, listing)
+    yield from stream_tar(tree.entries, tree.read)
 
 
-def archive_size(listing: Listing) -> int:
-    """Return the approximate size of the archive, for a progress bar."""
-    return sum(entry.size + len(_padding(entry.size)) + tarfile.BLOCKSIZE for entry in listing.values())
+def _to_tree_entry(name: str, entry: FileEntry, path: str) -> TreeEntry:
+    if entry.kind == DIRECTORY:
+        return TreeEntry(name, stat.S_IFDIR | entry.mode)
+    if entry.kind == SYMLINK:
+        return TreeEntry(name, stat.S_IFLNK | entry.mode, link=entry.content)
+    if not entry.size:  # it may be a mount point, in place of the project's file
+        return TreeEntry(name, stat.S_IFREG | entry.mode)
 
-
-def _stream_file(path: str, header: tarfile.TarInfo, entry: FileEntry) -> Iterator[bytes]:
-    digest = hashlib.sha256()
-    remaining = entry.size
     try:
-        with open(path, "rb", buffering=0, opener=open_scanned_file) as file:
-            header.size = entry.size
-            header.mtime = int(os.fstat(file.fileno()).st_mtime)  # web servers derive cache validators from it
-            yield _encode_header(header)
-            while chunk := file.read(min(remaining, CHUNK_SIZE)):
-                digest.update(chunk)
-                remaining -= len(chunk)
-                yield chunk
+        mtime = int(os.lstat(path).st_mtime)  # web servers derive cache validators from it
     except OSError as error:
         raise InvalidArgument(f"cannot read {path}: {error.strerror}") from None
-    if remaining or format_digest(digest) != entry.content:
-        raise InvalidArgument(f"{path} changed while it was being sent: stop the program that writes it, and try again")
-    yield _padding(entry.size)
-
-
-def _encode_header(header: tarfile.TarInfo) -> bytes:
-    return header.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape")
-
-
-def _padding(size: int) -> bytes:
-    return bytes(-size % tarfile.BLOCKSIZE)
+    return TreeEntry(name, stat.S_IFREG | entry.mode, entry.size, bytes.fromhex(entry.content), mtime=mtime)

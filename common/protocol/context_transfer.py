@@ -5,22 +5,19 @@
     numbers    listing indexes of the files whose contents follow
     chunk      a file's index and record(data); an empty chunk ends the file
 
-A record is a four-byte length followed by that many bytes. The entry format depends on the client, and `encode_file_listing_entry` writes
-Shoal's. The module performs no I/O.
+A record is a four-byte length followed by that many bytes. The entry format depends on the client, and ENTRY_HEADER describes
+Shoal's. The daemon updates its mirrors in this format, and clients up to 0.2.0 send it. The module performs no I/O.
 """
 
 from __future__ import annotations
 
-import os
 import struct
-import sys
 from collections.abc import Collection, Iterator
 
 BUILD_PATH = "/shoal/v1/build"  # like POST /build; the body is record(Dockerfile) and a transfer
 MAX_LISTING = 256 << 20  # bytes
 CHUNK_HEADER = struct.Struct(">II")  # file index, data length
 ENTRY_HEADER = struct.Struct(">IQqQ16s")  # mode, size, mtime in seconds, device, stamp; then path, NUL, link
-_STAMP = struct.Struct(">qQ")
 _SECOND = 1_000_000_000
 _TICK, _COARSE_TICK = _SECOND // 50, 2 * _SECOND  # twice the kernel's timestamp granularity; FAT's granularity
 
@@ -47,19 +44,6 @@ def encode_transfer_header(listing: bytes, indexes: Collection[int]) -> bytes:
 
 def encode_transfer_chunk(index: int, data: bytes) -> bytes:
     return CHUNK_HEADER.pack(index, len(data)) + data
-
-
-def encode_file_listing_entry(name: str, mode: int, status: os.stat_result, link: str, now: int) -> bytes:
-    """Encode a listing entry.
-
-    `link` is a symlink's target or an earlier hard link to the same file. `now` is a time in nanoseconds taken before the stat
-    call. The stamp changes whenever the content may have changed. It uses ctime, which, unlike mtime, cannot be set back.
-    Windows reports the creation time as ctime, so mtime is used there.
-    """
-    ctime, device = (status.st_mtime_ns, 0) if sys.platform == "win32" else (status.st_ctime_ns, status.st_rdev)
-    stamp = _STAMP.pack(ctime, status.st_ino) if is_mtime_reliable(ctime, now) else os.urandom(_STAMP.size)
-    header = ENTRY_HEADER.pack(mode, status.st_size, status.st_mtime_ns // _SECOND, device, stamp)
-    return header + os.fsencode(f"{name}\0{link}")
 
 
 def is_mtime_reliable(timestamp: int, now: int) -> bool:

@@ -11,6 +11,7 @@ from common.model import Node, RegistryBlob, RegistryContent, RegistryManifest, 
 from common.model.feature_gates import IMAGE_COLLECTION
 from common.model.image_collection import ImageCollectionState
 from common.model.registry import repository_object_id, tag_id
+from common.project_paths import is_files_repository
 from common.protocol.registry_api import (
     Blob,
     MissingDigests,
@@ -35,8 +36,12 @@ def put_blob(view: StoreView, request: PutBlob) -> Sequence[Change]:
 
 
 def mount_blob(view: StoreView, request: MountBlob) -> tuple[Sequence[Change], Blob | None]:
-    """Mount a blob from another repository. The returned blob is None if the source does not have it."""
-    matches = view.find(RegistryBlob, "digest", request.digest)
+    """Mount a blob from another repository. The returned blob is None if the source does not have it.
+
+    Project files are never a source, because the target repository may have other readers.
+    """
+    blobs = view.find(RegistryBlob, "digest", request.digest)
+    matches = [blob for blob in blobs if not is_files_repository(blob.repository)]
     source = next((blob for blob in matches if request.source in ("", blob.repository)), None)
     if source is None:
         return [], None

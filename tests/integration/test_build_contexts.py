@@ -148,10 +148,10 @@ def test_cached_context_recovers_from_crash_during_transfer(context: Path) -> No
         first = shoald.shoal("build", "-q", str(context)).stdout
         (context / "d/a").rename(context / "away")
         with (context / "d/large").open("wb") as file:
-            file.truncate(2 << 30)
+            file.truncate(512 << 20)
         command = [sys.executable, "-m", "shoal", "-H", shoald.url, "build", "-q", str(context)]
         with subprocess.Popen(command, cwd=REPO, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as client:
-            until(lambda: any(shoald.root.glob("build/caches/*/data/files/d/large")), "the transfer has started")
+            until(lambda: any(shoald.root.glob("build/caches/*/data/incoming")), "the transfer has started")
             shoald.kill()
         assert client.returncode
         (context / "d/large").unlink()

@@ -1,6 +1,7 @@
 """Tests that users with the deploy role build and push their own stacks' images, and can reach nothing else through a build."""
 
 import base64
+import hashlib
 import io
 import json
 import subprocess
@@ -127,6 +128,13 @@ def test_deploy_user_sends_project_files_that_other_users_cannot_read(site: Buil
         assert "belongs to stack shop-eu" in deploy("alice").stderr
     assert FOREIGN in site.build("alice", f"FROM {image}")
     assert "is denied" in site.post("alice", "/shoal/v1/stacks/shop-eu/files", tag="x")
+    prefix = hashlib.sha256(b"secret").digest()[:8]
+    for user, bitmap in (("eva", "AA=="), ("alice", "AQ==")):
+        assert bitmap in site.post(user, "/shoal/v1/content/missing", prefix, stack=STACKS[user], tree="x")
+    for action in ("missing", "files", "build"):
+        path = f"/shoal/v1/content/{action}"
+        assert "is denied" in site.post("alice", path, stack="shop-eu", tree="x", t="localhost:5000/shop/x")
+        assert "only send content for its stacks" in site.post("alice", path, tree="x", t="localhost:5000/shop/x")
 
     viewer = site.shoal("user", "create", "vera", "--role", "view", "--token").strip()
     manifest = f"https://{site.host.address}:5443/v2/shop-eu/project-files/manifests/{image.rpartition(':')[2]}"
@@ -139,6 +147,14 @@ def test_deploy_user_sends_project_files_that_other_users_cannot_read(site: Buil
             site.run("curl", "-sko", "/dev/null", "-w", "%{http_code}", "-u", f"{user}:{token}", manifest).stdout
             == status
         )
+
+    loopback = "http://localhost:5000/v2"
+    layer = json.loads(site.run("curl", "-sku", f"eva:{site.tokens['eva']}", manifest).stdout)["layers"][0]["digest"]
+    for path in ("shop-eu/project-files/tags/list", f"project-files/blobs/{layer}?ns=shop-eu"):
+        assert "DENIED" in site.run("curl", "-s", f"{loopback}/{path}").stdout
+    mount = f"{loopback}/public/blobs/uploads/?mount={layer}"
+    assert site.run("curl", "-sX", "POST", "-w", "%{http_code}", mount).stdout == "202"  # an ordinary upload starts
+    assert {path.stat().st_mode & 0o777 for path in site.host.root.glob("build/caches/*/data/objects")} == {0o700}
     assert shoal("eva", "down", "-p", "shop-eu").returncode == 0
     until(lambda: not site.host.docker("ps", "-aq").strip(), "all containers are removed")
 

@@ -25,8 +25,15 @@ from common.fs.gitsource import parse_git_url
 from common.model.container import Resources
 from common.model.shared import Ulimit
 from common.protocol import context_transfer
+from common.protocol.content_transfer import (
+    BUILD_FROM_CONTENT_PATH,
+    MAIN_CONTEXT_DIRECTORY,
+    TREE_CONTEXT_SCHEME,
+    WHOLE_CONTEXT_NEEDED,
+)
 from worker.api.buildids import UPLOAD_REQUEST, BuildTracker
 from worker.api.buildkit import BuildKitEndpoints
+from worker.api.content import create_tree_receiver
 from worker.api.deploy_images import DeployRoleImageAccess
 from worker.api.registries import json_line, stream_with_json_error
 from worker.api.ssh_agents import AGENT_PATH as AGENT
@@ -41,6 +48,7 @@ from worker.builder.base import (
     StaticBuildClient,
 )
 from worker.builder.builder import LocalImageBuilder
+from worker.builder.content import select_tree_context
 from worker.engine.containers import ContainerManager
 from worker.host.events import EventBus
 from worker.images.distribution.credentials import credentials_from_headers
@@ -71,7 +79,8 @@ _IGNORED_PARAMETERS = ("version", "session", "buildid", "isolation")
 _KNOWN_PARAMETERS = {
     "dockerfile", "t", "extrahosts", "remote", "q", "nocache", "nocachefilter", "cachefrom", "pull", "cpusetcpus", "cpusetmems",
     "buildargs", "collectible", "shmsize", "squash", "labels", "networkmode", "platform", "target", "outputs", "ulimits",
-    "cgroupparent", "securityopt", "contexts", "folder", "ssh", "rm", "forcerm", *_RESOURCE_PARAMETERS, *_IGNORED_PARAMETERS,
+    "cgroupparent", "securityopt", "contexts", "folder", "ssh", "rm", "forcerm", "stack", "tree", "partial",
+    *_RESOURCE_PARAMETERS, *_IGNORED_PARAMETERS,
 }  # fmt: skip
 
 
@@ -106,6 +115,7 @@ def routes(
     return [
         web.post("/build", handlers.build),
         web.post(context_transfer.BUILD_PATH, handlers.build_from_listing),
+        web.post(BUILD_FROM_CONTENT_PATH, handlers.build_from_content),
         web.post("/build/cancel", handlers.cancel),
         web.post("/build/prune", handlers.prune),
         web.post(AGENT, handlers.agents.accept_agent_connection),
@@ -134,8 +144,11 @@ class _BuildEndpoints:
             return http.empty_response(200)
         return await self._stream_build(request, self._load_context)
 
+    async def build_from_content(self, request: web.Request) -> web.StreamResponse:
+        return await self._stream_build(request, self._load_from_content)
+
     async def build_from_listing(self, request: web.Request) -> web.StreamResponse:
-        """Build from a cached mirror of the client's directory. A 409 response lists the files that the client must upload."""
+        """Build from a cached mirror, for clients up to 0.2.0. A 409 response lists the files that the client must upload."""
         from worker.builder.mirrors import ContextFilesMissing
 
         try:
@@ -234,6 +247,25 @@ class _BuildEndpoints:
                 return await self._load_from_request(upload, spec, resources)
         return await self._load_from_request(request, spec, resources)
 
+    async def _load_from_content(
+        self, request: web.Request, spec: BuildRequest, resources: _LoadResources
+    ) -> LoadedBuild:
+        from worker.builder.contexts import split_leading_dockerfile
+
+        receiver = create_tree_receiver(request, self.builder)
+        text, transfer = await split_leading_dockerfile(stream_request_body(request), spec.dockerfile_name)
+        tree = await resources.stack.enter_async_context(receiver.receive_as_directory(transfer, resources.helpers))
+
+        context = select_tree_context(tree, MAIN_CONTEXT_DIRECTORY)
+        if http.query_bool(request, "partial"):
+            context = msgspec.structs.replace(context, fetch_full=_request_whole_context)
+        named = {
+            name: select_tree_context(tree, source.removeprefix(TREE_CONTEXT_SCHEME))
+            for name, source in _parse_named_contexts(request).items()
+            if source.startswith(TREE_CONTEXT_SCHEME)
+        }
+        return msgspec.structs.replace(spec, dockerfile=text, contexts=named), context
+
     async def _load_from_listing(
         self, request: web.Request, spec: BuildRequest, resources: _LoadResources
     ) -> LoadedBuild:
@@ -289,8 +321,9 @@ class _BuildEndpoints:
 
         workspace = await stack.enter_async_context(self.builder.workspace())
         free = self.images.components.layout.free_bytes()
-        contexts = await resolve_named_contexts(named, source_dir, workspace, client, helpers, free)
-        return msgspec.structs.replace(spec, contexts=contexts)
+        unresolved = {name: source for name, source in named.items() if name not in spec.contexts}
+        contexts = await resolve_named_contexts(unresolved, source_dir, workspace, client, helpers, free)
+        return msgspec.structs.replace(spec, contexts={**spec.contexts, **contexts})
 
     async def _load_from_session(self, spec: BuildRequest, resources: _LoadResources) -> LoadedBuild:
         from worker.builder.buildkit.attributes import BuildKitFrontendOptions
@@ -331,6 +364,10 @@ def _is_classic(request: web.Request) -> bool:
 
 def _parse_named_contexts(request: web.Request) -> dict[str, str]:
     return _parse_optional_json(request.query.get("contexts"), dict[str, str], {})
+
+
+async def _request_whole_context() -> BuildContext:
+    raise InvalidArgument(WHOLE_CONTEXT_NEEDED)
 
 
 def _parse_exports(request: web.Request) -> Sequence[BuildExport]:

@@ -24,13 +24,14 @@ from worker.volumes.local import LocalVolumeStore
 
 def routes(files: ProjectFileStore) -> list[web.RouteDef]:
     async def upload(request: web.Request) -> web.Response:
-        reference = files.image_reference(_authorized_stack(request), request.query.get("tag", ""))
+        stack = authorize_stack(request.match_info["name"])
+        reference = files.image_reference(stack, request.query.get("tag", ""))
         files.manager.require_local_manager()
         await files.store(reference, stream_request_body(request))
         return http.json_response({"Image": str(reference)}, 201)
 
     async def check(request: web.Request) -> web.Response:
-        stack = _authorized_stack(request)
+        stack = authorize_stack(request.match_info["name"])
         body = await http.read_json(request, CheckFilesRequest)
         return http.json_response(await files.check(stack, body))
 
@@ -60,8 +61,9 @@ def node_routes(volumes: LocalVolumeStore) -> list[web.RouteDef]:
     ]
 
 
-def _authorized_stack(request: web.Request) -> str:
-    stack = check_stack_name(request.match_info["name"])
+def authorize_stack(name: str) -> str:
+    """Return the name if the caller has access to that stack. Raises Forbidden and InvalidArgument."""
+    stack = check_stack_name(name)
     user = caller.current_caller()
     if user.role == DEPLOY and stack not in user.stacks:
         raise Forbidden(f"access to stack {stack} is denied: it is not a stack of user {user.name}", ("stack", stack))

@@ -41,7 +41,12 @@ from worker.builder.overlays import BuildStepOverlays
 from worker.builder.plan import BuildPlan, BuildStage, make_build_plan
 from worker.builder.pruning import BuildCache
 from worker.builder.reporter import BuildReporter
-from worker.builder.resource_guard import guard_resources, measure_free_resources, minimum_free_resources
+from worker.builder.resource_guard import (
+    find_resource_floor,
+    guard_resources,
+    measure_free_resources,
+    minimum_free_resources,
+)
 from worker.builder.sandboxes import BuildNetworkSandboxPool
 from worker.builder.snapshot import BuildSnapshot, LayerStack
 from worker.builder.snapshot_store import BuildSnapshotStore
@@ -114,6 +119,12 @@ class LocalImageBuilder:
         settings = self._components.settings
         measure = partial(measure_free_resources, settings.root)
         return guard_resources(minimum_free_resources(settings), measure, self.cache.request_space)
+
+    def usable_disk_space(self) -> int:
+        """Return how many bytes an upload is allowed to write."""
+        settings = self._components.settings
+        free = measure_free_resources(settings.root)
+        return free.disk - find_resource_floor(minimum_free_resources(settings), free).disk
 
     @asynccontextmanager
     async def workspace(self) -> AsyncIterator[Path]:

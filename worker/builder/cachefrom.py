@@ -36,11 +36,13 @@ class CacheFromImages:
         for name in build.request.cache_from:
             if image := await build.bases.try_resolve(name, reporter):
                 self._add_candidate(image, base)
+        for text, _ in base.history:  # the steps of the stages that this one extends
+            self.match_step(text)
 
     def _add_candidate(self, image: StoredImage, base: BuildStageResult) -> None:
         chains, steps = list(base.stack.base), base.image.history
         same = [step.created_by for step in image.config.history[: len(steps)]] == [step.created_by for step in steps]
-        if not base.history and same and image.chains[: len(chains)] == chains:
+        if same and image.chains[: len(chains)] == chains:
             self._candidates.append(_Candidate(image.chains[len(chains) :], image.config.history[len(steps) :]))
 
     def match_step(self, text: str) -> str | None:

@@ -53,6 +53,11 @@ def minimum_free_resources(settings: DaemonSettings) -> ResourceLevels:
     )
 
 
+def find_resource_floor(minimum: ResourceLevels, initial: ResourceLevels) -> ResourceLevels:
+    """Return what must stay free during a build or upload that starts with `initial`."""
+    return ResourceLevels(*(min(least, int(free * _KEPT_SHARE)) for least, free in zip(minimum, initial, strict=True)))
+
+
 @asynccontextmanager
 async def guard_resources(
     minimum: ResourceLevels, measure: Callable[[], ResourceLevels], request_space: Callable[[int], None]
@@ -61,8 +66,7 @@ async def guard_resources(
 
     `request_space(free_bytes)` is called once, when the disk approaches its minimum.
     """
-    initial = measure()
-    floor = ResourceLevels(*(min(least, int(free * _KEPT_SHARE)) for least, free in zip(minimum, initial, strict=True)))
+    floor = find_resource_floor(minimum, measure())
     shortage: ShoalError | None = None
 
     async def watch(scope: asyncio.Timeout) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 
 from worker.builder.base import BuildFailed
-from worker.builder.build_state import RunningStage
+from worker.builder.build_state import RunningStage, build_step_cache_key
 from worker.builder.confinement import confine_network
 from worker.builder.container import RunStepCommand, build_host_config
 from worker.builder.dockerfile import instructions as ins
@@ -48,6 +48,10 @@ async def execute_run_instruction(stage: RunningStage, reporter: BuildStepReport
         network, list(build.request.extra_hosts), await mounts.cache_key_parts(reporter),
     ]  # fmt: skip
     text = " ".join([*_history_args(state.build_args()), *script.argv])
+    reads_files = bool(script.body) or any(mount.kind == "bind" for mount in instr.mounts)
+    if build.request.collectible and (reads_files or build.request.extra_hosts):
+        # A service's image is the cache of its next build, which compares only the history.
+        text += f" # inputs:{build_step_cache_key('run', '', inputs)}"
 
     with RunRecorder(stage, reporter, script.argv, network) as recorder:
 

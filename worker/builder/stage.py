@@ -191,11 +191,29 @@ class BuildStageRunner:
             return snapshots.record_hit(snapshot)
         if chain is None:
             return None
-        return (
-            snapshots.commit_layer(chain, key, self.stack, text)
-            if chain
-            else snapshots.commit(None, key, self.stack, text)
-        )
+        return self._import_step(chain, key, text)
+
+    def _import_step(self, chain: str, key: str, text: str) -> BuildSnapshot | None:
+        """Take a step's result from a --cache-from image, unless the preceding steps produced other layers than the image's."""
+        snapshots = self.build.components.snapshots
+        if chain and self.build.components.images.components.layers.get(chain).parent != self._top_chain():
+            return None
+        if self.build.request.collectible:
+            # A stack's deploy users can push its cache image, so builds without that image must not find the result.
+            key = self.build.cache_key("imported", key, chain)
+            if snapshot := snapshots.find(key):
+                return snapshots.record_hit(snapshot)
+        if chain:
+            return snapshots.commit_layer(chain, key, self.stack, text)
+        return snapshots.commit(None, key, self.stack, text)
+
+    def _top_chain(self) -> str | None:
+        """Return the chain ID of the files so far, "" if there are none, or None if they are not a layer yet."""
+        for id in reversed(self.stack.snapshots):
+            snapshot = self.build.components.snapshots[id]
+            if not snapshot.is_empty:
+                return snapshot.chain or None
+        return self.stack.base[-1] if self.stack.base else ""
 
 
 def _image_reference(text: str) -> str:

@@ -28,7 +28,14 @@ _MALLOC_TUNING_ENV = {"MALLOC_MMAP_THRESHOLD_": str(2 << 20), "MALLOC_TRIM_THRES
 _INCOMPLETE_MESSAGE = "failed to archive the files: the archive is incomplete"
 _ERRORS_BY_CODE = {
     kind.code: kind
-    for kind in (errors.InvalidArgument, errors.NotFound, errors.TooLarge, errors.NoSpace, errors.Forbidden)
+    for kind in (
+        errors.InvalidArgument,
+        errors.NotFound,
+        errors.TooLarge,
+        errors.NoSpace,
+        errors.Forbidden,
+        errors.Conflict,
+    )
 }
 
 _semaphores: WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Semaphore] = WeakKeyDictionary()

@@ -78,7 +78,7 @@ class _Deployed(NamedTuple):
 )
 @project_options
 @service_options
-@click.option("--build", is_flag=True, help="Build images even if a published one exists")
+@click.option("--build", is_flag=True, help="Build images even if they are unchanged or published")
 @click.option("--no-build", is_flag=True, help="Do not build; use published or previously built images")
 @click.option("--no-deps", is_flag=True, help="Do not deploy the dependencies of the named services")
 @click.option("--pull", type=click.Choice(PULL_POLICIES), help="Override the pull_policy of the services")

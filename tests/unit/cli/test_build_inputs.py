@@ -9,7 +9,7 @@ import pytest
 from cli.build.dockerfile_scan import scan_dockerfile
 from cli.compose.find import ComposeProjectOptions, load_compose_project
 from cli.stack.build_config import ServiceImageBuild, plan_builds
-from cli.stack.build_inputs import digest_build_inputs
+from cli.stack.checkout_digest import digest_build_inputs
 
 COMPOSE_FILE = """
 name: shop

@@ -12,6 +12,7 @@ from cli.compose.find import ComposeProject
 from cli.show.status_area import StatusLines
 from cli.stack import image_sources, images
 from cli.stack.build_flags import BuildFlags
+from cli.stack.build_inputs import BuildInputs, ContextScope
 from common.composefile.load import MergedComposeFiles
 
 PUBLISHED = "example.com/app:1"
@@ -26,6 +27,8 @@ class FakeCluster:
         self.dockerfile = directory / "Dockerfile"
         self.dockerfile.write_text("FROM scratch")
         self.in_registry: set[str] = set()
+        self.build_count = 0
+        self.scope: ContextScope | None = ContextScope.USED
         self.on_node: set[str] = set()
         self.revisions: list[dict[str, Any]] = []
         self.node: Any = SimpleNamespace(client=self, registry="r:5000", is_only_node=False, confines_images=False)
@@ -40,10 +43,14 @@ class FakeCluster:
     def resolve_digest(self, _: object, image: str) -> dict[str, str]:
         return {"Digest": DIGEST} if image in self.in_registry else {}
 
-    def build(self, _: object, project: ComposeProject, __: object) -> dict[str, tuple[str, str]]:
-        if "build" not in project.compose["services"]["web"]:
-            return {}
+    def build(
+        self, _: object, project: ComposeProject, __: object, inputs: BuildInputs, unchanged: dict[str, Any]
+    ) -> dict[str, tuple[str, str]]:
+        if "build" not in project.compose["services"]["web"] or unchanged:
+            return unchanged
+        self.build_count += 1
         self.in_registry.add(BUILT)
+        inputs.uploaded_scopes["web"] = self.scope
         return {"web": (BUILT, DIGEST)}
 
     def up(self, policy: str = "", **flags: Any) -> str:
@@ -120,6 +127,36 @@ def test_built_image_is_not_replaced_by_a_published_one(cluster: FakeCluster) ->
 
     cluster.revisions.clear()  # `shoal down`
     assert cluster.up() == BUILT
+
+
+def test_image_is_built_only_if_it_could_differ(cluster: FakeCluster, tmp_path: Path) -> None:
+    def builds(policy: str = "", **flags: Any) -> bool:
+        before = cluster.build_count
+        cluster.up(policy, **flags)
+        return cluster.build_count > before
+
+    cluster.dockerfile.write_text("FROM scratch\nCOPY used /")
+    (tmp_path / "used").touch(0o600)
+    assert [builds(), builds(), builds(build=True), builds("build")] == [True, False, True, True]
+    (tmp_path / "used").chmod(0o644)
+    assert builds()
+    (tmp_path / "used").chmod(0o664)
+    (tmp_path / "unused").touch()
+    assert not builds()
+
+    cluster.in_registry.clear()
+    assert builds()
+    cluster.revisions[-1]["Images"]["web"]["Digest"] = "sha256:earlier"  # `shoal compose build --no-cache`
+    assert builds()
+    cluster.dockerfile.write_text("FROM scratch\nADD https://example.com/latest /")
+    assert [builds(), builds()] == [True, True]
+
+
+def test_image_that_was_built_from_an_archive_is_built_again(cluster: FakeCluster) -> None:
+    cluster.scope = None
+    cluster.up()
+    cluster.up()
+    assert cluster.build_count == 2
 
 
 def test_registry_outage_does_not_start_a_build(cluster: FakeCluster) -> None:

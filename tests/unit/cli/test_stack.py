@@ -324,7 +324,9 @@ def test_services_that_share_a_build_are_built_once(tmp_path: Path, monkeypatch:
     monkeypatch.setattr(images, "send_deployment", lambda *_, **__: None)
     monkeypatch.setattr(images, "build_deployment", lambda *_: None)
     monkeypatch.setattr(
-        images, "_build_image", lambda _, build, image, __: calls.append(("build", image)) or f"id-{image[-8]}"
+        images._ProjectBuilder,
+        "_build",
+        lambda _, name, build, image, scope: calls.append(("build", image)) or f"id-{image[-8]}",
     )
     monkeypatch.setattr(
         images, "_push_image", lambda _, image, *__: calls.append(("push", image)) or (image, "sha256:1")

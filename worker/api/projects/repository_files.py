@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from urllib.parse import quote
 
@@ -19,11 +18,12 @@ from common.project_paths import display_path
 from common.projectfiles.archive import stream_archive
 from common.projectfiles.conflicts import check_no_conflicts, describe_kept_files
 from common.projectfiles.deployed import DeployedPaths
-from common.projectfiles.listing import CHUNK_SIZE, encode_listing
+from common.projectfiles.listing import encode_listing
 from common.projectfiles.mounts import ProjectPathPlan, plan_project_paths
 from common.protocol.project_files_api import CheckFilesRequest
 from common.text.image_reference import parse_reference
 from worker.api.projects.files import ProjectFileStore
+from worker.builder.content import read_in_thread
 
 
 async def send_checkout_paths(
@@ -49,7 +49,7 @@ async def send_checkout_paths(
             plan.notes.extend(describe_kept_files(delivery, response.kept))
     for delivery in plan.deliveries:
         if delivery.needs_upload:
-            archive = _read_in_thread(stream_archive(delivery.location, delivery.listing))
+            archive = read_in_thread(stream_archive(delivery.location, delivery.listing))
             await files.store(parse_reference(delivery.image), archive)
     return replace(deployment, project=plan.project, notes=[*deployment.notes, *plan.notes])
 
@@ -65,17 +65,3 @@ def _plan_paths(
                 f"{display_path(path)} is outside the repository: mount a path inside it, or a volume"
             )
     return plan_project_paths(stack, project, (), paths, deployed, registry)
-
-
-async def _read_in_thread(chunks: Iterator[bytes]) -> AsyncIterator[bytes]:
-    while batch := await asyncio.to_thread(_read_batch, chunks):
-        yield batch
-
-
-def _read_batch(chunks: Iterator[bytes]) -> bytes:
-    batch = bytearray()
-    for chunk in chunks:
-        batch += chunk
-        if len(batch) >= CHUNK_SIZE:
-            break
-    return bytes(batch)

@@ -1,7 +1,7 @@
 """Performs a build's file operations in a child process: `python -m worker.builder.files.helper '{"parent": pid}'`.
 
 The helper reads one job per line from stdin and writes one response per line to stdout, in the format of worker/images/child.py. It
-exits at the end of its input and dies with the daemon. An "unpack" or "mirror" job is followed by data frames, each prefixed with a
+exits at the end of its input and dies with the daemon. A streaming job is followed by data frames, each prefixed with a
 4-byte length. An empty frame marks the end of the data.
 """
 
@@ -19,7 +19,7 @@ from typing import Any, BinaryIO
 
 from common.errors import ShoalError
 from common.fs.dockerignore import IgnoreMatcher
-from worker.builder.files import copying, mirror, selection, stubs, targets
+from worker.builder.files import content_store, copying, mirror, selection, stubs, targets
 from worker.builder.files.job_types import (
     ApplyDockerignoreJob,
     BuildFileJob,
@@ -133,8 +133,14 @@ _JOBS: dict[str, Callable[[Any], Any]] = {
     "merge": _merge,
     "usage": lambda job: disk_usage(Path(job["folder"])),
     "mirrored": mirror.size,
+    "checkout": content_store.check_out_tree,
 }
-_STREAMING_JOBS: dict[str, Callable[[Any, Iterator[bytes]], Any]] = {"unpack": _unpack, "mirror": mirror.update}
+_STREAMING_JOBS: dict[str, Callable[[Any, Iterator[bytes]], Any]] = {
+    "unpack": _unpack,
+    "mirror": mirror.update,
+    "missing": content_store.find_missing,
+    "receive": content_store.receive_tree,
+}
 
 
 def _run_job(job: BuildFileJob, stdin: BinaryIO) -> dict[str, Any]:

@@ -86,6 +86,25 @@ class UpdateMirrorJob(TypedDict):
     now: int  # nanoseconds
 
 
+class FindMissingContentJob(TypedDict):
+    do: Literal["missing"]
+    store: str
+
+
+class ReceiveTreeJob(TypedDict):
+    do: Literal["receive"]
+    store: str
+    tree: str
+    max_bytes: int
+
+
+class CheckOutTreeJob(TypedDict):
+    do: Literal["checkout"]
+    store: str
+    tree: str
+    folder: str
+
+
 BuildFileJob = (
     DigestSourcesJob
     | CopySourcesJob
@@ -98,4 +117,7 @@ BuildFileJob = (
     | MeasureSizeJob
     | UnpackContextJob
     | UpdateMirrorJob
+    | FindMissingContentJob
+    | ReceiveTreeJob
+    | CheckOutTreeJob
 )

@@ -172,7 +172,7 @@ def _clear(directory: Path) -> None:
         rmtree(directory / "files")
 
 
-def _read_exactly(source: TarByteReader, count: int) -> bytes:
+def read_exactly(source: TarByteReader, count: int) -> bytes:
     if count > MAX_LISTING:
         raise TooLarge("build context has too many files: exclude some with .dockerignore")
     data = source.read(count)
@@ -182,7 +182,7 @@ def _read_exactly(source: TarByteReader, count: int) -> bytes:
 
 
 def _read_record(source: TarByteReader) -> bytes:
-    return _read_exactly(source, int.from_bytes(_read_exactly(source, 4), "big"))
+    return read_exactly(source, int.from_bytes(read_exactly(source, 4), "big"))
 
 
 def _unpack_numbers(data: bytes) -> set[int]:
@@ -193,12 +193,12 @@ def _read_chunks(source: TarByteReader, numbers: set[int]) -> Iterator[tuple[int
     """Yield (file number, data) until all these files are complete."""
     pending = set(numbers)
     while pending:
-        number, length = CHUNK_HEADER.unpack(_read_exactly(source, CHUNK_HEADER.size))
+        number, length = CHUNK_HEADER.unpack(read_exactly(source, CHUNK_HEADER.size))
         if number not in pending:
             raise InvalidArgument("the client sent the contents of a file that was not requested")
         if not length:
             pending.remove(number)
-        yield number, _read_exactly(source, length) if length else b""
+        yield number, read_exactly(source, length) if length else b""
 
 
 def _to_tuples(items: Mapping[Any, FileMetadata]) -> dict[Any, tuple[Any, ...]]:

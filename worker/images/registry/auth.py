@@ -165,6 +165,15 @@ def check_repository_access(caller: Caller, request: web.Request) -> None:
     raise RegistryError("DENIED", f"user {caller.name} has the role {caller.role}, which {allowed}")
 
 
+@web.middleware
+async def deny_project_files(request: web.Request, handler: http.Handler) -> web.StreamResponse:
+    """Keep project files from a listener without authentication, which every account on the node can reach."""
+    repository = request.match_info.get("name", "")
+    if is_files_repository(repository) or (request.query.get("ns") and is_files_repository(f"/{repository}")):
+        raise RegistryError("DENIED", f"{repository} is not served without authentication: use `shoal pull`")
+    return await handler(request)
+
+
 def _can_read_project_files(caller: Caller, repository: str) -> bool:
     if caller.role == DEPLOY:
         return repository in map(files_repository, caller.stacks)

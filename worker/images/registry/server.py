@@ -1,8 +1,8 @@
 """Runs the HTTP server of the cluster registry on this node.
 
-On loopback it requires no authentication, as Docker clients expect of localhost, but rejects requests from web pages. Other
-addresses require TLS and credentials. If an address is in use, binding is retried in the background. The daemon's own requests
-arrive on a UNIX socket that only root can open, and name the user for whom they are made.
+On loopback it requires no authentication, as Docker clients expect of localhost, but rejects requests from web pages and for
+project files. Other addresses require TLS and credentials. If an address is in use, binding is retried in the background. The
+daemon's own requests arrive on a UNIX socket that only root can open, and name the user for whom they are made.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from common.net.registry_address import ListenAddress, local_registry_domain, re
 from common.settings import DaemonSettings
 from common.text.addresses import join_host_port
 from common.web import origin_checks
-from worker.images.registry.auth import CALLER_KEY, RegistryAuthenticator
+from worker.images.registry.auth import CALLER_KEY, RegistryAuthenticator, deny_project_files
 from worker.images.registry.errors import registry_error_middleware
 from worker.images.registry.loopback import LISTEN_RETRY_DELAY, LoopbackListener, is_ipv6_missing, log_listen_failure
 from worker.membership.authenticator import UserAuthenticator
@@ -40,7 +40,7 @@ def create_registry_app(
 ) -> web.Application:
     """Build the application for a TCP address. Without `auth` it serves only local clients."""
     if auth is None:
-        return _create_app(routes, observers, [origin_checks.loopback_only_middleware])
+        return _create_app(routes, observers, [origin_checks.loopback_only_middleware, deny_project_files])
     return _create_app(routes, observers, [auth.authenticate, unauthenticated.exempt_from_auth_timeout])
 
 

@@ -18,9 +18,9 @@ import pytest
 
 from cli.api.errors import ApiError
 from cli.build.directory import TAR_END, BuildContextDirectory
-from cli.build.incremental import IncrementalBuildContext
 from common.errors import InvalidArgument
 from common.protocol.context_transfer import encode_transfer_header, encode_transfer_record, is_mtime_reliable
+from tests.harness.mirror_client import IncrementalBuildContext
 from tests.harness.wait import until
 from worker.builder.contexts import _drop_excluded
 from worker.builder.files import mirror

@@ -1,4 +1,4 @@
-"""Uploads large build contexts incrementally.
+"""Uploads a build context as the CLI of 0.2.0 does, which daemons still support.
 
 The daemon caches the directory between builds. The client sends a file listing, followed by only the contents that the daemon
 lacks.
@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import os
 import stat
+import struct
+import sys
 import time
 from collections.abc import Collection, Iterator, Mapping
 from socket import gethostname
@@ -20,14 +22,15 @@ from cli.build.directory import BuildContextDirectory
 from common.fs.local_files import archive_permissions, open_scanned_file
 from common.protocol.context_transfer import (
     BUILD_PATH,
-    encode_file_listing_entry,
+    ENTRY_HEADER,
     encode_transfer_chunk,
     encode_transfer_header,
     encode_transfer_record,
+    is_mtime_reliable,
 )
 
-# Up to these limits, a plain archive is just as fast and leaves nothing cached on the daemon.
-_MAX_ARCHIVE_FILES, _MAX_ARCHIVE_BYTES = 200, 4 << 20
+_STAMP = struct.Struct(">qQ")
+_SECOND = 1_000_000_000
 _CHUNK_SIZE = 1 << 18
 
 
@@ -38,7 +41,6 @@ class IncrementalBuildContext:
         self._directory = directory
         self._paths: list[str] = []
         self._content_indexes: list[int] = []  # indexes of files with content
-        self._total_size = 0
         self._hard_link_names: dict[tuple[int, int], str] = {}  # first name of each hard-linked inode
         self._listed_directories = {""}
         self._scan_time_ns = time.time_ns()
@@ -51,10 +53,6 @@ class IncrementalBuildContext:
                     self._add_entry(path, name)
             except OSError as error:
                 raise CliError(f"cannot read {path}: {error.strerror or error}") from None
-
-    @property
-    def is_large(self) -> bool:
-        return len(self._paths) > _MAX_ARCHIVE_FILES or self._total_size > _MAX_ARCHIVE_BYTES
 
     def _add_parent_directories(self, name: str) -> None:
         """Add any excluded parent directories of an included entry, as extracting an archive would."""
@@ -73,8 +71,6 @@ class IncrementalBuildContext:
                 link = first
             elif status.st_size:
                 self._content_indexes.append(len(self._paths))
-                allocated = 512 * getattr(status, "st_blocks", status.st_size)  # missing on Windows
-                self._total_size += min(status.st_size, allocated)  # archives omit sparse holes
         elif stat.S_ISDIR(mode):
             self._listed_directories.add(name)
         elif stat.S_ISLNK(mode):
@@ -114,6 +110,19 @@ class IncrementalBuildContext:
                 yield from _file_chunks(index, path)
             except OSError as error:
                 raise CliError(f"cannot read {path}: {error.strerror or error}") from None
+
+
+def encode_file_listing_entry(name: str, mode: int, status: os.stat_result, link: str, now: int) -> bytes:
+    """Encode a listing entry.
+
+    `link` is a symlink's target or an earlier hard link to the same file. `now` is a time in nanoseconds taken before the stat
+    call. The stamp changes whenever the content may have changed. It uses ctime, which, unlike mtime, cannot be set back.
+    Windows reports the creation time as ctime, so mtime is used there.
+    """
+    ctime, device = (status.st_mtime_ns, 0) if sys.platform == "win32" else (status.st_ctime_ns, status.st_rdev)
+    stamp = _STAMP.pack(ctime, status.st_ino) if is_mtime_reliable(ctime, now) else os.urandom(_STAMP.size)
+    header = ENTRY_HEADER.pack(mode, status.st_size, status.st_mtime_ns // _SECOND, device, stamp)
+    return header + os.fsencode(f"{name}\0{link}")
 
 
 def _missing_indexes(error: ApiError) -> list[int]:

@@ -1,0 +1,83 @@
+"""Uploads a file tree, with only the content that the daemon lacks (common/protocol/content_transfer.py)."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import chain
+from typing import Any
+
+from cli.api.client import DaemonClient
+from cli.api.errors import ApiError
+from cli.api.response import DaemonResponse
+from common.fs.file_tree import LocalTree
+from common.protocol.content_transfer import (
+    END_RECORD,
+    MISSING_CONTENT_PATH,
+    PREFIX_SIZE,
+    TreeEntry,
+    compress_chunks,
+    encode_tree_entry,
+    is_bit_set,
+)
+from common.protocol.context_transfer import encode_transfer_record
+
+ProgressDisplay = Callable[[Iterable[bytes], int], Iterable[bytes]]  # passes on chunks of the given total size
+
+
+@dataclass(eq=False)
+class ContentUpload:
+    """Sends one version of the tree `name`. Only an admin's build can have an empty `stack`."""
+
+    client: DaemonClient
+    stack: str
+    name: str
+    tree: LocalTree
+    show_progress: ProgressDisplay | None = None
+
+    def post(
+        self, path: str, query: Mapping[str, Any], headers: Mapping[str, str] | None = None, preamble: bytes = b""
+    ) -> DaemonResponse | None:
+        """Post the tree. Return None if the daemon accepts only an archive. Raises CliError and FileChanged."""
+        scope = {"stack": self.stack, "tree": self.name.encode(errors="backslashreplace").decode()}
+        contents = [*{entry.digest: entry for entry in self.tree.entries if entry.size}.values()]
+        try:
+            missing = self._find_missing(contents, scope)
+        except ApiError as error:
+            if error.status in (403, 404):  # a deploy user without a stack, or 0.2.0
+                return None
+            raise
+
+        def send(entries: Sequence[TreeEntry]) -> DaemonResponse:
+            body = chain([preamble], compress_chunks(self._encode_transfer(entries)))
+            return self.client.stream("POST", path, query={**query, **scope}, body=body, headers=headers)
+
+        try:
+            return send(missing)
+        except ApiError as error:
+            if error.status != 409:
+                raise
+        return send(contents)  # a prune or a concurrent upload changed the store
+
+    def _find_missing(self, contents: Sequence[TreeEntry], scope: dict[str, str]) -> list[TreeEntry]:
+        prefixes = b"".join(entry.digest[:PREFIX_SIZE] for entry in contents)
+        with self.client.stream("POST", MISSING_CONTENT_PATH, query=scope, body=prefixes) as response:
+            bitmap = base64.b64decode(response.json()["Missing"])
+        return [entry for index, entry in enumerate(contents) if is_bit_set(bitmap, index)]
+
+    def _encode_transfer(self, contents: Sequence[TreeEntry]) -> Iterator[bytes]:
+        for entry in self.tree.entries:
+            yield encode_transfer_record(encode_tree_entry(entry))
+        yield END_RECORD
+
+        chunks: Iterable[bytes] = self._encode_contents(contents)
+        if self.show_progress:
+            chunks = self.show_progress(chunks, sum(entry.size for entry in contents))
+        yield from chunks
+        yield END_RECORD
+
+    def _encode_contents(self, contents: Sequence[TreeEntry]) -> Iterator[bytes]:
+        for entry in contents:
+            yield encode_transfer_record(entry.digest)
+            yield from self.tree.read(entry)

@@ -1,0 +1,80 @@
+"""Reads the files of a tree (common/protocol/content_transfer.py) in constant memory, and verifies their digests."""
+
+from __future__ import annotations
+
+import hashlib
+import stat
+import tarfile
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
+
+from common.errors import InvalidArgument
+from common.fs.local_files import open_scanned_file
+from common.protocol.content_transfer import CHUNK_SIZE, DIGEST_SIZE, TreeEntry
+
+_TAR_TYPES = {
+    stat.S_IFREG: tarfile.REGTYPE,
+    stat.S_IFDIR: tarfile.DIRTYPE,
+    stat.S_IFLNK: tarfile.SYMTYPE,
+    stat.S_IFIFO: tarfile.FIFOTYPE,
+}
+TREE_FILE_TYPES = frozenset(_TAR_TYPES)
+
+
+class FileChanged(InvalidArgument):
+    """A file no longer has the content that its entry describes."""
+
+
+@dataclass
+class LocalTree:
+    """Holds a tree's entries, and the local path of each digest."""
+
+    entries: list[TreeEntry] = field(default_factory=list)
+    paths: dict[bytes, str] = field(default_factory=dict)
+
+    def add(self, entry: TreeEntry, path: str) -> None:
+        self.entries.append(entry)
+        if entry.size:
+            self.paths[entry.digest] = path
+
+    def read(self, entry: TreeEntry) -> Iterator[bytes]:
+        return read_verified(self.paths[entry.digest], entry)
+
+
+def read_verified(path: str, entry: TreeEntry) -> Iterator[bytes]:
+    """Yield an entry's content. Anything appended since the scan is ignored. Raises FileChanged."""
+    digest = hashlib.sha256()
+    remaining = entry.size
+    try:
+        with open(path, "rb", buffering=0, opener=open_scanned_file) as file:
+            while remaining and (chunk := file.read(min(remaining, CHUNK_SIZE))):
+                digest.update(chunk)
+                remaining -= len(chunk)
+                yield chunk
+    except OSError as error:
+        raise FileChanged(f"cannot read {path}: {error.strerror}") from None
+    if remaining or digest.digest()[:DIGEST_SIZE] != entry.digest:
+        raise FileChanged(f"{path} changed while it was being sent: stop the program that writes it, and try again")
+
+
+def stream_tar(entries: Iterable[TreeEntry], read: Callable[[TreeEntry], Iterable[bytes]]) -> Iterator[bytes]:
+    for entry in entries:
+        yield _encode_tar_header(entry)
+        if entry.size:
+            yield from read(entry)
+            yield bytes(-entry.size % tarfile.BLOCKSIZE)
+    yield bytes(2 * tarfile.BLOCKSIZE)
+
+
+def _encode_tar_header(entry: TreeEntry) -> bytes:
+    header = tarfile.TarInfo(entry.name)
+    header.type = _TAR_TYPES[stat.S_IFMT(entry.mode)]
+    if entry.link and stat.S_ISREG(entry.mode):
+        header.type = tarfile.LNKTYPE
+    header.mode = stat.S_IMODE(entry.mode)
+    header.size = entry.size
+    header.linkname = entry.link
+    header.mtime = entry.mtime
+    header.uid = entry.uid
+    header.gid = entry.gid
+    return header.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape")

@@ -1,0 +1,48 @@
+"""Serves the content transfer (common/protocol/content_transfer.py). Its build endpoint is in build.py."""
+
+from __future__ import annotations
+
+from aiohttp import web
+
+from common.api import http
+from common.auth import caller
+from common.auth.caller import DEPLOY
+from common.errors import Forbidden, InvalidArgument
+from common.protocol.content_transfer import FILES_FROM_CONTENT_PATH, MISSING_CONTENT_PATH
+from worker.api.project_files import authorize_stack
+from worker.api.projects.files import ProjectFileStore
+from worker.api.uploads import stream_request_body
+from worker.builder.builder import LocalImageBuilder
+from worker.builder.content import TreeReceiver
+
+
+def routes(builder: LocalImageBuilder, files: ProjectFileStore) -> list[web.RouteDef]:
+    async def find_missing(request: web.Request) -> web.Response:
+        receiver = create_tree_receiver(request, builder)
+        return http.json_response({"Missing": await receiver.find_missing(stream_request_body(request))})
+
+    async def store_files(request: web.Request) -> web.Response:
+        receiver = create_tree_receiver(request, builder)
+        if not receiver.stack:
+            raise InvalidArgument("missing required parameter 'stack'")
+        reference = files.image_reference(receiver.stack, request.query.get("tag", ""))
+        files.manager.require_local_manager()
+
+        async with receiver.receive_as_archive(stream_request_body(request)) as archive:
+            await files.store(reference, archive)
+        return http.json_response({"Image": str(reference)}, 201)
+
+    return [web.post(MISSING_CONTENT_PATH, find_missing), web.post(FILES_FROM_CONTENT_PATH, store_files)]
+
+
+def create_tree_receiver(request: web.Request, builder: LocalImageBuilder) -> TreeReceiver:
+    """Return the receiver of the tree that the request names. Raises Forbidden and InvalidArgument."""
+    stack = request.query.get("stack", "")
+    if stack:
+        authorize_stack(stack)
+    elif caller.current_caller().role == DEPLOY:
+        raise Forbidden(f"role {DEPLOY} can only send content for its stacks: set the parameter 'stack'")
+
+    if not (name := request.query.get("tree")):
+        raise InvalidArgument("missing required parameter 'tree'")
+    return TreeReceiver(builder, stack, name)
