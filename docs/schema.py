@@ -187,6 +187,7 @@ def _service_extension() -> Schema:
             "Update changed secrets and configs in running tasks and send this signal, such as SIGHUP.",
             _TEXT,
         ),
+        "ready_timeout": ("How long a new task has to become ready.", _DURATION),
         "on_unhealthy": ("Whether a task that becomes unhealthy is replaced.", _choice((REPLACE, CONTINUE))),
     }
     return _map(extensions.SERVICE_EXTENSION_KEYS, details, renamed.SERVICE_KEYS)

@@ -32,6 +32,8 @@ class Step(TypedDict):
     Fields: NotRequired[list[FieldChange]]
     Shown: NotRequired[list[FieldChange]]  # the fields to display
     Restarts: NotRequired[int]
+    Order: NotRequired[str]
+    FailureAction: NotRequired[str]
     First: NotRequired[int]  # the number of canary tasks
     Why: NotRequired[list[str]]  # the fields that cause the restarts
     Trouble: NotRequired[str]  # a scheduling error
@@ -85,6 +87,8 @@ def _format_step(action: str, step: Step) -> Iterator[str]:
         first = f", {step['First']} of them first" if step.get("First") else ""
         restart_text = f"will restart{first}: {', '.join(map(escape_control_chars, step.get('Why') or []))}"
         yield f"    {tasks} {'exited and will run again' if action == _RERUN else restart_text}"
+        if order := step.get("Order"):
+            yield f"    order: {order}; on failure: {step['FailureAction']}"
     if error := step.get("Trouble"):
         yield f"    {colorize(error, 'red') if should_use_color() else error}"
 

@@ -128,7 +128,7 @@ SIMPLE_FIELDS: dict[str, tuple[str, ValueParser]] = {
     "post_start": ("PostStart", _hooks),
     "pre_stop": ("PreStop", _hooks),
 }
-SERVICE_EXTENSION_KEYS = (*_EXTENSION_FIELDS, "ordered_start", "schedule", "web")
+SERVICE_EXTENSION_KEYS = (*_EXTENSION_FIELDS, "ordered_start", "ready_timeout", "schedule", "web")
 KEYS = {*SIMPLE_FIELDS, "blkio_config", "devices", "external_links", "gpus", "links", "pull_refresh_after"}
 
 

@@ -14,6 +14,7 @@ from common.text.suggest import did_you_mean
 
 COMPOSE_MODE_LABEL = "shoal.as-project"  # marks a service that is parsed, stopped and restarted as in Docker Compose
 VOLUMES_RENEWED_LABEL = "shoal.volumes-renewed"  # the service version at which anonymous volumes were last recreated
+READY_TIMEOUT_LABEL = "shoal.ready-timeout"  # on a service: the seconds that a new task has to become ready
 EXPOSE_LABEL = "shoal.expose"  # on a service: the TCP port for routes that name none, instead of the image's
 EXTENSION_KEY = "x-shoal"
 PINNED_NODE_KEY = "x-shoal-place"  # {"id": node the service is pinned to, "reason": explanation}

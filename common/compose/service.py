@@ -15,10 +15,18 @@ from common.compose.dependencies import translate_dependencies
 from common.compose.develop import parse_watch_rules
 from common.compose.errors import ComposeError
 from common.compose.keys import check_compose_keys, require_compose_map, with_x_aliases
-from common.compose.names import EXTENSION_KEY, IMAGE_LABEL, PINNED_NODE_KEY, StackContext, is_compose_mode
+from common.compose.names import (
+    EXTENSION_KEY,
+    IMAGE_LABEL,
+    PINNED_NODE_KEY,
+    READY_TIMEOUT_LABEL,
+    StackContext,
+    is_compose_mode,
+)
 from common.compose.ports import translate_ports
 from common.compose.resources import KEYS as RESOURCE_KEYS
 from common.compose.resources import translate_resources
+from common.compose.runtime_policy import parse_ready_timeout
 from common.compose.schedule import translate_schedule
 from common.compose.service_names import cluster_service_name, is_pre_start_job, service_key_labels
 from common.compose.unsupported import (
@@ -114,6 +122,7 @@ def translate_service_spec(name: str, service: Spec, names: StackContext) -> Spe
             **as_labels(deploy.get("labels"), f"{where}.deploy.labels"),
             **names.labels,
             **service_key_labels(names.stack, name),
+            **_ready_timeout_labels(extension.get("ready_timeout"), f"{where}.{EXTENSION_KEY}.ready_timeout"),
             IMAGE_LABEL: as_str(service.get("image"), f"{where}.image"),
         },
         "TaskTemplate": {
@@ -162,6 +171,15 @@ def translate_service_spec(name: str, service: Spec, names: StackContext) -> Spe
     if not service.get("image"):  # checked last: translate_collecting_errors cannot continue past a missing key
         raise ComposeError(where, "image is required", at=f"{where}.image")
     return spec
+
+
+def _ready_timeout_labels(value: Any, where: str) -> dict[str, str]:
+    if value is None:
+        return {}
+    seconds = str(as_duration(value, where) // 10**9)
+    if parse_ready_timeout(seconds) is None:
+        raise ComposeError(where, "must be between 1s and 168h")
+    return {READY_TIMEOUT_LABEL: seconds}
 
 
 def _enforce_single_writer(spec: Spec, service: Spec, names: StackContext, where: str) -> None:

@@ -25,6 +25,7 @@ from common.model.policy import (
     RunsCode,
     Setter,
 )
+from common.model.service_policy import ServicePolicy
 from common.model.shared import Driver, GenericResource, HealthConfig, Mount, Platform, Ulimit
 from common.model.web import WebRoute
 
@@ -549,6 +550,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `resumes_after_restore`: an in-place restore stopped the service, and starts it again. A user's stop clears it.
     - `canary_state`: the canary state, written only by manager/state/canary.py.
     - `fallback`: set while `previous_spec` is the last version that worked (manager/state/fallback.py).
+    - `policy`: read it through `service_policy` (manager/state/policy.py).
     - `restored_ports`: the fallback's `open_ports`, which the tasks of a rollback must open again.
     - `updated_by`: the deploy user who made the last update, or "" for an admin. An automatic rollback has that user's permissions.
     - `credentials`, `previous_credentials`: registry credentials for `spec` and `previous_spec`, encrypted by the Vault and never shown.
@@ -571,6 +573,7 @@ class Service(Object, frozen=True, kw_only=True):
     previous_credentials: bytes = field(name="PreviousAccount", default=b"")
     stopped: bool = False
     stop: StopProgress | None = None
+    policy: ServicePolicy | None = None
     restored_ports: list[str] = []
     resumes_after_restore: bool = False
     canary_state: CanaryState | None = field(name="Trial", default=None)

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from common.compose.names import COMPOSE_MODE_LABEL, EXPOSE_LABEL, STACK_LABEL
+from common.compose.names import EXPOSE_LABEL, STACK_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import compose_service_key
 from common.model import ServiceSpec, WebRoute
 from common.model.web import TLS_BOTH, TLS_HTTPS
@@ -144,7 +145,7 @@ def _parse_labels(labels: frozenset[tuple[str, str]]) -> tuple[WebRoute, ...]:
 def _localhost_route(spec: ServiceSpec) -> Iterator[WebRoute]:
     """Yield https://SERVICE.STACK.localhost for a service from `shoal up` that publishes exactly one likely HTTP port."""
     stack, endpoint = spec.labels.get(STACK_LABEL, ""), spec.endpoint_spec
-    if COMPOSE_MODE_LABEL not in spec.labels or not stack or endpoint is None:
+    if not runtime_policy(spec.labels).has_project_names or not stack or endpoint is None:
         return
     ports = {port.target_port for port in endpoint.ports if (port.protocol, port.publish_mode) == ("tcp", "ingress")}
     if len(ports) == 1 and not ports & _NON_HTTP_PORTS:

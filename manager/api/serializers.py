@@ -13,8 +13,8 @@ from common.model import EPOCH, ContainerSpec, Network, Node, Service, ServiceSp
 from common.notation.rollouts import ROLLOUT_DEFAULTS
 from manager.api.task_messages import task_status_message
 from manager.scheduling.allocator.networks import VNI_OPTION
+from manager.state.policy import resolve_policy
 from manager.state.specs import with_spec_and_networks
-from manager.state.update_order import default_failure_action, update_order
 from manager.store.base import StoreView
 
 Json = dict[str, Any]
@@ -51,6 +51,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "past_templates",
         "past_ports",
         "restored_ports",
+        "policy",
         "respecified_at",
         "scaled_at",
         "stop",
@@ -69,9 +70,11 @@ def service_spec_json(spec: ServiceSpec, *, defaults: bool = False) -> Json:
     raw.setdefault("Mode", {"Replicated": {"Replicas": 1}})
     if defaults:
         update = {**ROLLOUT_DEFAULTS, "MaxFailureRatio": 0}
-        action = default_failure_action(spec)
-        raw.setdefault("UpdateConfig", update | {"Order": update_order(spec), "FailureAction": action})
-        raw.setdefault("RollbackConfig", update | {"Order": update_order(spec, rollback=True)})
+        policy = resolve_policy(spec)
+        raw.setdefault(
+            "UpdateConfig", update | {"Order": policy.update.order, "FailureAction": policy.update.failure_action}
+        )
+        raw.setdefault("RollbackConfig", update | {"Order": policy.rollback.order})
         raw.setdefault("EndpointSpec", {}).setdefault("Mode", "vip")
     elif "EndpointSpec" in raw:
         raw["EndpointSpec"].setdefault("Mode", "vip")

@@ -6,7 +6,8 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.compose.names import STACK_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import compose_service_key
 from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import Network, Node, Service, Task, TaskState
@@ -149,7 +150,7 @@ def _is_started(task: Task) -> bool:
 def _compose_container_names(service: Service, slot: int) -> list[str]:
     """Return the Docker Compose container name under which the project's other containers resolve this task."""
     labels = service.spec.labels
-    if not slot or COMPOSE_MODE_LABEL not in labels:
+    if not slot or not runtime_policy(labels).has_project_names:
         return []
     return [f"{labels.get(STACK_LABEL, '')}-{compose_service_key(service.spec.name, labels)}-{slot}"]
 

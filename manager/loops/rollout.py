@@ -15,13 +15,14 @@ import msgspec
 from common.clock import MAX_CLOCK_SKEW, pending_deadline
 from common.model import EPOCH, Node, Service, Task, TaskState
 from common.model.service import Canary
+from common.model.service_policy import START_FIRST, UpdatePolicy
 from manager.loops.handover import expects_freed_resources, is_prepared
 from manager.loops.restart_backoff import is_task_start_held
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.usage import NO_RESERVATION, task_reservation
 from manager.state.canary import requires_approval
-from manager.state.fallback import has_trial, runs_fallback_version
-from manager.state.policy import UpdatePolicy, service_policy
+from manager.state.fallback import runs_fallback_version
+from manager.state.policy import is_exposed, service_policy
 from manager.state.slots import (
     EXITED_STATES,
     group_by_slot,
@@ -34,7 +35,6 @@ from manager.state.slots import (
 )
 from manager.state.specs import is_version_outdated, route_ports
 from manager.state.task_failure import is_exit_retried, is_unhealthy, slow_start_deadline
-from manager.state.update_order import START_FIRST, is_exposed, update_order
 from manager.state.volumes import is_volume_wait
 from manager.store.base import StoreView
 
@@ -111,7 +111,7 @@ class Rollout:
         self._started_at = status.started_at if status and status.started_at else EPOCH
         self._canary_state, self._canary = service.canary_state, service.spec.canary or Canary()
         tasks = view.find(Task, "service", service.id)
-        self._has_trial = has_trial(service)
+        self._has_trial = config.has_trial
         slots = [
             tasks
             for tasks in group_by_slot(tasks).values()
@@ -389,13 +389,13 @@ class Rollout:
             return False
         if self.config.failure_action == "continue":
             return True
-        if spec.update_config is not None and not service_policy(self._service).update.has_trial:
+        if service_policy(self._service).update.is_configured:
             return False
         if fallback is not None:
             return not fallback.healthy
         status = self._service.update_status
         is_rollback = status is not None and status.state == "rollback_started"
-        return is_rollback or not (route_ports(spec) and update_order(spec) == START_FIRST)
+        return is_rollback or not (route_ports(spec) and self.config.order == START_FIRST)
 
     def _is_done(self, task: Task) -> bool:
         """Return whether the task has done its work. In a trial, a server that exits has failed, whatever its exit code."""

@@ -17,6 +17,7 @@ from common.clock import pending_deadline
 from common.compose.names import STACK_LABEL
 from common.errors import ShoalError
 from common.model import Service, Task, TaskState, UpdateStatus
+from common.model.service_policy import UpdatePolicy
 from common.text.update_failure import format_update_failure
 from manager.loops.base import Requeue, TaskCreatingLoop
 from manager.loops.canary import advance_canary
@@ -32,7 +33,7 @@ from manager.state.canary import (
     is_update_paused,
 )
 from manager.state.dependencies import is_update_in_progress
-from manager.state.policy import UpdatePolicy, service_policy
+from manager.state.policy import active_update_policy
 from manager.state.slots import (
     MAX_TASKS_PER_RECONCILE,
     awaits_dependencies,
@@ -78,7 +79,7 @@ class RollingUpdateLoop(TaskCreatingLoop):
             return [*map(shut_down_task, _find_unstarted_superseded_tasks(view, service))]
         if service.stopped and service.fallback and not service.canary_state:
             return []  # the new version has yet to prove itself
-        rollout = Rollout(view, service, _effective_update_policy(service))
+        rollout = Rollout(view, service, active_update_policy(service))
         if not is_update_in_progress(service) and not awaits_approval(service):
             if rollout.has_old_tasks:
                 return [_start_update(view, service)]
@@ -210,16 +211,6 @@ def _relevant_task_fields(task: Task) -> tuple[object, ...]:
 
 def _is_rolling_back(service: Service) -> bool:
     return service.update_status is not None and service.update_status.state == "rollback_started"
-
-
-def _effective_update_policy(service: Service) -> UpdatePolicy:
-    policy = service_policy(service)
-    if _is_rolling_back(service):
-        return policy.rollback
-    is_configured = service.spec.update_config is not None and service.spec.update_config.failure_action
-    if service.fallback is None and not is_configured:
-        return replace(policy.update, failure_action="pause")  # there is no stable version to restore
-    return policy.update
 
 
 def _start_update(view: StoreView, service: Service) -> PutObject:

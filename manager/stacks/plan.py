@@ -17,6 +17,7 @@ class DeployPlanStep(Spec, frozen=True, kw_only=True):
 
     `key` is the object's location in the compose file, such as "services.web". For an update, `restarts` counts the running tasks to
     replace, and `restart_causes` lists the fields responsible. For "keep", `restarts` counts the finished tasks that run again.
+    `order` and `failure_action` describe how the tasks are replaced.
     """
 
     kind: str
@@ -26,6 +27,8 @@ class DeployPlanStep(Spec, frozen=True, kw_only=True):
     fields: list[FieldChange] = []
     display_fields: list[FieldChange] = msgspec.field(name="Shown", default_factory=list)
     restarts: int = 0
+    order: str = ""
+    failure_action: str = ""
     canary_tasks: int = msgspec.field(name="First", default=0)
     restart_causes: list[str] = msgspec.field(name="Why", default_factory=list)
     scheduling_error: str = msgspec.field(name="Trouble", default="")

@@ -8,7 +8,8 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from common.compose.errors import ComposeError
-from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.compose.names import STACK_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.ids import random_object_id
 from common.model import Config, Network, PinnedImage, Revision, Secret, Service, ServiceSpec, Stack, StackSpec
@@ -168,7 +169,7 @@ class _DeployPlanner:
         self._start_stopped, self._rerun_exited = start_stopped, rerun_exited
         self._skipped = skipped
         self._view, self.planned_view = view, UncommittedChangesView(view)
-        compose_mode = any(COMPOSE_MODE_LABEL in spec.labels for spec in services.values())
+        compose_mode = any(runtime_policy(spec.labels).is_deployed_with_project for spec in services.values())
         for key, request in translated.networks.items():
             self._plan_object(
                 f"networks.{key}",

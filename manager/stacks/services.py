@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from common.auth import caller
 from common.compose.errors import ComposeError
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.errors import InvalidArgument
 from common.ids import options_fingerprint
 from common.model import Config, Node, PinnedImage, Secret, Service, ServiceSpec, Task
@@ -34,6 +35,7 @@ from manager.stacks.volumes import volume_driver_options
 from manager.state import pull_credentials
 from manager.state.canary import awaits_approval, is_update_paused
 from manager.state.lookup import node_name
+from manager.state.policy import active_update_policy
 from manager.state.scoped_view import caller_owns_name, view_for_caller
 from manager.state.slots import IdGenerator, is_job, should_task_run
 from manager.state.specs import (
@@ -45,6 +47,7 @@ from manager.state.specs import (
     normalize_service_spec,
     without_placement,
 )
+from manager.state.update_order import expected_update_order
 from manager.state.vault import Vault
 from manager.store.base import PutObject, StoreView
 from manager.validation.admission import admit_new_service, admit_service_update
@@ -105,7 +108,8 @@ def plan_service(
     updated = admit_service_update(view, existing, spec, desired.middlewares)
     _check_image_exists(desired)
     credentials, previous_credentials = pull_credentials.credentials_after_update(vault, existing, header)
-    reruns = COMPOSE_MODE_LABEL in existing.spec.labels and COMPOSE_MODE_LABEL in spec.labels and not existing.stopped
+    policies = (runtime_policy(existing.spec.labels), runtime_policy(spec.labels))
+    reruns = not existing.stopped and all(policy.restarts_as_container for policy in policies)
 
     has_same_spec = is_same_service_spec(_without_markers(existing.spec), _without_markers(updated.spec))
     if has_same_spec and not _is_update_stuck(existing):
@@ -344,6 +348,8 @@ def _with_restarts(view: StoreView, step: DeployPlanStep, old: Service, new: Ser
             step,
             restarts=tasks,
             canary_tasks=canaries if canaries < tasks else 0,
+            order=expected_update_order(view, new),
+            failure_action=active_update_policy(new).failure_action,
             restart_causes=collapse_volume_fields(causes),
         )
         if restarts

@@ -8,12 +8,12 @@ from typing import Any
 from msgspec.structs import replace
 
 from common.compose.names import (
-    COMPOSE_MODE_LABEL,
     STACK_LABEL,
     StackContext,
     anonymous_volume_pattern,
     is_external_resource,
 )
+from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import cluster_service_name
 from common.errors import NotFound
 from common.ids import random_object_id
@@ -102,7 +102,7 @@ def _removable_volumes(view: StoreView, stack: str, removed: list[Service], kept
 def _remove_anonymous_volumes_and_pins(
     view: StoreView, stack: str, removed: list[Service], ids: Callable[[], str]
 ) -> Iterator[Change]:
-    if any(COMPOSE_MODE_LABEL in service.spec.labels for service in removed):
+    if any(runtime_policy(service.spec.labels).retains_data for service in removed):
         yield from _request_volume_removal(view, anonymous_volume_pattern(stack), stack, ids)
     for pin in view.find(SlotPin, "stack", stack):
         if not pin.host_paths:  # host paths are not deleted, so their pins stay

@@ -11,7 +11,7 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.model import EPOCH, Node, Service, ServiceSpec, Task, TaskState, UpdateStatus
 from common.model.feature_gates import PREPARED_UPDATES
 from common.model.service import UpdateFallback
@@ -58,14 +58,9 @@ def with_inherited_fallback(view: StoreView, created: Service, spec: ServiceSpec
 
 def needs_new_tasks_to_verify(view: StoreView, service: Service, spec: ServiceSpec) -> bool:
     """Return whether `spec` sends a working service's traffic to another port, which must be tried like any new version."""
-    if COMPOSE_MODE_LABEL not in spec.labels or is_job(service) or service.canary_state or service.fallback:
+    if not runtime_policy(spec.labels).guards_updates or is_job(service) or service.canary_state or service.fallback:
         return False
     return changes_target_port(service.spec, spec) and describe_working_version(view, service) is not None
-
-
-def has_trial(service: Service) -> bool:
-    """Return whether the update tries one new task before it stops any other, and is rolled back if that fails."""
-    return service.fallback is not None and service_policy(service).update.has_trial
 
 
 def runs_fallback_version(service: Service, task: Task) -> bool:

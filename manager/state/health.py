@@ -7,7 +7,7 @@ from datetime import timedelta
 import msgspec
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.model import EPOCH, Node, Service, Task, TaskState
 from common.model.service import Dependency
 from common.model.task import PORT_WAIT_MESSAGE, RESTARTING_MESSAGE, UNHEALTHY_ERROR
@@ -262,7 +262,7 @@ def _assess_task_errors(view: StoreView, service: Service) -> Assessment | None:
             return FAILING, f"its tasks keep failing: {reason or UNKNOWN_REASON}"
         if not task.node_id and _reserves_more_than_any_node(view, service):
             # As in Swarm, the services of Docker's clients keep waiting for a larger node.
-            state = FAILING if COMPOSE_MODE_LABEL in service.spec.labels else DEGRADED
+            state = FAILING if runtime_policy(service.spec.labels).is_deployed_with_project else DEGRADED
             return state, f"{reason}: no node is that large, so lower the reservation or add a larger node"
         return (DEGRADED, reason) if reason else (CONVERGING, "last task exited, starting a replacement")
     return None

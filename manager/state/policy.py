@@ -1,34 +1,102 @@
-"""Resolves how a service is updated and rolled back."""
+"""Resolves how a service is updated and rolled back. Admission stores the result, and the loops and plans read it.
+
+An `update_config` or `rollback_config` applies as written. Without one, a service with a route, or a `shoal up` service with a published
+port, starts first if two of its tasks can run next to each other. All other services stop first, as in Swarm.
+"""
 
 from __future__ import annotations
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL
-from common.model import SECOND, Service, UpdateConfig
-from common.model.base import Spec
-
-
-class UpdatePolicy(UpdateConfig, frozen=True, kw_only=True):
-    ready_deadline: int = 300 * SECOND
-    has_trial: bool = False
-
-
-class ServicePolicy(Spec, frozen=True, kw_only=True):
-    tracks_stable_version: bool
-    update: UpdatePolicy
-    rollback: UpdatePolicy
+from common.compose.runtime_policy import ready_timeout, runtime_policy
+from common.model import SECOND, ContainerSpec, Service, ServiceSpec, TaskSpec, UpdateConfig
+from common.model.service import Reservation
+from common.model.service_policy import START_FIRST, STOP_FIRST, ServicePolicy, UpdatePolicy
+from manager.state.specs import host_mode_ports, route_ports
 
 
 def service_policy(service: Service) -> ServicePolicy:
-    spec = service.spec
-    is_project = COMPOSE_MODE_LABEL in spec.labels
-    update = _resolve(spec.update_config)
-    if is_project and spec.update_config is None:
-        update = UpdatePolicy(has_trial=True, failure_action="rollback")
-    return ServicePolicy(tracks_stable_version=is_project, update=update, rollback=_resolve(spec.rollback_config))
+    """Return the stored policy. It is missing or stale if a manager of version 0.2.0 or earlier admitted the spec."""
+    stored = service.policy
+    if stored is not None and stored.resolved_at == service.respecified_at:
+        return stored
+    return resolve_policy(service.spec)
 
 
-def _resolve(config: UpdateConfig | None) -> UpdatePolicy:
-    policy = UpdatePolicy(**asdict(config or UpdateConfig()))
-    return policy if policy.monitor else replace(policy, monitor=UpdateConfig().monitor)
+def with_policy(service: Service) -> Service:
+    return replace(service, policy=replace(resolve_policy(service.spec), resolved_at=service.respecified_at))
+
+
+def resolve_policy(spec: ServiceSpec) -> ServicePolicy:
+    is_guarded = runtime_policy(spec.labels).guards_updates
+    has_own_route = bool(spec.web and route_ports(spec))  # Docker's clients do not set `web`
+    avoids_downtime = has_own_route or (is_guarded and is_exposed(spec))
+    default_order = START_FIRST if avoids_downtime and _can_overlap_tasks(spec) else STOP_FIRST
+
+    if spec.update_config:
+        update = _configured_policy(spec.update_config)
+    elif is_guarded:
+        update = UpdatePolicy(order=default_order, failure_action="rollback", has_trial=True)
+    else:
+        update = UpdatePolicy(order=default_order)
+
+    if spec.rollback_config:
+        rollback = _configured_policy(spec.rollback_config)
+    else:  # a rollback does not overlap tasks that an update keeps apart
+        rollback = UpdatePolicy(order=default_order if update.order == START_FIRST else STOP_FIRST)
+
+    timeout = ready_timeout(spec.labels) * SECOND
+    return ServicePolicy(update=update, rollback=rollback, tracks_stable_version=is_guarded, ready_timeout=timeout)
+
+
+def active_update_policy(service: Service) -> UpdatePolicy:
+    """Return the policy of the service's current update or rollback."""
+    policy = service_policy(service)
+    if service.update_status and service.update_status.state == "rollback_started":
+        return policy.rollback
+    if service.fallback is None and not policy.update.is_configured:  # there is no stable version to restore
+        return replace(policy.update, failure_action="pause", has_trial=False)
+    return policy.update
+
+
+def _configured_policy(config: UpdateConfig) -> UpdatePolicy:
+    default = UpdatePolicy()
+    return UpdatePolicy(
+        parallelism=config.parallelism,
+        delay=config.delay,
+        monitor=config.monitor or default.monitor,
+        max_failure_ratio=config.max_failure_ratio,
+        order=config.order or default.order,
+        failure_action=config.failure_action or default.failure_action,
+        is_configured=True,
+    )
+
+
+def is_exposed(spec: ServiceSpec) -> bool:
+    """Return whether clients outside the cluster reach the service's tasks, through a route or a published port."""
+    return bool(spec.endpoint_spec and spec.endpoint_spec.ports) or bool(route_ports(spec))
+
+
+def _can_overlap_tasks(spec: ServiceSpec) -> bool:
+    template = spec.task_template
+    return not (
+        spec.one_by_one
+        or host_mode_ports(spec)
+        or _has_exclusive_resources(template)
+        or _needs_spare_capacity(template)
+    )
+
+
+def _has_exclusive_resources(template: TaskSpec) -> bool:
+    container = template.container_spec or ContainerSpec()
+    return (
+        any(not mount.read_only and mount.type not in ("tmpfs", "image") for mount in container.mounts)
+        or bool(container.devices or container.device_requests)
+        or any(network.ipv4_address or network.ipv6_address or network.mac_address for network in template.networks)
+    )
+
+
+def _needs_spare_capacity(template: TaskSpec) -> bool:
+    """Return whether an extra task might not fit on any node, which would pause the update."""
+    reservation = template.resources.reservations if template.resources else None
+    return reservation not in (None, Reservation()) or bool(template.placement and template.placement.max_replicas)

@@ -12,7 +12,8 @@ from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.names import STACK_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.model import (
     Cluster,
     Node,
@@ -40,7 +41,7 @@ _ID_LENGTH = 25
 
 def is_pinnable(spec: ServiceSpec) -> bool:
     """Return whether the service's tasks stay with their data. Global services have separate data on every node."""
-    return COMPOSE_MODE_LABEL in spec.labels and not (spec.mode.global_ or spec.mode.global_job)
+    return runtime_policy(spec.labels).retains_data and not (spec.mode.global_ or spec.mode.global_job)
 
 
 def has_task_started(task: Task) -> bool:

@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.model import SECOND, Node, Service, ServiceMode, Task, TaskState, TaskStatus, Version
 from common.model.service import JobRun, TaskRestartPolicy
 from common.model.task import UNHEALTHY_ERROR
@@ -245,7 +245,7 @@ def must_not_restart_elsewhere(service: Service, task: Task) -> bool:
 
 def uses_compose_restart_delay(service: Service) -> bool:
     """Return whether the service restarts quickly, as in docker compose. This applies to projects that set no restart delay."""
-    return restart_policy(service).delay is None and COMPOSE_MODE_LABEL in service.spec.labels
+    return restart_policy(service).delay is None and runtime_policy(service.spec.labels).restarts_as_container
 
 
 def restart_delay(service: Service) -> timedelta:
@@ -267,7 +267,7 @@ def may_restart(service: Service, task: Task) -> bool:
     """
     policy = restart_policy(service)
     if policy.condition == "none":
-        return COMPOSE_MODE_LABEL in service.spec.labels and UNHEALTHY_ERROR in task.status.err
+        return runtime_policy(service.spec.labels).keeps_unhealthy_tasks and UNHEALTHY_ERROR in task.status.err
     if task.status.state == TaskState.COMPLETE and (policy.condition == "on-failure" or is_job(service)):
         return False
     if not policy.max_attempts or not has_desired_version(service, task):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from operator import attrgetter
 
-from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.model import Service, Task, TaskState
 from manager.store.base import StoreView
 from manager.store.indices import slot_key
@@ -13,7 +13,7 @@ from manager.store.indices import slot_key
 def find_stopped_predecessor_node(view: StoreView, task: Task) -> str:
     """Return the ID of the node on which the slot of a `shoal up` service was stopped with the same spec, or ""."""
     service = view.get(Service, task.service_id)
-    if service is None or COMPOSE_MODE_LABEL not in service.spec.labels:
+    if service is None or not runtime_policy(service.spec.labels).retains_data:
         return ""
     others = (other for other in view.find(Task, "slot", slot_key(task)) if other.node_id and other.id != task.id)
     previous = max(others, key=attrgetter("created_at"), default=None)

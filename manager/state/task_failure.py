@@ -20,10 +20,9 @@ from common.compose.names import STACK_LABEL
 from common.model import EPOCH, ContainerSpec, Service, Task, TaskState
 from common.model.task import LISTENING_UNHEALTHY_MESSAGE, PORT_TIMEOUT_ERROR, PORT_WAIT_MESSAGE, UNHEALTHY_ERROR
 from manager.state.dependencies import is_replacing_tasks, resolve_dependency
-from manager.state.policy import service_policy
+from manager.state.policy import is_exposed, service_policy
 from manager.state.slots import is_job, may_restart, timedelta_from_ns
 from manager.state.task_counts import count_service_tasks, tasks_in_phase
-from manager.state.update_order import is_exposed
 from manager.state.volumes import single_writer_volume
 from manager.store.base import StoreView
 
@@ -49,7 +48,7 @@ def slow_start_deadline(view: StoreView, service: Service, task: Task) -> dateti
         return None  # the worker has already waited that long
     if status.message == LISTENING_UNHEALTHY_MESSAGE and status.stateless:
         return None
-    return pending_deadline(status.timestamp, timedelta_from_ns(policy.update.ready_deadline), view.now)
+    return pending_deadline(status.timestamp, timedelta_from_ns(policy.ready_timeout), view.now)
 
 
 def is_exit_retried(view: StoreView, service: Service, task: Task) -> bool:
@@ -62,7 +61,7 @@ def is_exit_retried(view: StoreView, service: Service, task: Task) -> bool:
         return True
 
     started_at = (service.update_status and service.update_status.started_at) or EPOCH
-    if task.created_at - started_at >= timedelta_from_ns(service_policy(service).update.ready_deadline):
+    if task.created_at - started_at >= timedelta_from_ns(service_policy(service).ready_timeout):
         return False
     deployed_at = (service.fallback and service.fallback.since) or started_at
     return any(_was_starting(view, other, task, deployed_at) for other in _find_dependencies(view, service))

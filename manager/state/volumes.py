@@ -14,7 +14,7 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.ids import random_object_id
 from common.model import (
     Cluster,
@@ -141,7 +141,7 @@ def _is_pinned(view: StoreView, spec: ServiceSpec, mount: Mount) -> bool:
         return False
     labels = mount_placement_labels(mount)
     return (
-        COMPOSE_MODE_LABEL in spec.labels
+        runtime_policy(spec.labels).retains_data
         or bool(labels)
         or any(cluster.places_all_volumes for cluster in view.all(Cluster))
     )

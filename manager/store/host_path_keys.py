@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.model import Service
 from common.specs.bind_mounts import mounted_host_paths, parent_directories
 
@@ -27,6 +27,6 @@ def overlap_keys(path: str) -> list[str]:
 
 
 def service_host_path_keys(service: Service) -> Iterable[str]:
-    if COMPOSE_MODE_LABEL not in service.spec.labels:
+    if not runtime_policy(service.spec.labels).retains_data:
         return ()
     return host_path_keys(mounted_host_paths(service.spec.task_template))

@@ -12,7 +12,8 @@ from typing import Any
 
 import msgspec
 
-from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.compose.names import STACK_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import cluster_service_name, compose_service_key
 from common.model import (
     Config,
@@ -167,7 +168,7 @@ def _container_name_keys(service: Service) -> Iterable[str]:
     container = spec.task_template.container_spec
     if container and container.container_name:
         return (container.container_name,)
-    if COMPOSE_MODE_LABEL in spec.labels:
+    if runtime_policy(spec.labels).has_project_names:
         return (f"{spec.labels.get(STACK_LABEL, '')}-{compose_service_key(spec.name, spec.labels)}-*",)
     return ()
 

@@ -25,6 +25,7 @@ from manager.state.canary import (
     with_canary_state,
 )
 from manager.state.fallback import needs_new_tasks_to_verify, with_fallback
+from manager.state.policy import with_policy
 from manager.state.runs import reschedule_job, start_job_run
 from manager.state.scale import preserve_autoscaled_replicas, with_replica_count
 from manager.state.scoped_view import view_for_caller
@@ -118,6 +119,7 @@ def admit_new_service(
 ) -> Service:
     spec = _admit_spec(view, requested, None, caller.current_caller(), planned)
     service = Service(id=id, spec=preserve_autoscaled_replicas(spec, spec), spec_version=Version(index=1))
+    service = with_policy(service)
     if spec.schedule:
         return reschedule_job(service, service, view.now)
     return replace(service, job_status=JobStatus(last_execution=view.now)) if is_job(service) else service
@@ -132,6 +134,7 @@ def admit_service_update(
     updated = apply_service_spec(service, spec, in_place=in_place)
     if updated.spec_version == service.spec_version and needs_new_tasks_to_verify(view, service, spec):
         updated = apply_service_spec(force_new_version(service), spec, in_place=in_place)
+    updated = with_policy(updated)
     updated = replace(advance_job_iteration(view, service, updated), previous_spec=service.spec, update_status=None)
     if not service.canary_state or updated.spec_version != service.spec_version:  # scaling does not take over a canary
         updated = replace(updated, updated_by=identity.name if identity.role == DEPLOY else "")
@@ -203,7 +206,7 @@ def readmit_service(view: StoreView, service: Service) -> Service:
     spec = _readmit_spec(view, service.spec, service, caller.current_caller())
     if is_job(service):
         return replace(service, spec=spec)
-    return replace(apply_service_spec(service, spec), stopped=service.stopped)
+    return replace(with_policy(apply_service_spec(service, spec)), stopped=service.stopped)
 
 
 def _wake_to_verify_update(view: StoreView, before: Service, after: Service) -> Service:
@@ -228,7 +231,7 @@ def refresh_traefik_middlewares(view: StoreView, service: Service) -> Service:
         spec = replace(spec, traefik_middlewares={})
     if is_job(service) or uses_ingress(spec) == uses_ingress(service.spec):
         return replace(service, spec=spec)
-    return replace(apply_service_spec(service, spec), stopped=service.stopped)
+    return replace(with_policy(apply_service_spec(service, spec)), stopped=service.stopped)
 
 
 def _update_author(view: StoreView, service: Service) -> Caller:
@@ -253,7 +256,9 @@ def _restore_previous_spec(view: StoreView, service: Service, message: str, iden
     spec = _readmit_spec(view, target, service, identity)
     check_image_restorable(view, spec, service.spec)
     version = service.fallback.spec_version if service.fallback else None
-    restored = advance_job_iteration(view, service, apply_service_spec(service, spec, restored_version=version))
+    restored = advance_job_iteration(
+        view, service, with_policy(apply_service_spec(service, spec, restored_version=version))
+    )
     status = UpdateStatus(state="rollback_started", started_at=view.now, message=message)
     return replace(
         without_dependency_wait(restored),

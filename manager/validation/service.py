@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from ipaddress import ip_address
 
+from common.compose.names import READY_TIMEOUT_LABEL
+from common.compose.runtime_policy import MAX_READY_TIMEOUT, parse_ready_timeout
 from common.errors import InvalidArgument, Unsupported
 from common.model import EndpointSpec, PortConfig, ServiceMode, ServiceSpec, TaskSpec, UpdateConfig
 from common.model.service import OVERLAPS, Limit, Placement, Reservation, ResourceRequirements, TaskRestartPolicy
@@ -28,6 +30,7 @@ def check_service_spec(spec: ServiceSpec) -> None:
     _check_mode(spec)
     _check_schedule(spec)
     check_task_spec(spec.task_template)
+    _check_ready_timeout(spec)
     _check_update("update", spec.update_config, rollback=True)
     _check_update("rollback", spec.rollback_config, rollback=False)
     _check_canary(spec)
@@ -152,6 +155,14 @@ def _check_canary(spec: ServiceSpec) -> None:
         raise InvalidArgument("update-promote-after requires update-canary, the number of tasks to update first")
     if spec.canary.quiet_period < 0:
         raise InvalidArgument("update-promote-after cannot be negative")
+
+
+def _check_ready_timeout(spec: ServiceSpec) -> None:
+    text = spec.labels.get(READY_TIMEOUT_LABEL)
+    if text is not None and parse_ready_timeout(text) is None:
+        raise InvalidArgument(
+            f"invalid label {READY_TIMEOUT_LABEL}: use a number of seconds from 1 to {MAX_READY_TIMEOUT}"
+        )
 
 
 def _check_update(kind: str, config: UpdateConfig | None, *, rollback: bool) -> None:

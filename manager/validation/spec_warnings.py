@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.compose.names import STACK_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.model import ServiceSpec
 from manager.scheduling.scheduler.placement import spread_preference_warnings
 from manager.scheduling.scheduler.volume_topology import replication_warnings
@@ -52,6 +53,6 @@ def _update_order_warnings(spec: ServiceSpec) -> Iterator[str]:
 
 def _restart_policy_warnings(spec: ServiceSpec) -> Iterator[str]:
     policy = spec.task_template.restart_policy
-    defaults = ("", "any", "none") if COMPOSE_MODE_LABEL in spec.labels else ("", "any")
+    defaults = ("", "any", "none") if runtime_policy(spec.labels).restarts_as_container else ("", "any")
     if spec.autoscale and policy and (policy.max_attempts or policy.condition not in defaults):
         yield "the restart condition and attempt limit have no effect: an autoscaled service replaces every task that exits"

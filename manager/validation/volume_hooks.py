@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.errors import InvalidArgument
 from common.model import Service, ServiceSpec
 from common.specs.volume_labels import LABEL_PREFIX, PLACEMENT_LABELS
@@ -19,7 +19,7 @@ _HOOKS = ("pre_copy", "post_copy")
 
 def check_hooks_can_run(view: StoreView, spec: ServiceSpec) -> None:
     """Raise InvalidArgument if a new service without tasks declares a hook that the volume's other users lack."""
-    if desired_replicas(spec.mode) != 0 or spec.autoscale or COMPOSE_MODE_LABEL in spec.labels:
+    if desired_replicas(spec.mode) != 0 or spec.autoscale or runtime_policy(spec.labels).is_deployed_with_project:
         return  # a compose file declares a hook for all of its services in one deploy
     for volume, hook in _declared_hooks(spec):
         others = view.find(Service, "volume", volume)

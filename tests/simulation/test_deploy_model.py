@@ -12,7 +12,8 @@ from manager.stacks.planner import plan_deploy
 from manager.stacks.rerun import start_service
 from manager.stacks.revisions import default_rollback_revision, deployment_from_revision, get_stack_revision
 from manager.stacks.translate import prepare_deployment
-from manager.state.specs import task_route_ports
+from manager.state.policy import service_policy
+from manager.state.specs import apply_service_spec, task_route_ports
 from manager.store.base import PutObject
 from tests.simulation.test_bad_releases import PORT, SHAPES, Site, define_service, start_site
 from tests.simulation.test_stacks import VAULT, plan
@@ -166,3 +167,32 @@ def test_restored_version_must_open_its_ports_before_the_rollback_completes() ->
     site.deploy(FAILS, SHAPES["port-volume"], 1)
     assert site.update_state() == "rollback_started"
     assert task_route_ports(site.named(), site.tasks(site.named().id)[-1]) == (80,)
+
+
+@pytest.mark.parametrize(
+    ("shape", "deploy", "expected"),
+    [
+        ("port", {}, ("start-first", "rollback")),
+        ("port-volume", {}, ("stop-first", "rollback")),
+        ("port", {"update_config": {"parallelism": 2}}, ("stop-first", "pause")),
+    ],
+)
+def test_plan_shows_the_order_and_the_failure_action(shape: str, deploy: Any, expected: tuple[str, str]) -> None:
+    project = {"services": {"web": define_service("better", SHAPES[shape], **deploy)}, "volumes": {"data": {}}}
+    step = plan(start_site(SHAPES[shape]), Deployment(project=project)).plan.steps[-1]
+    assert (step.order, step.failure_action) == expected
+
+
+def test_ready_timeout_sets_the_deadline() -> None:
+    site = start_site(PORT)
+    site.deploy("slow", PORT | {"x-shoal": {"ready_timeout": "20s"}}, 34)
+    assert site.update_state() == "updating"
+    site.run(3)
+    assert site.update_state() == "rollback_completed"
+
+
+def test_policy_is_resolved_again_after_an_older_manager_has_changed_the_spec() -> None:
+    service = start_site(PORT).named()
+    updated = apply_service_spec(service, replace(service.spec, labels={}))
+    assert updated.policy.update.failure_action == "rollback"
+    assert service_policy(updated).update.failure_action == "pause"

@@ -21,8 +21,8 @@ from common.model.shared import Mount
 from common.model.task import RESTARTING_MESSAGE, UNHEALTHY_ERROR
 from common.protocol.wire import ServiceEndpoint
 from manager.dispatcher.endpoints import build_service_endpoint
+from manager.state.policy import resolve_policy
 from manager.state.specs import task_route_ports
-from manager.state.update_order import update_order
 from manager.store.base import Change, PutObject
 from tests.simulation.cluster import Simulation, template
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec
@@ -101,7 +101,7 @@ LABEL_ROUTE = {"shoal.web": "shop.example.com:80"}
     ],
 )
 def test_default_order_starts_first_only_if_tasks_can_overlap(spec: ServiceSpec, order: str) -> None:
-    assert update_order(spec) == update_order(spec, rollback=True) == order
+    assert resolve_policy(spec).update.order == resolve_policy(spec).rollback.order == order
 
 
 def test_update_always_has_a_ready_task_and_each_task_keeps_its_port() -> None:

@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
-from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.names import STACK_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.errors import Conflict, NotFound
 from common.model import Task, TaskState
 from common.protocol.wire import Assignments
@@ -40,7 +41,7 @@ class SlotAnonymousVolumes:
         None means that its anonymous volumes are removed with the container, as in Swarm.
         """
         annotations = task.service_annotations or {}
-        if COMPOSE_MODE_LABEL not in annotations or task.fresh:
+        if not runtime_policy(annotations).retains_data or task.fresh:
             return None
         slot = f"{task.service_id}.{task.slot or task.node_id}"
         labels = {

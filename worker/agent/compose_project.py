@@ -9,7 +9,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.compose.names import STACK_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import SERVICE_KEY_LABEL, compose_service_key
 from common.model import Task
 from common.model.container import HostConfig
@@ -25,7 +26,7 @@ def compose_labels(task: Task) -> dict[str, str]:
     replace or remove them.
     """
     labels = task.service_annotations or {}
-    if COMPOSE_MODE_LABEL not in labels:
+    if not runtime_policy(labels).has_project_names:
         return {}
 
     key = compose_service_key(service_name(task), labels)
@@ -42,7 +43,7 @@ def compose_labels(task: Task) -> dict[str, str]:
 
 def with_daemon_socket(config: HostConfig, task: Task, socket: Path) -> HostConfig:
     """Mount this daemon's `socket` wherever a task of a compose project mounts Docker's."""
-    if COMPOSE_MODE_LABEL not in (task.service_annotations or {}) or not config.mounts:
+    if not runtime_policy(task.service_annotations).runs_unmodified_files or not config.mounts:
         return config
     mounts = [replace(mount, source=str(socket)) if is_docker_socket_mount(mount) else mount for mount in config.mounts]
     return replace(config, mounts=mounts)

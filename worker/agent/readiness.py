@@ -1,6 +1,6 @@
 """Treats the ports of a task's routes as its health check, if the task has none. It performs no I/O.
 
-The task is "starting" until the ports accept connections, and "unhealthy" if that takes longer than PORT_TIMEOUT. Once the task is
+The task is "starting" until the ports accept connections, and "unhealthy" if that takes longer than its timeout. Once the task is
 ready, its ports are not checked again unless the container restarts.
 
 For a task with a health check, the ports show whether an unhealthy task is still starting, for example because it runs a migration first.
@@ -16,7 +16,6 @@ from common.model.task import PORT_WAIT_MESSAGE
 from common.net.tcp_sockets import TcpSocket
 from common.text.listening_ports import format_ports
 
-PORT_TIMEOUT = timedelta(minutes=5)
 OTHER_PORTS_TIMEOUT = timedelta(
     seconds=10
 )  # after the first port opens, so that one dead route cannot block the others
@@ -43,11 +42,11 @@ class PortReadiness:
         self.first_check_at, self.last_check_at = self.first_check_at or now, now
         self.first_open_at = (self.first_open_at or now) if self.open_ports else None
 
-    def health(self, ports: Collection[int]) -> str:
+    def health(self, ports: Collection[int], timeout: timedelta) -> str:
         """Return "healthy", "starting" or "unhealthy"."""
         if self.open_ports.issuperset(ports) or self._elapsed(self.first_open_at) >= OTHER_PORTS_TIMEOUT:
             return "healthy"
-        timed_out = not self.open_ports and self._elapsed(self.first_check_at) >= PORT_TIMEOUT
+        timed_out = not self.open_ports and self._elapsed(self.first_check_at) >= timeout
         return "unhealthy" if timed_out else "starting"
 
     def has_finished_starting(self, unhealthy_at: datetime) -> bool:
@@ -66,8 +65,8 @@ class PortReadiness:
 
     def describe_timeout(self, ports: Collection[int]) -> str:
         return (
-            f"timed out {self.describe_wait(ports)}; check the route's port, or add a health check if the "
-            f"application needs more than {PORT_TIMEOUT.seconds // 60} minutes to start"
+            f"timed out {self.describe_wait(ports)}; check the route's port, or raise ready_timeout if the "
+            "application needs longer to start"
         )
 
     @property

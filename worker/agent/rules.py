@@ -7,9 +7,9 @@ is stopped.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import datetime, timedelta
 
-from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.runtime_policy import ready_timeout, runtime_policy
 from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import ContainerStatus, NetworkAttachment, Task, TaskState, TaskStatus
 from common.model.task import LISTENING_UNHEALTHY_MESSAGE, RESTARTING_MESSAGE, UNHEALTHY_ERROR, PortStatus
@@ -76,7 +76,8 @@ class TrackedTask:
     def health(self) -> str:
         """Return the result of the health check or of the port check, or "" if the task has neither."""
         if ports := self.awaited_ports:
-            return self.readiness.health(ports)
+            seconds = ready_timeout(self.task.service_annotations if self.task else None)
+            return self.readiness.health(ports, timedelta(seconds=seconds))
         return self.observed.health if self.observed else ""
 
     @property
@@ -289,7 +290,7 @@ def build_task_status(tracked: TrackedTask, state: TaskState, message: str, now:
 
 
 def _may_start_first_by_default(task: Task | None) -> bool:
-    return task is not None and (bool(task.route_ports) or COMPOSE_MODE_LABEL in (task.service_annotations or {}))
+    return task is not None and (bool(task.route_ports) or runtime_policy(task.service_annotations).guards_updates)
 
 
 def _up_since(before: TaskStatus, state: TaskState, now: datetime) -> datetime | None:

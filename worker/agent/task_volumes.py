@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from common.aio.keyed_tasks import KeyedTasks
 from common.aio.supervise import describe_failure
 from common.aio.timeouts import wait_event
-from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.errors import Unavailable
 from common.model import EPOCH, NodeDescription, Task, TaskState, VolumePlacement, VolumeState
 from common.model.volume_placement import MOVE_BLOCKED
@@ -130,13 +130,13 @@ class TaskVolumes:
     def _find_data_writers(self, container: Container) -> Iterator[Container]:
         """Yield the containers that write to data which keeps the container's task on this node."""
         task = self._tasks.get(container.labels.get(TASK_LABEL, ""))
-        is_compose = task is not None and COMPOSE_MODE_LABEL in (task.service_annotations or {})
+        retains_data = task is not None and runtime_policy(task.service_annotations).retains_data
         for point in container.record.mounts:
             if not point.rw:
                 continue
-            if point.type == "volume" and (is_compose or point.name in self._placements):
+            if point.type == "volume" and (retains_data or point.name in self._placements):
                 yield from self._quiescer.find_writers(point.name)
-            elif point.type == "bind" and is_compose and can_hold_data(point.source):
+            elif point.type == "bind" and retains_data and can_hold_data(point.source):
                 yield from self._quiescer.find_host_path_writers(point.source)
 
     def _is_shutting_down(self, container: Container) -> bool:
@@ -284,12 +284,12 @@ def _pinned_volumes(task: Task) -> set[str]:
     In a `shoal up` project, all volumes are pinned. Elsewhere, only those with Shoal's volume labels are.
     """
     container = task.spec.container_spec if task.spec else None
-    is_compose = COMPOSE_MODE_LABEL in (task.service_annotations or {})
+    retains_data = runtime_policy(task.service_annotations).retains_data
     mounts = container.mounts if container and task.slot else ()
     return {
         SLOT_TEMPLATE.sub(str(task.slot), mount.source)
         for mount in mounts
-        if is_compose or mount_placement_labels(mount)
+        if retains_data or mount_placement_labels(mount)
     }
 
 

@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.errors import InvalidArgument
 from common.model import NodeDescription, Task
 from common.specs.compose_features import SWARM_FIELD, TEMPLATE_ACTION
@@ -82,7 +82,7 @@ def build_template_context(
         "Node": {"ID": task.node_id, "Hostname": node.hostname, "Platform": platform},
         "Task": {"ID": task.id, "Name": task_name(task), "Slot": str(task.slot) if task.slot else task.node_id},
     }
-    if functions is None and COMPOSE_MODE_LABEL in (task.service_annotations or {}):
+    if functions is None and runtime_policy(task.service_annotations).runs_unmodified_files:
         return ComposeTemplateContext(fields, {})
     return TaskTemplateContext(fields, functions or {})
 

@@ -95,6 +95,9 @@ export function StepView({ step }: { step: PlanStep }) {
           text={`${formatCount(step.Restarts, "task")} ${step.Action === "again" ? "exited and will run again" : restartNote}${reason}`}
         />
       ) : null}
+      {step.Restarts && step.Order ? (
+        <p class="hint">{`Order: ${step.Order}. On failure: ${step.FailureAction}.`}</p>
+      ) : null}
       {step.Trouble && <Note tone="bad" text={step.Trouble} />}
     </li>
   );

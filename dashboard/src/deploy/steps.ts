@@ -17,6 +17,8 @@ export interface PlanStep {
   Shown?: FieldChange[]; // human-readable replacement for `Fields`, for services
   Restarts?: number;
   First?: number; // how many of `Restarts` go first while the rest wait
+  Order?: string;
+  FailureAction?: string;
   Why?: string[];
   Trouble?: string;
 }

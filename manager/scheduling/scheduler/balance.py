@@ -15,16 +15,17 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from common.model import Service, ServiceSpec, Task, TaskState, UpdateConfig
+from common.model import Service, ServiceSpec, Task, TaskState
 from common.model.service import Reservation
+from common.model.service_policy import START_FIRST
 from common.model.shared import Mount
 from common.specs.volume_placement import is_shared_storage
 from manager.scheduling.scheduler.filters import DiskPressureFilter, is_schedulable, node_filters_for_task
 from manager.scheduling.scheduler.pins import find_node_affinity
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.scheduling.scheduler.usage import NodeLoad, task_reservation
+from manager.state.policy import service_policy
 from manager.state.slots import awaits_dependencies, desired_replicas, service_mode_name
-from manager.state.update_order import START_FIRST, update_order
 from manager.store.base import StoreView
 
 _STATELESS_MOUNT_TYPES = ("tmpfs", "image")
@@ -78,7 +79,9 @@ def unmovable_reason(service: Service) -> str:
         return "replicas start one by one"
     if awaits_dependencies(service) or service.canary_state or (status is not None and status.completed_at is None):
         return "an update has not completed"
-    is_singleton = (desired_replicas(service.spec.mode) or 0) < 2 and update_order(service.spec) != START_FIRST
+    is_singleton = (desired_replicas(service.spec.mode) or 0) < 2 and service_policy(
+        service
+    ).update.order != START_FIRST
     return _node_affinity_reason(service.spec) or (
         "the service has one replica and its update order is not start-first" if is_singleton else ""
     )
@@ -102,7 +105,7 @@ def _has_local_data(mount: Mount) -> bool:
 
 
 def _update_parallelism(service: Service) -> int:
-    return (service.spec.update_config or UpdateConfig()).parallelism
+    return service_policy(service).update.parallelism
 
 
 class SimulatedNodeLoads:
@@ -189,7 +192,9 @@ def _is_movable(service: Service, task: Task) -> bool:
     status = task.status
     healthy = status.state is TaskState.RUNNING and status.healthy and not status.err
     may_overlap = (
-        service.spec.update_config is not None or (desired_replicas(service.spec.mode) or 0) > 1 or status.stateless
+        service_policy(service).update.is_configured
+        or (desired_replicas(service.spec.mode) or 0) > 1
+        or status.stateless
     )
     return (
         healthy

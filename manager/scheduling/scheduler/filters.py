@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import Protocol
 
-from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.limits import MAX_NETWORK_TASKS
 from common.model import Node, PortConfig, Service, Task, TaskSpec
 from common.model.feature_gates import required_features
@@ -270,7 +270,7 @@ def node_filters_for_task(task: Task, spec: TaskSpec, service: Service | None = 
     """
     yield from placement_filters(spec)
     features = required_features(spec, task.endpoint_ports)
-    if service is not None and COMPOSE_MODE_LABEL in service.spec.labels:
+    if service is not None and runtime_policy(service.spec.labels).runs_unmodified_files:
         features |= required_compose_features(spec)
     if features:
         yield NodeFeatureFilter(features)

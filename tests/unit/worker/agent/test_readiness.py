@@ -24,9 +24,10 @@ from tests.harness.tasks import make_assignments, network, observed_container, t
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase
 from worker.agent.draining import MAX_WAIT_WHILE_HELD, request_wait_limit, wait_for_requests
-from worker.agent.readiness import OTHER_PORTS_TIMEOUT, PORT_TIMEOUT
+from worker.agent.readiness import OTHER_PORTS_TIMEOUT
 from worker.agent.reconciler import TaskReconciler
 
+PORT_TIMEOUT = timedelta(minutes=5)
 NOW = datetime(2024, 5, 1, tzinfo=UTC)
 RUNNING = observed_container(phase=ContainerPhase.RUNNING, pid=7, web_port=80)
 

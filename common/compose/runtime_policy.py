@@ -1,0 +1,44 @@
+"""Decides, for managers and workers alike, whether a service behaves as under Docker Compose or as under Swarm.
+
+Only `runtime_policy` interprets the label that `shoal up` sets. Workers receive a service's labels with each task, so the result needs
+no place in the assignments. manager/state/policy.py derives the rules for updates from it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from common.compose.names import COMPOSE_MODE_LABEL, READY_TIMEOUT_LABEL
+
+DEFAULT_READY_TIMEOUT = 300  # seconds
+MAX_READY_TIMEOUT = 7 * 24 * 3600  # seconds
+
+
+class RuntimePolicy(NamedTuple):
+    guards_updates: bool = False  # updates start first if they can, spare slow tasks, and restore the stable version
+    retains_data: bool = False  # tasks stay with their volumes and host paths, and inherit anonymous volumes
+    keeps_unhealthy_tasks: bool = False
+    restarts_as_container: bool = False  # quickly, not by default, and again at the next deploy
+    has_project_names: bool = False  # Compose's container names and labels, and a .localhost route
+    runs_unmodified_files: bool = False  # braces are literal, and Docker's socket stands for Shoal's
+    is_deployed_with_project: bool = False  # one request declares all services, and its client waits for them
+
+
+SWARM_POLICY = RuntimePolicy()
+COMPOSE_POLICY = RuntimePolicy._make(True for _ in RuntimePolicy._fields)
+
+
+def runtime_policy(service_labels: Mapping[str, str] | None) -> RuntimePolicy:
+    return COMPOSE_POLICY if COMPOSE_MODE_LABEL in (service_labels or ()) else SWARM_POLICY
+
+
+def ready_timeout(service_labels: Mapping[str, str] | None) -> int:
+    """Return the seconds that a new task has to become ready."""
+    return parse_ready_timeout((service_labels or {}).get(READY_TIMEOUT_LABEL, "")) or DEFAULT_READY_TIMEOUT
+
+
+def parse_ready_timeout(text: str) -> int | None:
+    """Return the seconds in the label's value, or None if it is invalid."""
+    is_number = text.isdecimal() and len(text) <= len(str(MAX_READY_TIMEOUT))
+    return int(text) if is_number and 0 < int(text) <= MAX_READY_TIMEOUT else None
