@@ -11,11 +11,14 @@ from cli.credentials import image_auth_headers
 from common.compose.images import pinned_image_from_distribution
 
 
+def distribution_api_path(image: str) -> str:
+    return f"/distribution/{percent_encode(image, b'/:')}/json"
+
+
 def resolve_image_digest(client: DaemonClient, image: str) -> dict[str, Any]:
     """Return an image's PinnedImage fields, as the daemon resolves them for stacks, or {} if the registry lookup fails."""
     try:
-        path = f"/distribution/{percent_encode(image, b'/:')}/json"
-        with client.stream("GET", path, headers=image_auth_headers(image)) as response:
+        with client.stream("GET", distribution_api_path(image), headers=image_auth_headers(image)) as response:
             return pinned_image_from_distribution(response.json())
     except ApiError:
         return {}

@@ -6,7 +6,9 @@ Paths carry no API version unless DOCKER_API_VERSION is set, so the daemon respo
 from __future__ import annotations
 
 import json
+import zlib
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any
 
 from cli.api.address import Endpoint
@@ -22,6 +24,7 @@ USER_AGENT = "shoal"
 UNKNOWN_ENDPOINT_MESSAGE = (
     "this command is not supported: the daemon is not a Shoal daemon, or it must be upgraded first"
 )
+MAX_PREFETCHED = 8  # by default, sshd allows 10 sessions on a shared login
 _MIN_CHUNK_SIZE = 1 << 16  # minimum bytes per chunk of a streamed body, except the last
 
 
@@ -36,6 +39,7 @@ class DaemonClient:
         self._endpoint = endpoint
         self._timeout = timeout
         self._prefix = f"/v{version.lstrip('v')}" if version else ""
+        self._prefetched: dict[str, DaemonConnection] = {}  # by path with query
 
     @property
     def host(self) -> str:
@@ -49,6 +53,37 @@ class DaemonClient:
 
     def post(self, path: str, body: Any = None, headers: Mapping[str, str] | None = None, **query: Any) -> Any:
         return self._request_json("POST", path, query, body, headers)
+
+    def post_compressed(self, path: str, body: Any) -> Any:
+        """Post a large JSON body with gzip, to an endpoint that accepts it."""
+        data = zlib.compress(json.dumps(body, separators=(",", ":")).encode(), wbits=31)
+        headers = {"Content-Encoding": "gzip"}
+        try:
+            with self.stream("POST", path, body=data, content_type="application/json", headers=headers) as response:
+                return response.json()
+        except ApiError as error:
+            if error.status != 400:
+                raise
+        return self.post(path, body)  # 0.2.0 takes the compressed body for invalid JSON
+
+    @contextmanager
+    def prefetch(self, targets: Iterable[str]) -> Iterator[None]:
+        """Send GET requests now, so that their round trips overlap. `targets` are paths with their queries.
+
+        Within the block, the first GET of each target receives that response, whatever its headers.
+        """
+        sent = []
+        try:
+            for target in targets:
+                if target not in self._prefetched and len(self._prefetched) < MAX_PREFETCHED:
+                    self._prefetched[target] = connect_to_daemon(self._endpoint, self._timeout)
+                    sent.append(target)
+                    self._prefetched[target].send(self._encode_head("GET", target, {}, None, ""))
+            yield
+        finally:
+            for target in sent:
+                if unread := self._prefetched.pop(target, None):
+                    unread.close()
 
     def delete(self, path: str, **query: Any) -> Any:
         return self._request_json("DELETE", path, query, None)
@@ -64,12 +99,13 @@ class DaemonClient:
         headers: Mapping[str, str] | None = None,
     ) -> DaemonResponse:
         """Send a request and return the unread response, which the caller must close. An iterable body uses chunked encoding."""
-        connection = connect_to_daemon(self._endpoint, self._timeout)
+        prefetched = self._prefetched.pop(with_query(path, query or {}), None) if method == "GET" else None
+        connection = prefetched or connect_to_daemon(self._endpoint, self._timeout)
         try:
-            header_lines = "".join(f"{name}: {value}\r\n" for name, value in (headers or {}).items())
-            connection.send(
-                self._encode_head(method, path, query or {}, body, content_type, header_lines + "Connection: close\r\n")
-            )
+            if not prefetched:
+                header_lines = "".join(f"{name}: {value}\r\n" for name, value in (headers or {}).items())
+                header_lines += "Connection: close\r\n"
+                connection.send(self._encode_head(method, path, query or {}, body, content_type, header_lines))
             send_error = _send_body(connection, body)
             response = DaemonResponse(connection, method)
             _check_status(response, path)

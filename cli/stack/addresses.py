@@ -9,10 +9,11 @@ from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
+from cli.api.urls import with_query
 from cli.escape import echo
 from cli.names.services import compose_service_name
 from cli.stack.node import DeployTargetNode
-from cli.stack.pins import node_port_addresses, print_data_warnings
+from cli.stack.pins import PINS_PATH, node_port_addresses, print_data_warnings
 from common.compose.names import STACK_LABEL
 from common.text.addresses import join_host_port
 
@@ -31,11 +32,13 @@ def print_service_addresses(
     node: DeployTargetNode, stack: str, names: Collection[str], *, include_empty: bool = False
 ) -> None:
     """Print each named service's addresses to stderr. Services without any are skipped, unless `include_empty`."""
-    services = _wait_for_ports(node.client, stack)
-    by_name = {name: [*service_addresses(node, service)] for name, service in services.items() if name in names}
-    if any(service.get("URLs") for name, service in services.items() if name in names):
-        _wait_for_routes(node.client)
-    print_data_warnings(node.client, stack)
+    with node.client.prefetch([with_query(PINS_PATH, {"stack": stack})]):
+        services = _wait_for_ports(node.client, stack)
+        by_name = {name: [*service_addresses(node, service)] for name, service in services.items() if name in names}
+        if any(service.get("URLs") for name, service in services.items() if name in names):
+            _wait_for_routes(node.client)
+        print_data_warnings(node.client, stack)
+
     width = max(map(len, by_name), default=0)
     for name, addresses in by_name.items():
         if addresses or include_empty:

@@ -26,6 +26,13 @@ def find_backup_notes(node: DeployTargetNode, stack: str, volumes: Mapping[str, 
     return []
 
 
+def list_backup_requests(stack: str, volumes: Mapping[str, Any]) -> list[str]:
+    """Return the requests of `find_backup_notes`, for a prefetch."""
+    if not any(_scheduled_targets(stack, volumes)):
+        return []
+    return [f"{_VOLUMES_PATH}/targets", "/shoal/v1/cluster/volumes", "/volumes"]
+
+
 def _scheduled_targets(stack: str, volumes: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield the name and the target of each volume with a backup schedule."""
     context = StackContext(stack, {"volumes": volumes})

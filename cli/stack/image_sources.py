@@ -7,7 +7,7 @@ once the cluster has built an image, or its build inputs have changed, the servi
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
 from enum import Enum, auto
 from functools import cached_property
@@ -24,7 +24,7 @@ from cli.stack.build_inputs import BuildInputs
 from cli.stack.images import (
     build_project_images,
     find_built_images,
-    find_latest_build,
+    find_latest_builds,
     has_built_image,
     has_local_image,
     target_image_name,
@@ -138,10 +138,9 @@ class _ImageSelection:
         names = [name for name in self.builds if name not in self.published]
         states = {name: self._compare_inputs(name) for name in names}
 
-        # The image may have been deleted, or replaced by `shoal compose build`.
-        for name in names:
-            if states[name] is _ImageState.UNCHANGED and not self._is_latest_build_deployed(name):
-                states[name] = _ImageState.CHANGED
+        candidates = [name for name in names if states[name] is _ImageState.UNCHANGED]
+        for name in self._find_replaced_builds(candidates):
+            states[name] = _ImageState.CHANGED
 
         for name in names:  # dependencies come first
             bases = self.builds[name].services_used_as_contexts.values()
@@ -180,10 +179,14 @@ class _ImageSelection:
             return _ImageState.UNKNOWN
         return _ImageState.UNCHANGED
 
-    def _is_latest_build_deployed(self, name: str) -> bool:
-        deployed = self._find_deployed(name)
-        latest = find_latest_build(self._node, target_image_name(self._node, self._project, name))
-        return latest == (deployed.name, deployed.digest)
+    def _find_replaced_builds(self, names: Collection[str]) -> Iterator[str]:
+        """Yield the services whose deployed image was deleted, or was replaced by `shoal compose build`."""
+        targets = {name: target_image_name(self._node, self._project, name) for name in names}
+        latest = find_latest_builds(self._node, targets.values())
+        for name, target in targets.items():
+            deployed = self._find_deployed(name)
+            if latest[target] != (deployed.name, deployed.digest):
+                yield name
 
     def _is_build_of(self, deployed: _DeployedImage, target: str) -> bool:
         if self._node.registry:

@@ -8,14 +8,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from cli.api.client import DaemonClient
+from cli.api.client import MAX_PREFETCHED, DaemonClient
 from cli.api.errors import ApiError, CliError, ConnectError
 from cli.api.urls import image_api_path as image_path
 from cli.build.directory import DockerfileNotFound
 from cli.build.request import ContextUpload, stream_build
 from cli.compose.find import ComposeProject
 from cli.credentials import encode_auth_header
-from cli.image_digest import resolve_image_digest
+from cli.image_digest import distribution_api_path, resolve_image_digest
 from cli.show.build import BuildDisplay, BuildStepProgress
 from cli.show.progress import format_progress_bar
 from cli.show.status_area import StatusLines
@@ -185,6 +185,17 @@ def _check_distributable(node: DeployTargetNode, builds: Collection[str]) -> Non
             "disabled on this node: start the daemon with --registry localhost:5000",
             EXIT_BUILD_FAILED,
         )
+
+
+def find_latest_builds(node: DeployTargetNode, images: Iterable[str]) -> dict[str, tuple[str, str] | None]:
+    """Call `find_latest_build` for each target name, with overlapping requests."""
+    names = sorted(set(images))
+    builds = {}
+    for start in range(0, len(names), MAX_PREFETCHED):
+        batch = names[start : start + MAX_PREFETCHED]
+        with node.client.prefetch(map(distribution_api_path, batch) if node.registry else ()):
+            builds.update({image: find_latest_build(node, image) for image in batch})
+    return builds
 
 
 def find_latest_build(node: DeployTargetNode, image: str) -> tuple[str, str] | None:

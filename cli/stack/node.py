@@ -9,7 +9,7 @@ from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
-from cli.api.urls import object_path
+from cli.api.urls import object_path, with_query
 from common.composefile.bind_mounts import first_relative_bind_source, project_bind_sources
 from common.composefile.load import MergedComposeFiles
 from common.composefile.normalize import LocalNode
@@ -23,6 +23,7 @@ class DeployTargetNode:
     def __init__(self, client: DaemonClient) -> None:
         self.client = client
         self._visible_paths: dict[str, bool] = {}
+        self._stamps_before_request: dict[str, str] = {}
         self._deployed_paths: dict[str, DeployedPaths] = {}
 
     @cached_property
@@ -55,6 +56,14 @@ class DeployTargetNode:
         cluster = (self._info.get("Swarm") or {}).get("Cluster")
         return cluster is not None and not (cluster.get("TLSInfo") or {}).get("TrustRoot")
 
+    def prepare_path_requests(self, stack: str, compose: MergedComposeFiles) -> list[str]:
+        """Return the requests of `receives_project_paths`, for a prefetch. Raises ComposeError."""
+        if not _mounts_project_paths(compose):
+            return []
+        path = _find_stamped_file(compose)
+        self._stamps_before_request[path] = read_file_stamp(path)
+        return [with_query(FILE_STAMP_PATH, {"file": path}), _deployed_paths_target(stack)]
+
     def deployed_paths(self, stack: str) -> DeployedPaths:
         if stack not in self._deployed_paths:
             self._deployed_paths[stack] = self._fetch_deployed_paths(stack)
@@ -62,7 +71,7 @@ class DeployTargetNode:
 
     def _fetch_deployed_paths(self, stack: str) -> DeployedPaths:
         try:
-            return DeployedPaths.from_json(self.client.get("/shoal/v1/cluster" + object_path("stacks", stack, "paths")))
+            return DeployedPaths.from_json(self.client.get(_deployed_paths_target(stack)))
         except ApiError as error:
             if error.status != 404:
                 raise
@@ -73,7 +82,7 @@ class DeployTargetNode:
 
         A stack that has data in such volumes keeps them, even if it is deployed from a checkout on one of its nodes.
         """
-        if not compose.compose_mode or not any(project_bind_sources(name, compose) for name in compose["services"]):
+        if not _mounts_project_paths(compose):
             return False
         return not self.sees_project_files(compose) or bool(self.deployed_paths(stack).volumes)
 
@@ -89,16 +98,28 @@ class DeployTargetNode:
 
         The address cannot show that: a UNIX socket may be forwarded from a server, and a VM may share this machine's files.
         """
-        directory = os.path.realpath(compose.directory)
-        files = (path for path in compose.files if os.path.dirname(path) == directory and os.path.isfile(path))
-        path = os.path.join(compose.directory, os.path.basename(min(files, default="")))
+        path = _find_stamped_file(compose)
         if path not in self._visible_paths:
             self._visible_paths[path] = self._sees_path(path)
         return self._visible_paths[path]
 
     def _sees_path(self, path: str) -> bool:
-        before = read_file_stamp(path)
+        before = self._stamps_before_request.get(path) or read_file_stamp(path)
         try:
             return self.client.get(FILE_STAMP_PATH, file=path)["Stamp"] in {before, read_file_stamp(path)} - {""}
         except ApiError as error:  # a restricted user, or the previous release, for which the hostname must do
             return error.status == 404 and self._info["Name"] == gethostname()
+
+
+def _mounts_project_paths(compose: MergedComposeFiles) -> bool:
+    return compose.compose_mode and any(project_bind_sources(name, compose) for name in compose["services"])
+
+
+def _deployed_paths_target(stack: str) -> str:
+    return "/shoal/v1/cluster" + object_path("stacks", stack, "paths")
+
+
+def _find_stamped_file(compose: MergedComposeFiles) -> str:
+    directory = os.path.realpath(compose.directory)
+    files = (path for path in compose.files if os.path.dirname(path) == directory and os.path.isfile(path))
+    return os.path.join(compose.directory, os.path.basename(min(files, default="")))

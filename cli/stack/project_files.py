@@ -77,7 +77,9 @@ class ProjectFileSender:
         if not delivery.checked_volume:
             return
         files = encode_listing(delivery.listing)
-        response = self._client.post(f"{self._files_path}/check", {"Volume": delivery.checked_volume, "Files": files})
+        response = self._client.post_compressed(
+            f"{self._files_path}/check", {"Volume": delivery.checked_volume, "Files": files}
+        )
         check_no_conflicts(delivery, [*map(escape_control_chars, response.get("Conflicts", ()))])
         self._plan.notes.extend(describe_kept_files(delivery, response.get("Kept", ())))
 

@@ -18,7 +18,7 @@ from common.protocol.project_files_api import (
     CheckFilesRequest,
 )
 from worker.api.projects.files import ProjectFileStore, check_local_volume, find_local_directories
-from worker.api.uploads import stream_request_body
+from worker.api.uploads import read_compressed_json, stream_request_body
 from worker.volumes.local import LocalVolumeStore
 
 
@@ -32,7 +32,7 @@ def routes(files: ProjectFileStore) -> list[web.RouteDef]:
 
     async def check(request: web.Request) -> web.Response:
         stack = authorize_stack(request.match_info["name"])
-        body = await http.read_json(request, CheckFilesRequest)
+        body = await read_compressed_json(request, CheckFilesRequest)
         return http.json_response(await files.check(stack, body))
 
     async def find_directories(request: web.Request) -> web.Response:

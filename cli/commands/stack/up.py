@@ -34,6 +34,7 @@ from cli.stack.options import (
 )
 from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
 from cli.stack.plan_masking import mask_plan_values, show_values_option
+from cli.stack.prefetch import prefetch_deploy_state
 from cli.stack.request import build_deployment
 from cli.stack.status import warn_about_unreachable_services, warn_once_started
 from cli.stack.target import confirm_project_origin, load_and_announce_project
@@ -127,15 +128,17 @@ def up(session: CliSession, /, **given: Any) -> None:
 
     client = session.client
     project = _apply_options(client, project, options)
-    confirm_project_origin(client, project, prompt=not (options.yes or options.dry_run))
     node = DeployTargetNode(client)
-    if options.dry_run:
-        preview = _compute_plan(node, project, options.build_flags)
-        _print_plan(preview, as_json=options.as_json, show_values=options.show_values)
-        return
+    with prefetch_deploy_state(node, project):
+        confirm_project_origin(client, project, prompt=not (options.yes or options.dry_run))
+        if options.dry_run:
+            preview = _compute_plan(node, project, options.build_flags)
+            _print_plan(preview, as_json=options.as_json, show_values=options.show_values)
+            return
 
-    watcher = _create_watch_session(client, project, builds=not options.no_build) if options.watch else None
-    deployed = _build_and_deploy(node, project, options)
+        watcher = _create_watch_session(client, project, builds=not options.no_build) if options.watch else None
+        deployed = _build_and_deploy(node, project, options)
+
     if options.no_start:
         deployed.lines.finish()
     elif options.returns_once_started:
@@ -308,8 +311,10 @@ def _explaining_failure(client: DaemonClient) -> Iterator[None]:
 def plan(session: CliSession, /, as_json: bool, show_values: bool, **given: Any) -> None:
     """Does not build or change anything. Exits with 2 if there are pending changes."""
     project = load_and_announce_project(session, project_options_from(session, given))
-    confirm_project_origin(session.client, project, prompt=False)
-    result = _compute_plan(DeployTargetNode(session.client), project, BuildFlags())
+    node = DeployTargetNode(session.client)
+    with prefetch_deploy_state(node, project):
+        confirm_project_origin(session.client, project, prompt=False)
+        result = _compute_plan(node, project, BuildFlags())
     _print_plan(result, as_json=as_json, show_values=show_values)
     if result["Changed"]:
         raise SilentExit(EXIT_CHANGES_PENDING)

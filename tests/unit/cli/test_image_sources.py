@@ -1,5 +1,6 @@
 """Tests whether a service with `image` and `build` is built or runs the published image."""
 
+from contextlib import nullcontext
 from pathlib import Path
 from threading import Barrier
 from types import SimpleNamespace
@@ -39,6 +40,9 @@ class FakeCluster:
         if path.removeprefix("/images/").removesuffix("/json") in self.on_node:
             return {"Id": DIGEST}
         raise ApiError(404, "not found")
+
+    def prefetch(self, _: object) -> nullcontext[None]:
+        return nullcontext()
 
     def resolve_digest(self, _: object, image: str) -> dict[str, str]:
         return {"Digest": DIGEST} if image in self.in_registry else {}
