@@ -16,6 +16,7 @@ from cli.stack.plan import FieldChange, Plan, Step
 from common.compose.names import Sections
 from common.composefile.project_paths import find_project_paths
 from common.fs.file_tree import stream_tar
+from common.fs.scan_cache import user_scan_cache_directory
 from common.project_paths import display_path
 from common.projectfiles.archive import listing_to_tree
 from common.projectfiles.conflicts import check_no_conflicts, check_not_on_nodes, describe_kept_files
@@ -45,7 +46,9 @@ class ProjectFileSender:
 
         with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
             paths = find_project_paths(project.compose)
-            self._plan = plan_project_paths(project.name, sections, project.only, paths, deployed, node.registry)
+            self._plan = plan_project_paths(
+                project.name, sections, project.only, paths, deployed, node.registry, user_scan_cache_directory()
+            )
             if self._plan.new_volumes and not node.sees_project_files(project.compose):
                 self._check_new_volumes()
             for delivery in self._plan.deliveries:

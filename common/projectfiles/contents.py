@@ -57,6 +57,7 @@ class PathSource(NamedTuple):
     policy: str
     nested: Mapping[str, FileEntry]
     deployed: DeployedContent
+    cache_directory: str = ""
 
 
 class PathContent(NamedTuple):
@@ -151,7 +152,13 @@ def _check_no_databases(source: PathSource, scanned: ScannedPath) -> None:
 def _scan(source: PathSource, *, skip_databases: bool) -> ScannedPath:
     limits = ScanLimits(MAX_PROJECT_PATH_FILES, MAX_PROJECT_PATH_SIZE) if source.policy == AUTOMATIC else None
     try:
-        scanned = scan_path(source.location, excluded=source.nested, skip_databases=skip_databases, limits=limits)
+        scanned = scan_path(
+            source.location,
+            excluded=source.nested,
+            skip_databases=skip_databases,
+            limits=limits,
+            cache_directory=source.cache_directory,
+        )
     except LimitExceeded:
         problem = f"has more than {MAX_PROJECT_PATH_FILES:,} files or {format_binary_size(MAX_PROJECT_PATH_SIZE)}"
         choices = (DATA, SEED, FILES) if skip_databases else (FILES,)

@@ -9,12 +9,14 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from common.fs.local_files import archive_permissions, open_scanned_file, to_posix_path
+from common.fs.scan_cache import ScanCache
 from common.project_paths import CONTENT_NAME
 
 DIRECTORY = "directory"
 TEXT = "text"
 BINARY = "binary"
 SYMLINK = "symlink"
+_DATABASE = "database"  # never in a listing
 CHUNK_SIZE = 1 << 18
 SKIPPED_DIRECTORIES = (".git", "__pycache__")
 _READ_FLAGS = os.O_RDONLY | getattr(os, "O_BINARY", 0)
@@ -67,19 +69,33 @@ class ScannedPath(NamedTuple):
 
 
 def scan_path(
-    source: str, *, excluded: Collection[str] = (), skip_databases: bool = False, limits: ScanLimits | None = None
+    source: str,
+    *,
+    excluded: Collection[str] = (),
+    skip_databases: bool = False,
+    limits: ScanLimits | None = None,
+    cache_directory: str = "",
 ) -> ScannedPath:
     """List the file or directory `source`, which may be a symlink. Blocking. Raises OSError and LimitExceeded.
 
-    `excluded` holds relative paths that other mounts cover. They are omitted, as are sockets, FIFOs and devices.
+    `excluded` holds relative paths that other mounts cover. They are omitted, as are sockets, FIFOs and devices. With a
+    `cache_directory`, only files that have changed since the last scan are read.
     """
     names = {f"{CONTENT_NAME}/{relative}" for relative in excluded}
-    scanner = _Scanner(names, skip_databases, limits)
-    return scanner.scan(os.path.realpath(source))
+    return _Scanner(os.path.realpath(source), names, skip_databases, limits, cache_directory).scan()
 
 
 class _Scanner:
-    def __init__(self, excluded: Collection[str], skip_databases: bool, limits: ScanLimits | None) -> None:
+    def __init__(
+        self,
+        source: str,
+        excluded: Collection[str],
+        skip_databases: bool,
+        limits: ScanLimits | None,
+        cache_directory: str,
+    ) -> None:
+        self._source = source
+        self._contents = ScanCache(cache_directory, f"project path {source} {skip_databases}", self._read_file)
         self._excluded = excluded
         self._skip_databases = skip_databases
         self._limits = limits
@@ -87,10 +103,11 @@ class _Scanner:
         self._total_size = 0
         self._pending_directories: list[tuple[str, str, os.stat_result]] = []
 
-    def scan(self, source: str) -> ScannedPath:
-        self._add(CONTENT_NAME, source, os.stat(source))
+    def scan(self) -> ScannedPath:
+        self._add(CONTENT_NAME, self._source, os.stat(self._source))
         while self._pending_directories:
             self._add_directory(*self._pending_directories.pop())
+        self._contents.save()
 
         for database in self._result.databases:
             for suffix in _SQLITE_JOURNAL_SUFFIXES:
@@ -131,23 +148,35 @@ class _Scanner:
                 self._add(child_name, child.path, child.stat(follow_symlinks=False))
 
     def _add_file(self, name: str, path: str, status: os.stat_result) -> None:
+        kind, content = self._contents.get(path, status)
+        if kind == _DATABASE:
+            self._result.databases.append(name)
+            return
+
+        self._check_size(status.st_size)
+        self._total_size += status.st_size
+        self._result.listing[name] = FileEntry(kind, _permissions(status), status.st_size, content)
+
+    def _check_size(self, size: int) -> None:
+        if self._limits and self._total_size + size > self._limits.size:
+            raise LimitExceeded
+
+    def _read_file(self, path: str, size: int) -> tuple[str, str]:
+        """Return the kind and the digest of a regular file."""
         descriptor = open_scanned_file(path, _READ_FLAGS)  # a file object would double the time for a small file
         try:
-            head = os.read(descriptor, min(status.st_size, CHUNK_SIZE))
+            head = os.read(descriptor, min(size, CHUNK_SIZE))
             if self._skip_databases and head.startswith(_SQLITE_HEADER):
-                self._result.databases.append(name)
-                return
+                return _DATABASE, ""
 
-            self._total_size += status.st_size
-            if self._limits and self._total_size > self._limits.size:
-                raise LimitExceeded
+            self._check_size(size)
             digest = hashlib.sha256(head)
-            while status.st_size > len(head) and (chunk := os.read(descriptor, CHUNK_SIZE)):
+            while size > len(head) and (chunk := os.read(descriptor, CHUNK_SIZE)):
                 digest.update(chunk)
         finally:
             os.close(descriptor)
         kind = BINARY if b"\0" in head else TEXT
-        self._result.listing[name] = FileEntry(kind, _permissions(status), status.st_size, format_digest(digest))
+        return kind, format_digest(digest)
 
 
 def _is_database_directory(names: set[str]) -> bool:

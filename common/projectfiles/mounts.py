@@ -84,15 +84,24 @@ def plan_project_paths(
     paths: ProjectPaths,
     deployed: DeployedPaths,
     registry: str,
+    cache_directory: str = "",
 ) -> ProjectPathPlan:
     """Plan the paths that the `selected` services mount, or those of all services if it is empty. Blocking. Raises ComposeError."""
-    return _MountPlanner(stack, project, paths, deployed, registry).plan(selected or project["services"])
+    planner = _MountPlanner(stack, project, paths, deployed, registry, cache_directory)
+    return planner.plan(selected or project["services"])
 
 
 class _MountPlanner:
     def __init__(
-        self, stack: str, project: Sections, paths: ProjectPaths, deployed: DeployedPaths, registry: str
+        self,
+        stack: str,
+        project: Sections,
+        paths: ProjectPaths,
+        deployed: DeployedPaths,
+        registry: str,
+        cache_directory: str,
     ) -> None:
+        self._cache_directory = cache_directory
         self._stack = stack
         self._project = project
         self._paths = paths
@@ -272,6 +281,7 @@ class _MountPlanner:
             policy=self._paths.settings.get(path, {}).get("content") or AUTOMATIC,
             nested=self._find_mount_points(path),
             deployed=self._deployed_contents.get(path, DeployedContent()),
+            cache_directory=self._cache_directory,
         )
         content = choose_volume_content(source) if is_volume else choose_read_only_content(source)
         if content.listing is not None:

@@ -13,6 +13,7 @@ from aiohttp.http_exceptions import HttpProcessingError
 from common.api import http
 from common.api.parse import parse_json
 from common.errors import InvalidArgument, TooLarge
+from common.limits import MAX_JSON_BODY
 
 T = TypeVar("T")
 _CHUNK_SIZE = 1 << 18
@@ -37,9 +38,9 @@ async def read_compressed_json(request: web.Request, kind: type[T]) -> T:
 
 def _decompress(compressed: bytes) -> bytes:
     try:
-        data = zlib.decompressobj(wbits=31).decompress(compressed, http.MAX_JSON_BODY + 1)
+        data = zlib.decompressobj(wbits=31).decompress(compressed, MAX_JSON_BODY + 1)
     except zlib.error as error:
         raise InvalidArgument(f"invalid gzip request body: {error}") from None
-    if len(data) > http.MAX_JSON_BODY:
-        raise TooLarge(f"request body exceeds {http.MAX_JSON_BODY} bytes")
+    if len(data) > MAX_JSON_BODY:
+        raise TooLarge(f"request body exceeds {MAX_JSON_BODY} bytes")
     return data
