@@ -118,6 +118,8 @@ class Task(Object, frozen=True, kw_only=True):
     - `consecutive_restarts`: the slot's restarts since one of its tasks last came up; 0 if no task has exited on its own.
     - `settled_at`: when a rolling update saw this task running and healthy.
     - `replaces`: the ID of a task on another node, which is stopped once this task is serving (manager/loops/balance.py).
+    - `node_wait_reason`: why it stays on a node that is down (manager/loops/node_waits.py).
+    - `waited_for_node`: it is waiting, or its node has only just returned, so an exit is attributed to the outage.
     """
 
     service_id: str = ""
@@ -142,3 +144,5 @@ class Task(Object, frozen=True, kw_only=True):
     consecutive_restarts: int = msgspec.field(name="Tries", default=0)
     settled_at: datetime | None = None
     replaces: str = ""
+    node_wait_reason: str = ""
+    waited_for_node: bool = False

@@ -28,7 +28,7 @@ from manager.state.problems import (
     find_closed_ports,
 )
 from manager.state.scale import wakes_on_request
-from manager.state.slots import desired_replicas, should_task_run
+from manager.state.slots import desired_replicas, reported_task_status, should_task_run
 from manager.state.web_certificates import find_serving_certificate, is_from_previous_ca
 from manager.store.base import StoreView
 from manager.validation.web import describe_unreachable_forward_auth
@@ -63,7 +63,8 @@ def find_backend_problem(
 
 
 def _is_serving(task: Task) -> bool:
-    return task.status.state is TaskState.RUNNING and task.status.healthy and should_task_run(task)
+    status = reported_task_status(task)
+    return status.state is TaskState.RUNNING and status.healthy and should_task_run(task)
 
 
 def find_config_problems(view: StoreView, service: Service, route: WebRoute) -> Iterator[ServiceProblem]:

@@ -14,6 +14,7 @@ from common.notation.rollouts import ROLLOUT_DEFAULTS
 from manager.api.task_messages import task_status_message
 from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.state.policy import resolve_policy
+from manager.state.slots import reported_task_status
 from manager.state.specs import with_spec_and_networks
 from manager.store.base import StoreView
 
@@ -118,6 +119,8 @@ def task_json(view: StoreView, task: Task) -> Json:
             consecutive_restarts=0,
             settled_at=None,
             replaces="",
+            node_wait_reason="",
+            waited_for_node=False,
             spec=None,
         )
     )
@@ -169,11 +172,10 @@ def _description_json(raw: Json) -> Json:
 
 
 def _task_status_json(view: StoreView, task: Task) -> Json:
-    raw = to_json(
-        replace(task.status, err=task_status_message(view, task), healthy=True, up_since=None, stateless=False)
-    )
+    status = reported_task_status(task)
+    raw = to_json(replace(status, err=task_status_message(view, task), healthy=True, up_since=None, stateless=False))
     raw.pop("ClosedPorts", None)
-    raw.setdefault("State", task.status.state.value)
+    raw.setdefault("State", status.state.value)
     raw.setdefault("Timestamp", msgspec.to_builtins(task.created_at))
     ports = raw.setdefault("PortStatus", {})
     _set_port_defaults(ports)

@@ -19,7 +19,7 @@ from manager.state.health import ServiceHealth, assess_health
 from manager.state.lookup import node_name
 from manager.state.problems import find_port_problem
 from manager.state.recent_restarts import RecentRestarts, find_recent_restarts
-from manager.state.slots import desired_replicas, service_mode_name
+from manager.state.slots import desired_replicas, reported_task_status, service_mode_name
 from manager.store.base import StoreView
 
 
@@ -174,7 +174,7 @@ def _describe_autoscaling(service: Service) -> str:
 
 def summarize_task(task: Task, note: str = "") -> TaskSummary:
     """Summarize a task. `note` is its error or other status message."""
-    status = task.status
+    status = reported_task_status(task)
     return TaskSummary(
         id=task.id,
         service=task.service_id,

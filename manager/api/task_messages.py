@@ -10,6 +10,7 @@ from manager.loops.restart_backoff import is_task_start_held, restart_due_at
 from manager.state.disruption import describe_sibling_task_wait, find_disruption_blocker
 from manager.state.health import describe_service_wait, previous_task_error
 from manager.state.port_conflicts import describe_port_conflict
+from manager.state.slots import is_waiting_for_node
 from manager.state.specs import task_spec
 from manager.state.volume_losses import describe_volume_loss
 from manager.state.volumes import find_volume_placement, local_volume_names
@@ -24,6 +25,8 @@ def start_wait_reason(view: StoreView, service_id: str, version: Version) -> str
 
 def task_status_message(view: StoreView, task: Task, wait_reason: Callable[..., str] = start_wait_reason) -> str:
     """Return the error reported by the node, or else the most relevant message. Pass a cached `wait_reason` when handling many tasks."""
+    if is_waiting_for_node(task):
+        return task.node_wait_reason
     reason = wait_reason(view, task.service_id, task.spec_version) if is_task_start_held(task) else ""
     return (
         task.status.err

@@ -243,6 +243,8 @@ class NodeAssignments:
             consecutive_restarts=0,
             settled_at=None,
             replaces="",
+            node_wait_reason="",
+            waited_for_node=False,
             service_annotations=labels or None,
         )
         if service is not None:

@@ -18,6 +18,7 @@ from manager.loops.globals import GlobalServiceLoop
 from manager.loops.jobs import JobLoop
 from manager.loops.key_rotation import KeyRotationLoop
 from manager.loops.manifest_gc import ManifestGarbageCollector
+from manager.loops.node_waits import NodeWaitLoop
 from manager.loops.one_offs import OneOffGarbageCollector
 from manager.loops.ordered_stop import OrderedStopLoop
 from manager.loops.orphans import OrphanedTaskLoop
@@ -53,6 +54,7 @@ def create_control_loops(
     return [
         ClockRepairLoop(),
         SlotPinLoop(),
+        NodeWaitLoop(),
         VolumeLineageLoop(),
         VolumePlacementLoop(heartbeat_age, leader_age),
         TraefikMiddlewareLoop(),

@@ -22,6 +22,7 @@ from manager.state.slots import (
     is_task_stopped,
     new_task,
     remove_task,
+    reported_task_status,
     service_mode_name,
     should_task_run,
     stable_spec_version,
@@ -153,7 +154,7 @@ def _rank_slots(slots: Slots) -> list[int]:
 
 
 def _has_running_task(tasks: list[Task]) -> bool:
-    return any(should_task_run(task) and task.status.state == TaskState.RUNNING for task in tasks)
+    return any(should_task_run(task) and reported_task_status(task).state == TaskState.RUNNING for task in tasks)
 
 
 class SlotCounts:

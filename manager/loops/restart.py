@@ -18,6 +18,7 @@ from common.model import Node, Service, Task, TaskState
 from common.model.service import JobRun
 from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
 from manager.loops.handover import has_temporary_address
+from manager.loops.node_waits import find_node_wait_reason
 from manager.loops.ordered import can_evict, task_became_healthy
 from manager.loops.restart_backoff import is_task_start_held, next_restart_count, restart_due_at
 from manager.state.canary import is_update_paused
@@ -196,7 +197,7 @@ def _needs_replacement(view: StoreView, service: Service, task: Task) -> bool:
     if can_keep_tasks(view.get(Node, task.node_id)):
         return False
     if is_on_lost_node(view, task):
-        return True
+        return not find_node_wait_reason(view, service, task)
     if must_not_restart_elsewhere(service, task):
         return False  # it finishes on the drained node
     return not awaits_volume_move(view, service, task) and can_evict(view, service, task)

@@ -51,6 +51,7 @@ _AWAITING_APPROVAL = "awaiting approval"  # reported as CONVERGING, with `Servic
 _DEPENDENCY_FAILED = "dependency failed"  # reported as DEGRADED, with `ServiceHealth.dependency_failed`
 _DEPENDENCY_STOPPED = "dependency stopped"  # reported as DEGRADED, with `ServiceHealth.dependency_stopped`
 _NO_ELIGIBLE_NODE = "no available node satisfies its placement constraints"
+NODE_WAIT_PREFIX = "waiting for its node: "
 UNKNOWN_REASON = "unknown error"
 _MAX_CHAIN_LENGTH = 20  # the longest dependency chain to follow
 
@@ -103,6 +104,7 @@ def assess_health(view: StoreView, service: Service) -> ServiceHealth:
         state, reason = (
             _assess_dependencies(view, service)
             or _assess_disruption(view, service)
+            or _assess_node_wait(view, service)
             or _assess_task_errors(view, service)
             or _assess_progress(view, service, counts)
         )
@@ -224,6 +226,11 @@ def _assess_disruption(view: StoreView, service: Service) -> Assessment | None:
         if (other := find_disruption_blocker(view, service, task)) and is_task_stuck(view, other):
             return DEGRADED, describe_sibling_task_wait(view, service, other)
     return None
+
+
+def _assess_node_wait(view: StoreView, service: Service) -> Assessment | None:
+    task = next(tasks_in_phase(view, service, "waiting"), None)
+    return (DEGRADED, f"{NODE_WAIT_PREFIX}{task.node_wait_reason}") if task else None
 
 
 def _blocking_dependency(view: StoreView, service: Service) -> Dependency | None:

@@ -14,7 +14,7 @@ from common.protocol.checkup import ERROR, WARNING
 from common.text.listening_ports import format_ports
 from common.web.service_routes import explicit_web_routes
 from manager.state.canary import awaits_approval, is_update_paused
-from manager.state.health import CONVERGING, FAILING, HEALTHY, ServiceHealth
+from manager.state.health import CONVERGING, FAILING, HEALTHY, NODE_WAIT_PREFIX, ServiceHealth
 from manager.state.recent_restarts import RecentRestarts
 from manager.state.runs import last_run_error
 from manager.state.task_counts import tasks_in_phase
@@ -63,6 +63,10 @@ def _suggest_task_remedy(service: Service, health: ServiceHealth) -> str:
     name = service.spec.name
     if health.dependency_failed:
         return "fix the dependency, then deploy again"
+    if NODE_WAIT_PREFIX in health.reason and "will fail over" in health.reason:
+        return "wait for the failover, or bring the node back"
+    if NODE_WAIT_PREFIX in health.reason:
+        return "bring the node back: see `shoal node ls`"
     if "no suitable node" in health.reason:
         return "compare the service's reservations, constraints and volumes with `shoal node ls`, or add a node"
     if is_update_paused(service):

@@ -132,6 +132,17 @@ def is_on_lost_node(view: StoreView, task: Task) -> bool:
     return node is None or node.status.state == "down"
 
 
+def is_waiting_for_node(task: Task) -> bool:
+    """Return whether a replicated task stays on a node that is down. Its status is stale, so it is reported as pending."""
+    return bool(task.node_wait_reason) and should_task_run(task) and not task.status.state.terminal
+
+
+def reported_task_status(task: Task) -> TaskStatus:
+    if not is_waiting_for_node(task):
+        return task.status
+    return TaskStatus(timestamp=task.updated_at, state=TaskState.PENDING, message="waiting for its node")
+
+
 def can_keep_tasks(node: Node | None) -> bool:
     return node is not None and node.status.state != "down" and node.spec.availability != "drain"
 
@@ -265,6 +276,8 @@ def may_restart(service: Service, task: Task) -> bool:
     In a compose project, a task that was stopped for being unhealthy is replaced even if the policy is "none", because docker compose
     would have kept the container running.
     """
+    if task.waited_for_node:
+        return True  # it was lost with its node, which does not count as an exit
     policy = restart_policy(service)
     if policy.condition == "none":
         return runtime_policy(service.spec.labels).keeps_unhealthy_tasks and UNHEALTHY_ERROR in task.status.err

@@ -115,7 +115,7 @@ def task_phases(task: Task) -> Iterable[str]:
 
     The main phase is "pending" (not started yet, or exited and awaiting a restart decision), "starting" (health not known yet),
     "running", "unhealthy", "complete" or "failed". A task that replaces a failed task is also "delayed" until it runs, and "restarted" from
-    then on. A task that is blocked by an error is "delayed" too.
+    then on. A task that is blocked by an error is "delayed" too. One that waits for a down node is "pending" and "waiting".
     """
     state, desired = task.status.state, task.desired_state
     should_run = desired.order <= TaskState.COMPLETE.order
@@ -130,6 +130,8 @@ def task_phases(task: Task) -> Iterable[str]:
         )
     if not should_run:
         return ()
+    if task.node_wait_reason:
+        return ("pending", "waiting")
     if state is TaskState.RUNNING:
         phase = "running" if task.status.healthy else "unhealthy"
         return (phase, "restarted") if task.consecutive_restarts else (phase,)

@@ -178,6 +178,8 @@ def test_recovered_node_stops_old_task_before_starting_new_one(cluster_lab: Clus
     cluster_lab.cluster.until_running("slow", 1)
     host = cluster_lab.host(cluster_lab.cluster.running("slow")[0].host)
     host.kill_daemon()
+    cluster_lab.cluster.until(lambda: not cluster_lab.cluster.running("slow"), "the task waits for its node")
+    manager.docker("service", "update", "--detach", "--force", "slow")
     cluster_lab.cluster.until(
         lambda: len(cluster_lab.cluster.tasks("slow")) == 2, "a replacement task waits for the node"
     )

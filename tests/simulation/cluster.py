@@ -233,6 +233,7 @@ class Simulation:
             task
             for task in self.tasks(service)
             if task.status.state == TaskState.RUNNING and task.desired_state == TaskState.RUNNING
+            if not task.node_wait_reason
         ]
 
 

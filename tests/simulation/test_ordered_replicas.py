@@ -19,6 +19,7 @@ from common.model.service import Placement, Replicated
 from common.model.shared import Mount
 from manager.api.task_messages import task_status_message
 from manager.state.health import assess_health
+from manager.state.slots import is_waiting_for_node
 from manager.state.specs import task_spec
 from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation, template
@@ -183,9 +184,9 @@ def test_member_is_reprovisioned_with_empty_volume_if_its_node_is_down(cluster: 
     slot_nodes = report_volumes(cluster)
     cluster.set_node(slot_nodes[2], state="down")
     cluster.advance(29)
-    [waiting] = [task for task in cluster.tasks("db") if not task.node_id]
+    [waiting] = [task for task in cluster.tasks("db") if is_waiting_for_node(task)]
     expected = f"on node {slot_nodes[2]}, which is down, and will fail over to an empty volume after 30s"
-    assert (expected if spare else "max replicas per node") in waiting.status.err
+    assert expected in waiting.node_wait_reason
     cluster.advance(2)
     [placement] = cluster.view.find(VolumePlacement, "name", "data-2")
     assert (placement.released, placement.epoch) == ((False, 2) if spare else (True, 1))

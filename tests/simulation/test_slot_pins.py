@@ -31,6 +31,7 @@ from common.model.slot_pin import AnonymousVolume
 from manager.scheduling.scheduler.balance import plan_rebalance_moves
 from manager.scheduling.scheduler.usage import NodeLoadCache
 from manager.state.repin import plan_repin
+from manager.state.slots import reported_task_status
 from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec
@@ -82,9 +83,11 @@ def nodes_of(cluster: Simulation, *ids: str) -> set[str]:
 
 def waiting_reason(cluster: Simulation, id: str = "db") -> str:
     (task,) = [
-        task for task in cluster.tasks(id) if task.status.state == "pending" and task.desired_state != "shutdown"
+        task
+        for task in cluster.tasks(id)
+        if reported_task_status(task).state == "pending" and task.desired_state != "shutdown"
     ]
-    return task.status.err
+    return task.node_wait_reason or task.status.err
 
 
 def describe_node(cluster: Simulation, id: str, **changes: Any) -> None:

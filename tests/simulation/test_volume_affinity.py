@@ -8,6 +8,7 @@ from common.model import Cluster, ContainerSpec, Node, Service, ServiceMode, Ser
 from common.model.node import EngineDescription
 from common.model.service import Global, Placement, Replicated, UpdateConfig
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Driver, Mount, VolumeOptions
+from manager.state.slots import is_waiting_for_node
 from manager.state.volumes import find_stranded_volumes
 from manager.store.base import DeleteObject, PutObject
 from manager.validation.spec_warnings import spec_warnings
@@ -61,8 +62,8 @@ def test_a_task_waits_for_the_node_with_its_data(cluster: Simulation) -> None:
     )
     take_node_down(cluster, primary)
     assert running_nodes(cluster) <= {primary}
-    (waiting,) = [task for task in cluster.tasks("db") if not task.node_id]
-    assert f"volume shop_data is on node {primary}, which is down" in waiting.status.err
+    (waiting,) = [task for task in cluster.tasks("db") if is_waiting_for_node(task)]
+    assert f"volume shop_data is on node {primary}, which is down" in waiting.node_wait_reason
     cluster.set_node(primary, state="ready")
     cluster.work()
     assert running_nodes(cluster) == {primary}
