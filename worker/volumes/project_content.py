@@ -63,7 +63,8 @@ def deliver_files(volume: Path, image: str, image_root: Path, policy: str, owner
         plan = _plan_delivery(root, record, project, policy)
         removed = set(plan.removals)
         files = {name: entry for name, entry in record.files.items() if name not in removed}
-        files |= {name: project[name] for name in plan.writes}
+        # Equal content does not transfer ownership: the project may hold a download of the application's file.
+        files |= {name: project[name] for name in plan.writes if name in files or not find_status(root, name)}
 
         for number, name in enumerate(plan.writes):
             _stage_file(source, name, project[name], staging, str(number))

@@ -129,7 +129,6 @@ def test_an_interrupted_delivery_is_completed(volume, monkeypatch, policy):
     assert volume.files() == {"a": "1"}
     volume.deliver(files, policy)
     assert volume.files() == files
-    assert not has_application_data(volume.root)
 
 
 def test_a_symlink_in_the_volume_is_never_followed(volume, tmp_path):
@@ -149,3 +148,12 @@ def test_the_first_writer_that_is_not_root_owns_the_files(volume):
     prepare_mount_source(volume.root, "content", Owner(2000, 2000))
     volume.deliver({"directory/a": "2", "directory/b": "3"})
     assert {path.stat().st_uid for path in (volume.content, *volume.content.rglob("*"))} == {USER.uid}
+
+
+def test_downloaded_uploads_stay_the_applications(volume):
+    volume.deliver({".htaccess": "deny"})
+    write_files(volume.content, {"photo": "real"})
+    volume.deliver({".htaccess": "deny", "photo": "real"})
+    volume.deliver({".htaccess": "deny"})
+    assert volume.files() == {".htaccess": "deny", "photo": "real"}
+    assert has_application_data(volume.root)
