@@ -143,8 +143,10 @@ def _service_state(service: Service, verdict: ServiceVerdict) -> str:
     health = verdict.health
     if verdict.problems:
         return "failing" if verdict.problems[0].level == ERROR else "warning"
+    if service.stopped and service.resumes_after_restore:
+        return "restoring"
     if service.stopped:
-        return "stopped"
+        return "stopping" if health.state == CONVERGING else "stopped"
     if service.spec.schedule and not health.running:
         return "scheduled"
     if health.state == CONVERGING:

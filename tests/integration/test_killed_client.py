@@ -69,6 +69,7 @@ def kill_while_web_stops(project: Project, gate: Path, *args: str) -> None:
 
 def test_stop_finishes(project: Project, gate: Path) -> None:
     kill_while_web_stops(project, gate, "stop")
+    assert "stopping" in shoal(project, "status")
     (gate / "open").touch()
     until(lambda: not running(project), "both services have stopped")
     for command in (("start", "web"), ("scale", "web=2")):
@@ -95,6 +96,7 @@ def test_restore_finishes_after_the_client_and_the_manager_are_killed(project: P
     assert not (gate / "signaled").exists()
 
     kill_while_web_stops(project, gate, *restore)
+    assert "restoring" in shoal(project, "status")
     for command in (("up", "-d"), ("down", "-v")):
         assert "is being restored" in error_of(project, *command)
     manager_pid = project.host.manager_pid()
