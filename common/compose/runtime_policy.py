@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from common.compose.names import COMPOSE_MODE_LABEL, READY_TIMEOUT_LABEL
+from common.compose.names import COMPOSE_MODE_LABEL, READY_TIMEOUT_LABEL, RETAINS_DATA_LABEL
 
 DEFAULT_READY_TIMEOUT = 300  # seconds
 MAX_READY_TIMEOUT = 7 * 24 * 3600  # seconds
@@ -26,11 +26,22 @@ class RuntimePolicy(NamedTuple):
 
 
 SWARM_POLICY = RuntimePolicy()
+RETAINING_SWARM_POLICY = RuntimePolicy(retains_data=True)  # see manager/validation/data_retention.py
 COMPOSE_POLICY = RuntimePolicy._make(True for _ in RuntimePolicy._fields)
 
 
 def runtime_policy(service_labels: Mapping[str, str] | None) -> RuntimePolicy:
-    return COMPOSE_POLICY if COMPOSE_MODE_LABEL in (service_labels or ()) else SWARM_POLICY
+    labels = service_labels or {}
+    if COMPOSE_MODE_LABEL in labels:
+        return COMPOSE_POLICY
+    return RETAINING_SWARM_POLICY if RETAINS_DATA_LABEL in labels else SWARM_POLICY
+
+
+def labels_for_older_worker(service_labels: dict[str, str]) -> dict[str, str]:
+    """Return the labels for a worker of version 0.2.0 or earlier, which retains data only as part of Compose's behavior."""
+    if RETAINS_DATA_LABEL in service_labels:
+        return {**service_labels, COMPOSE_MODE_LABEL: "true"}
+    return service_labels
 
 
 def ready_timeout(service_labels: Mapping[str, str] | None) -> int:

@@ -73,6 +73,7 @@ BACKUP_IDS = "backup IDs"  # an older node of a recovered cluster would expire t
 DATA_PATH_ENCRYPTION = "data path encryption"
 PEER_SOURCES = "peer sources"  # an older node would drop `Peer.sources`, and its assignment digest would differ
 CLUSTER_API = "cluster API"  # an older manager would not listen on the cluster's TCP port
+RETAINED_DATA = "retained data"  # an older node would ignore the label that retains a Swarm service's data
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -113,6 +114,7 @@ SUPPORTED_FEATURES = [
     DATA_PATH_ENCRYPTION,
     PEER_SOURCES,
     MANUAL_FAILOVER,
+    RETAINED_DATA,
 ]
 # assumed for older nodes that join without a feature list
 LEGACY_FEATURES = (

@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 
+from common.compose.runtime_policy import labels_for_older_worker
 from common.model import (
     EPOCH,
     BackupTarget,
@@ -29,7 +30,7 @@ from common.model import (
     VolumePlacement,
     WebCertificate,
 )
-from common.model.feature_gates import PEER_SOURCES, ROUTE_OPTIONS, ROUTE_PORTS, SUPPORTED_FEATURES
+from common.model.feature_gates import PEER_SOURCES, RETAINED_DATA, ROUTE_OPTIONS, ROUTE_PORTS, SUPPORTED_FEATURES
 from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_digest
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
@@ -86,6 +87,7 @@ class NodeAssignments:
         self._supports_route_options = ROUTE_OPTIONS in features
         self._supports_route_ports = ROUTE_PORTS in features
         self._supports_peer_sources = PEER_SOURCES in features
+        self._supports_retained_data = RETAINED_DATA in features
         self._sent: dict[str, dict[str, Any]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._dirty: dict[str, dict[str, None]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._task_dependencies: dict[str, frozenset[ObjectRef]] = {}  # by task ID
@@ -236,6 +238,8 @@ class NodeAssignments:
             return None
         service = view.get(Service, task.service_id)
         labels = service.spec.labels if service else {}
+        if not self._supports_retained_data:
+            labels = labels_for_older_worker(labels)
         resolved = with_spec_and_networks(
             view,
             task,

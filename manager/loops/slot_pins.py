@@ -22,11 +22,12 @@ from manager.state.slot_pins import (
     without_shared_paths,
 )
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
+from manager.validation.admission import restore_data_retention
 from manager.validation.version_skew import find_outdated_manager
 
 
 class SlotPinLoop:
-    """Keys are "slot:<service id>.<slot>", "service:<id>" and "removed:<service name>"."""
+    """Keys are "slot:<service id>.<slot>", "service:<id>", "unlabeled:<service name>" and "removed:<service name>"."""
 
     name = "pins"
     serial = False
@@ -54,7 +55,8 @@ class SlotPinLoop:
     def _track_service(self, service: Service, change: ObjectChange) -> Iterable[str]:
         self._service_ids.discard(service.id)
         if not is_pinnable(service.spec):
-            return ()
+            was_pinnable = isinstance(change.before, Service) and is_pinnable(change.before.spec)
+            return (f"unlabeled:{service.spec.name}",) if was_pinnable else ()
         if change.after is None:
             return (f"removed:{service.spec.name}",)
         self._service_ids.add(service.id)
@@ -63,13 +65,21 @@ class SlotPinLoop:
 
     def start(self, view: StoreView) -> Iterable[str]:
         self._service_ids = {service.id for service in view.all(Service) if is_pinnable(service.spec)}
-        removed = [name for name in view.sizes(SlotPin, "service") if not view.size(Service, "name", name)]
-        return (*(f"service:{id}" for id in sorted(self._service_ids)), *(f"removed:{name}" for name in removed))
+        keys = [f"service:{id}" for id in sorted(self._service_ids)]
+        for name in view.sizes(SlotPin, "service"):
+            services = view.find(Service, "name", name)
+            if not services:
+                keys.append(f"removed:{name}")
+            elif services[0].id not in self._service_ids:
+                keys.append(f"unlabeled:{name}")
+        return keys
 
     def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         kind, _, subject = key.partition(":")
         if kind == "removed":
             return [*_delete_obsolete_pins(view, subject)]
+        if kind == "unlabeled":
+            return [*_restore_label(view, subject)]
 
         service_id, _, slot = subject.partition(".")
         service = view.get(Service, service_id)
@@ -81,6 +91,13 @@ class SlotPinLoop:
         if changes and find_outdated_manager(view, SLOT_PINS):
             return [Requeue(f"service:{service.id}", view.now + UPGRADE_POLL_INTERVAL)]
         return [*changes.values()]
+
+
+def _restore_label(view: StoreView, service_name: str) -> Iterator[Change]:
+    for service in view.find(Service, "name", service_name):
+        restored = restore_data_retention(view, service)
+        if restored is not service:
+            yield PutObject(restored)
 
 
 def _store_pin(view: StoreView, service: Service, slot: int) -> Iterator[Change]:

@@ -6,14 +6,14 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL, IMAGE_LABEL, STACK_LABEL
+from common.compose.names import COMPOSE_MODE_LABEL, IMAGE_LABEL, RETAINS_DATA_LABEL, STACK_LABEL
 from common.compose.service_names import MAX_SERVICE_NAME_LENGTH, SERVICE_KEY_LABEL, compose_service_key
 from common.model import ContainerSpec, EndpointSpec, ServiceSpec
 from common.model.service import NetworkAttachmentConfig, ReplicatedJob, ServiceMode, TaskRestartPolicy
 from common.model.shared import HealthConfig
 from common.one_off import ATTACHED, DETACHED, ONE_OFF_LABEL
 
-_INHERITED_LABELS = (STACK_LABEL, COMPOSE_MODE_LABEL, IMAGE_LABEL)  # the others may define routes
+_INHERITED_LABELS = (STACK_LABEL, COMPOSE_MODE_LABEL, RETAINS_DATA_LABEL, IMAGE_LABEL)  # the others may define routes
 
 
 class OneOffOptions(NamedTuple):

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from common.auth import caller
 from common.compose.errors import ComposeError
-from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.names import COMPOSE_MODE_LABEL, RETAINS_DATA_LABEL, STACK_LABEL, VOLUMES_RENEWED_LABEL
 from common.compose.runtime_policy import runtime_policy
 from common.errors import InvalidArgument
 from common.ids import options_fingerprint
@@ -206,7 +206,9 @@ def plan_service_update(view: StoreView, old: Service, new: Service) -> DeployPl
 
 
 def _without_markers(spec: ServiceSpec) -> ServiceSpec:
-    labels = {name: value for name, value in spec.labels.items() if name != COMPOSE_MODE_LABEL}
+    labels = {
+        name: value for name, value in spec.labels.items() if name not in (COMPOSE_MODE_LABEL, RETAINS_DATA_LABEL)
+    }
     return replace(spec, labels=labels, confined=False)
 
 

@@ -5,6 +5,7 @@ The service's policy (manager/state/policy.py) sets the order. This module adds 
 
 from __future__ import annotations
 
+from common.compose.runtime_policy import runtime_policy
 from common.model import Service, Task
 from common.model.service_policy import START_FIRST, STOP_FIRST
 from manager.state.policy import service_policy
@@ -22,8 +23,17 @@ def starts_replacement_first(view: StoreView, service: Service, task: Task, *, r
         policy.order == START_FIRST
         and (policy.is_configured or task.status.stateless)  # only the worker knows the volumes that the image declares
         and not single_writer_volume(view, service)
+        and not _inherits_anonymous_volume(service)
         and not has_pinned_ports(service.spec)  # the replacement needs the same port on the same node
     )
+
+
+def _inherits_anonymous_volume(service: Service) -> bool:
+    """Return whether the spec declares a volume that a task can take over only from a predecessor that has stopped."""
+    container = service.spec.task_template.container_spec
+    if container is None or not runtime_policy(service.spec.labels).retains_data:
+        return False
+    return any(mount.anonymous and not mount.read_only for mount in container.mounts)
 
 
 def expected_update_order(view: StoreView, service: Service) -> str:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from common.auth import caller
 from common.auth.caller import DAEMON, DEPLOY, Caller
 from common.compose.names import STACK_LABEL
+from common.compose.runtime_policy import runtime_policy
 from common.errors import Conflict, InvalidArgument, ShoalError, Unsupported
 from common.model import ContainerSpec, Node, Service, ServiceSpec, Task, UpdateStatus, User, Version
 from common.model.feature_gates import ON_CHANGE
@@ -47,6 +48,7 @@ from manager.validation.confinement import (
     check_stack_prefix,
     confine_deploy_user_spec,
 )
+from manager.validation.data_retention import has_stored_pin, with_retained_data, with_retention_label
 from manager.validation.hostname_grants import check_added_hostnames_granted
 from manager.validation.ignored_settings import check_ignored_settings
 from manager.validation.normalization import normalize_spec, uses_traefik_labels
@@ -80,6 +82,7 @@ def _admit_spec(
     # 1. Limit the size, and normalize.
     check_service_size(replace(spec, traefik=uses_traefik_labels(view, spec)), old)
     spec = normalize_spec(view, spec, old)
+    spec = with_retained_data(view, spec, current, identity)
     spec = with_imported_middlewares(visible, spec, planned, users=view.all(User))
 
     # 2. Validate.
@@ -196,6 +199,13 @@ def admit_job_run(view: StoreView, service: Service, args: list[str] | None) -> 
         spec = replace(spec, task_template=replace(spec.task_template, container_spec=container))
     _admit_spec(view, spec, service, identity)
     return start_job_run(service, view.now, args=args)
+
+
+def restore_data_retention(view: StoreView, service: Service) -> Service:
+    """Make the service's stored pins apply again, after a manager of version 0.2.0 admitted a spec without their label."""
+    if runtime_policy(service.spec.labels).retains_data or not has_stored_pin(view, service.spec):
+        return service
+    return replace(service, spec=with_retention_label(service.spec))
 
 
 def readmit_service(view: StoreView, service: Service) -> Service:

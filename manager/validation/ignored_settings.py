@@ -12,7 +12,13 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL, EXPOSE_LABEL, READY_TIMEOUT_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.names import (
+    COMPOSE_MODE_LABEL,
+    EXPOSE_LABEL,
+    READY_TIMEOUT_LABEL,
+    RETAINS_DATA_LABEL,
+    VOLUMES_RENEWED_LABEL,
+)
 from common.compose.web import TRAEFIK_PORT_LABEL
 from common.composefile.pre_start import PRE_START_LABEL
 from common.errors import InvalidArgument
@@ -45,7 +51,14 @@ _REQUIRED_SETTINGS = {  # each key needs one of the listed settings
     },
 }
 _PER_SERVICE_SETTINGS = ("port", "protocol", "proxy_protocol", "weight")  # on a shared route
-_SERVICE_LABELS = (WEB_LABEL, READY_TIMEOUT_LABEL, COMPOSE_MODE_LABEL, EXPOSE_LABEL, VOLUMES_RENEWED_LABEL)
+_SERVICE_LABELS = (
+    WEB_LABEL,
+    READY_TIMEOUT_LABEL,
+    COMPOSE_MODE_LABEL,
+    EXPOSE_LABEL,
+    RETAINS_DATA_LABEL,
+    VOLUMES_RENEWED_LABEL,
+)
 _MOUNT_LABELS = (*PLACEMENT_LABELS, *map(MOUNT_LABELS.current_name, PLACEMENT_LABELS), EMPTY_LABEL, EXTERNAL_LABEL)
 
 

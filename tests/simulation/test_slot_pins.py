@@ -225,6 +225,22 @@ def test_node_removal_releases_only_a_port(cluster: Simulation, kind: str) -> No
     assert len(nodes_of(cluster) - {home}) == 1
 
 
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("new_leader", [False, True])
+def test_pin_holds_after_an_older_manager_dropped_the_label(cluster: Simulation, kind: str, new_leader: bool) -> None:
+    home = start_crowded(cluster, kind)
+    cluster.respecify("db", replace(cluster.service("db").spec, labels={}))
+    if new_leader:
+        cluster.change_leader()
+    cluster.settle()
+    cluster.set_node(home, availability="drain")
+    cluster.advance(60)
+    assert f"on node {home}, which is drained" in waiting_reason(cluster)
+
+    repin(cluster, "db", other_node(home))
+    assert nodes_of(cluster) == {other_node(home)}
+
+
 def test_constraint_moves_a_port(cluster: Simulation) -> None:
     target = other_node(start_crowded(cluster, "port"))
     cluster.update("db", service(port=LOOPBACK, constraints=[f"node.id=={target}"]))
