@@ -18,7 +18,7 @@ SEPARATE_SUITES := dashboard databases projects release servers vms
 
 .PHONY: setup update-constraints demo demo-single dashboard lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-integration test-dashboard test-wheel test-vm-smoke
-.PHONY: test-release test-alerts test-ansible test-arm64 test-compose test-databases test-deploys test-debian test-haproxy test-node test-platforms test-postgres-ha test-projects test-s3 test-servers test-traefik test-windows test-workflow test-vms
+.PHONY: test-release test-alerts test-ansible test-arm64 test-compose test-databases test-deploys test-debian test-haproxy test-node test-platforms test-postgres-ha test-projects test-s3 test-sequences test-servers test-traefik test-windows test-workflow test-vms
 # The targets share .venv, apt and the processors.
 .NOTPARALLEL:
 
@@ -63,7 +63,7 @@ test-all: test test-remainder
 test-remainder: test-integration test-dashboard test-wheel test-vm-smoke
 
 # Run before a release, in addition to test-all.
-test-release: test-platforms test-arm64 test-compose test-node test-ansible test-alerts test-debian test-haproxy test-databases test-postgres-ha test-deploys test-projects test-s3 test-servers test-traefik test-windows test-workflow test-vms
+test-release: test-platforms test-arm64 test-compose test-node test-ansible test-alerts test-debian test-haproxy test-databases test-postgres-ha test-deploys test-projects test-s3 test-sequences test-servers test-traefik test-windows test-workflow test-vms
 
 # Compiles changed tests once, half of them on each processor. Otherwise every xdist worker would compile all of them.
 COMPILED := .venv/compiled
@@ -149,6 +149,11 @@ test-haproxy:
 	$(PY) -m tests.release.distributions.haproxy .venv/haproxy
 	PATH=$(CURDIR)/.venv/haproxy:$$PATH $(PYTEST) tests/unit/worker/proxy tests/conformance/test_admitted_specs.py \
 	    $(patsubst %,tests/integration/test_web%.py,_access _lifecycle _log _settings _transparency) tests/integration/test_web.py
+
+# Runs random user commands on fresh seeds, in virtual time and in the lab.
+test-sequences: setup
+	$(PY) -m tests.simulation.sequences --steps 10000 --shrink
+	$(PY) -m tests.simulation.sequences --steps 100 --lab
 
 # Deploys a changing image 200 times, and checks disk usage and rollbacks.
 test-deploys: setup

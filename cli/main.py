@@ -9,6 +9,7 @@ from types import TracebackType
 import click
 
 from cli import catalog, suggest
+from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_DAEMON, EXIT_INTERRUPTED, CliError
 from cli.commands.completion import run_shell_completion
 from cli.endpoint import ConnectionOptions
@@ -17,6 +18,8 @@ from cli.flags.command import RootCommandGroup
 from cli.session import CliSession
 from common.masking import mask_credentials
 from common.version import VERSION
+
+_CLIENT_KEY = __name__
 
 
 @click.group(
@@ -51,7 +54,8 @@ def shoal(
     if config:
         os.environ["SHOAL_CONFIG"] = config
     connection_options = ConnectionOptions(host, context, tls, tlsverify, tlscacert, tlscert, tlskey)
-    click.get_current_context().find_root().obj = CliSession(connection_options, debug)
+    root = click.get_current_context().find_root()
+    root.obj = CliSession(connection_options, debug, root.meta.get(_CLIENT_KEY))
 
 
 def main() -> int:
@@ -68,10 +72,10 @@ def main() -> int:
     return run_command_line(args)
 
 
-def run_command_line(args: list[str]) -> int:
-    """Run one command line, print any error, and return the exit code."""
+def run_command_line(args: list[str], client: DaemonClient | None = None) -> int:
+    """Run one command line, print any error, and return the exit code. `client` replaces the one that the options select."""
     try:
-        code = _dispatch(args)
+        code = _dispatch(args, client)
         sys.stdout.flush()
     except click.UsageError as error:
         return _report_usage_error(error, args)
@@ -84,9 +88,10 @@ def run_command_line(args: list[str]) -> int:
     return code
 
 
-def _dispatch(args: list[str]) -> int:
+def _dispatch(args: list[str], client: DaemonClient | None) -> int:
     try:
         with shoal.make_context("shoal", args) as ctx:
+            ctx.meta[_CLIENT_KEY] = client
             shoal.invoke(ctx)
     except click.exceptions.Exit as early_exit:
         return early_exit.exit_code

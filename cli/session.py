@@ -26,12 +26,14 @@ class ProjectFlags(NamedTuple):
 class CliSession:
     """Holds the global options and a lazily created API client. Commands receive it through `@click.pass_obj`."""
 
-    def __init__(self, connection_options: ConnectionOptions, debug: bool = False) -> None:
+    def __init__(
+        self, connection_options: ConnectionOptions, debug: bool = False, client: DaemonClient | None = None
+    ) -> None:
         self.connection_options = connection_options
         self.debug = debug
         self.project_flags = ProjectFlags()  # the options that followed `shoal compose`
         self._endpoint: Endpoint | None = None
-        self._client: DaemonClient | None = None
+        self._client = client
 
     @property
     def endpoint(self) -> Endpoint:

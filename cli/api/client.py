@@ -6,12 +6,14 @@ Paths carry no API version unless DOCKER_API_VERSION is set, so the daemon respo
 from __future__ import annotations
 
 import json
+import time
 import zlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
 from cli.api.address import Endpoint
+from cli.api.clock import Clock
 from cli.api.connection import DaemonConnection, connect_to_daemon
 from cli.api.errors import ApiError, ConnectError
 from cli.api.response import DaemonResponse
@@ -19,6 +21,7 @@ from cli.api.ssh import resolve_ssh_hostname
 from cli.api.urls import with_query
 
 Body = bytes | Iterable[bytes] | None
+Transport = Callable[[Endpoint, float | None], DaemonConnection]
 
 USER_AGENT = "shoal"
 UNKNOWN_ENDPOINT_MESSAGE = (
@@ -35,7 +38,17 @@ class DaemonClient:
     `timeout` seconds.
     """
 
-    def __init__(self, endpoint: Endpoint, version: str = "", timeout: float | None = None) -> None:
+    def __init__(
+        self,
+        endpoint: Endpoint,
+        version: str = "",
+        timeout: float | None = None,
+        *,
+        connect: Transport = connect_to_daemon,
+        clock: Clock = time,
+    ) -> None:
+        self.clock = clock
+        self._connect = connect
         self._endpoint = endpoint
         self._timeout = timeout
         self._prefix = f"/v{version.lstrip('v')}" if version else ""
@@ -76,7 +89,7 @@ class DaemonClient:
         try:
             for target in targets:
                 if target not in self._prefetched and len(self._prefetched) < MAX_PREFETCHED:
-                    self._prefetched[target] = connect_to_daemon(self._endpoint, self._timeout)
+                    self._prefetched[target] = self._connect(self._endpoint, self._timeout)
                     sent.append(target)
                     self._prefetched[target].send(self._encode_head("GET", target, {}, None, ""))
             yield
@@ -100,7 +113,7 @@ class DaemonClient:
     ) -> DaemonResponse:
         """Send a request and return the unread response, which the caller must close. An iterable body uses chunked encoding."""
         prefetched = self._prefetched.pop(with_query(path, query or {}), None) if method == "GET" else None
-        connection = prefetched or connect_to_daemon(self._endpoint, self._timeout)
+        connection = prefetched or self._connect(self._endpoint, self._timeout)
         try:
             if not prefetched:
                 header_lines = "".join(f"{name}: {value}\r\n" for name, value in (headers or {}).items())
@@ -120,7 +133,7 @@ class DaemonClient:
     def hijack(self, path: str, body: Any = None, **query: Any) -> DaemonConnection:
         """Send a POST request and return the connection after the daemon has upgraded it to a raw stream."""
         data = b"" if body is None else json.dumps(body, separators=(",", ":")).encode()
-        connection = connect_to_daemon(self._endpoint, self._timeout)
+        connection = self._connect(self._endpoint, self._timeout)
         try:
             head = self._encode_head(
                 "POST", path, query, data, "application/json", "Connection: Upgrade\r\nUpgrade: tcp\r\n"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Container, Iterable, Iterator
 
 from cli.api.client import DaemonClient
@@ -83,7 +82,7 @@ def _watch_unsettled(
     pending = {service["ID"]: f"service {service['Spec']['Name']}" for service in services}
     goal, activity = ("stopped", "stopping") if stopped else ("started", "starting")
     shown: set[str] = set()
-    quiet_until = time.monotonic() + QUIET_WAIT
+    quiet_until = client.clock.monotonic() + QUIET_WAIT
 
     lines = StatusLines(pending.values())
     with lines:
@@ -101,10 +100,10 @@ def _watch_unsettled(
 
                 service, health = states[id]
                 yield service, health
-                if time.monotonic() >= quiet_until:
+                if client.clock.monotonic() >= quiet_until:
                     shown.add(id)
                     lines.set_status(pending[id], health.reason or activity, "yellow")
-            time.sleep(POLL_INTERVAL if pending else 0)
+            client.clock.sleep(POLL_INTERVAL if pending else 0)
 
 
 def _is_settled(service: Service, health: ServiceHealth, *, stopped: bool) -> bool:
@@ -165,7 +164,7 @@ def wait_task_exit_codes(client: DaemonClient, services: Iterable[Service]) -> I
     for service in services:
         for task in current_tasks(client, service["ID"]):
             while (status := task["Status"])["State"] in LIVE_STATES:
-                time.sleep(POLL_INTERVAL)
+                client.clock.sleep(POLL_INTERVAL)
                 task = client.get(object_path("tasks", task["ID"]))
             code = (status.get("ContainerStatus") or {}).get("ExitCode", 0)
             if not code and status["State"] in ("failed", "rejected"):
@@ -189,7 +188,7 @@ def _wait_until_healthy(client: DaemonClient, service: Service, container: str) 
             raise CliError(
                 f"a task of service {service['Spec']['Name']} is unhealthy after restarting; the remaining tasks were not restarted"
             )
-        time.sleep(POLL_INTERVAL)
+        client.clock.sleep(POLL_INTERVAL)
 
 
 def _wait_for_route_ports(client: DaemonClient, service: Service, task_id: str) -> None:
@@ -200,7 +199,7 @@ def _wait_for_route_ports(client: DaemonClient, service: Service, task_id: str) 
         task = client.get(object_path("tasks", task_id))
         if task["DesiredState"] != "running" or task["Status"].get("Message") != RESTARTING_MESSAGE:
             break
-        time.sleep(POLL_INTERVAL)
+        client.clock.sleep(POLL_INTERVAL)
     if UNHEALTHY_ERROR in (error := task["Status"].get("Err", "")):
         raise CliError(
             f"a task of service {service['Spec']['Name']} failed after restarting: {error}; the remaining tasks were not restarted"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Iterable
 from contextlib import suppress
 
@@ -29,14 +28,14 @@ def stop_one_by_one(client: DaemonClient, services: Iterable[Service], timeout: 
         kill_at = math.inf
         if timeout is not None and timeout >= 0:
             tasks = running_tasks(client, service)
-            kill_at = time.monotonic() + timeout
+            kill_at = client.clock.monotonic() + timeout
 
         _request_action(client, service, "stop")
         while any(not health.is_healthy for _, health in fetch_service_health(client, id=[service["ID"]])):
-            while tasks and time.monotonic() >= kill_at:
+            while tasks and client.clock.monotonic() >= kill_at:
                 with suppress(ApiError):  # it has exited
                     client.post(object_path("containers", task_container_id(tasks.pop()), "kill"), signal="KILL")
-            time.sleep(POLL_INTERVAL)
+            client.clock.sleep(POLL_INTERVAL)
 
 
 def start_one_by_one(client: DaemonClient, services: Iterable[Service]) -> None:

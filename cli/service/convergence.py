@@ -6,8 +6,8 @@ Stack deploys read their recorded outcome instead (cli/stack/progress.py).
 from __future__ import annotations
 
 import math
-import time
 
+from cli.api.clock import Clock
 from cli.service.health import Service, ServiceHealth, update_monitor_period
 from common.text.update_failure import summarize_update_failure
 
@@ -23,8 +23,9 @@ class Convergence:
     """
 
     def __init__(
-        self, *, changed: bool, rollback_requested: bool = False, max_monitor_period: float = math.inf
+        self, clock: Clock, *, changed: bool, rollback_requested: bool = False, max_monitor_period: float = math.inf
     ) -> None:
+        self._clock = clock
         self._changed = changed
         self._rollback_requested = rollback_requested
         self._max_monitor_period = max_monitor_period
@@ -63,7 +64,7 @@ class Convergence:
         return self._await_monitor_period(health, period)
 
     def _await_monitor_period(self, health: ServiceHealth, period: float) -> ServiceHealth:
-        now = time.monotonic()
+        now = self._clock.monotonic()
         self.stable_at = min(self.stable_at, now + period)
         if now < self.stable_at:
             return health._replace(state="changing", reason="verifying that tasks are stable")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import sys
-import time
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
@@ -30,7 +29,7 @@ class ServiceProgress:
         try:
             with self._area:
                 while not self._poll():
-                    time.sleep(POLL_INTERVAL)
+                    self._client.clock.sleep(POLL_INTERVAL)
         except KeyboardInterrupt:
             print(f"Operation continuing in background.\nUse `shoal service ps {self._id}` to check progress.")
 
@@ -64,7 +63,7 @@ class ServiceProgress:
             return f"verify: Service {self._id} converged"
         if health.is_healthy or self._convergence.has_update_finished:
             return f"verify: {update['Message']}"
-        remaining = self._convergence.stable_at - time.monotonic()
+        remaining = self._convergence.stable_at - self._client.clock.monotonic()
         if math.isfinite(remaining):
             return f"verify: Waiting {max(math.ceil(remaining), 1)} seconds to verify that tasks are stable..."
         return health.reason
@@ -81,5 +80,5 @@ def wait_for_service(
 ) -> None:
     """Wait for the service unless `detach`. `rollback` means that the user requested one. See `Convergence` for `changed`."""
     if not detach:
-        convergence = Convergence(changed=changed, rollback_requested=rollback)
+        convergence = Convergence(client.clock, changed=changed, rollback_requested=rollback)
         ServiceProgress(client, service_id, convergence, quiet=quiet).run()

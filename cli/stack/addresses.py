@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Collection, Iterator
 from typing import Any
 
@@ -74,13 +73,13 @@ def service_addresses(node: DeployTargetNode, service: Service) -> Iterator[str]
 
 def _wait_for_ports(client: DaemonClient, stack: str) -> dict[str, Service]:
     """Return the stack's services by short name, after waiting briefly for their ports to be assigned."""
-    deadline = time.monotonic() + PORT_ALLOCATION_TIMEOUT
+    deadline = client.clock.monotonic() + PORT_ALLOCATION_TIMEOUT
     while True:
         services = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
-        if all(map(_has_allocated_ports, services)) or time.monotonic() > deadline:
+        if all(map(_has_allocated_ports, services)) or client.clock.monotonic() > deadline:
             by_name = {compose_service_name(service): service for service in services}
             return dict(sorted(by_name.items()))
-        time.sleep(_POLL_INTERVAL)
+        client.clock.sleep(_POLL_INTERVAL)
 
 
 def _has_allocated_ports(service: Service) -> bool:

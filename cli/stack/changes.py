@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import suppress
 
 from cli.api.client import DaemonClient
@@ -27,15 +26,15 @@ class StackWatch:
 
     def wait_for_change(self, timeout: float) -> None:
         """Wait for a change or for `timeout` seconds. If the stream fails, wait for the full time, and reopen it on the next call."""
-        deadline = time.monotonic() + timeout
+        deadline = self._client.clock.monotonic() + timeout
         with suppress(CliError, OSError):
             if self._stream is None:
                 self._stream = self._client.stream("GET", _WATCH_PATH, query={"stack": self._stack})
                 return  # the stack may have changed before the stream was open
-            if _wait_for_data(self._stream, deadline):
+            if _wait_for_data(self._stream, timeout):
                 return
         self.close()
-        time.sleep(max(deadline - time.monotonic(), 0))
+        self._client.clock.sleep(max(deadline - self._client.clock.monotonic(), 0))
 
     def close(self) -> None:
         if self._stream is not None:
@@ -43,10 +42,10 @@ class StackWatch:
             self._stream = None
 
 
-def _wait_for_data(stream: DaemonResponse, deadline: float) -> bool:
-    """Discard the data that arrives next, or wait until the deadline. Return False if the stream has ended."""
+def _wait_for_data(stream: DaemonResponse, timeout: float) -> bool:
+    """Discard the data that arrives next, or wait for `timeout` seconds. Return False if the stream has ended."""
     sock = stream.connection.sock
-    sock.settimeout(max(deadline - time.monotonic(), _MIN_TIMEOUT))
+    sock.settimeout(max(timeout, _MIN_TIMEOUT))
     try:
         return bool(sock.recv(_READ_SIZE))
     except TimeoutError:

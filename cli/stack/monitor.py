@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Iterator
 from contextlib import closing
 from typing import NamedTuple
 
 from cli.api.client import DaemonClient
+from cli.api.clock import Clock
 from cli.api.errors import CliError
 from cli.escape import echo, escape_control_chars
 from cli.service.convergence import Convergence
@@ -79,7 +79,9 @@ class DeploymentMonitor:
         }
         self._expected_services = {self._keys[name] for name, step in steps.items() if step["Action"] != "remove"}
         self._updated_services = [self._keys[name] for name, step in steps.items() if step["Action"] == "update"]
-        self._convergence = {self._keys[name]: _follow_step(step, max_monitor_period) for name, step in steps.items()}
+        self._convergence = {
+            self._keys[name]: _follow_step(client.clock, step, max_monitor_period) for name, step in steps.items()
+        }
 
     @property
     def service_names(self) -> list[str]:
@@ -102,15 +104,15 @@ class DeploymentMonitor:
         """Yield the result of `poll_health`, first immediately and then whenever it may have changed."""
         with closing(StackWatch(self._client, self._stack)) as watch:
             while True:
-                polled_at = time.monotonic()
+                polled_at = self._client.clock.monotonic()
                 yield self.poll_health()
                 # A burst of changes must not keep the manager busy with these requests.
-                time.sleep(max(MIN_HEALTH_REFRESH_INTERVAL, time.monotonic() - polled_at))
+                self._client.clock.sleep(max(MIN_HEALTH_REFRESH_INTERVAL, self._client.clock.monotonic() - polled_at))
                 deadlines = (
                     polled_at + MAX_HEALTH_REFRESH_INTERVAL,
                     *(each.stable_at for each in self._convergence.values()),
                 )
-                watch.wait_for_change(min(at for at in deadlines if at > polled_at) - time.monotonic())
+                watch.wait_for_change(min(at for at in deadlines if at > polled_at) - self._client.clock.monotonic())
 
     def wait_until_converged(self, lines: StatusLines, *, timeout: float = 0, strict: bool = False) -> bool:
         """Wait until all services converge, one fails, or `timeout` seconds pass. Return whether they converged.
@@ -118,14 +120,14 @@ class DeploymentMonitor:
         A service that waits for a user's approval counts as converged. Automatic rollbacks are awaited, so that the failure
         describes the final state. With `strict`, or if an update has failed, raise DeployFailed instead of returning False.
         """
-        started_at = time.monotonic()
+        started_at = self._client.clock.monotonic()
         for states in self.watch_health():
             self._show_convergence(lines, states, strict=strict)
             self._show_slow_starts(lines)
             failed = self._find_failed(states)
             pending = [name for name, health in states.items() if not (health.is_healthy or health.awaits_approval)]
             is_decided = (failed or not pending) and not self._is_rolling_back(states)
-            if is_decided or (timeout and time.monotonic() - started_at > timeout):
+            if is_decided or (timeout and self._client.clock.monotonic() - started_at > timeout):
                 break
         lines.finish()
 
@@ -205,7 +207,7 @@ class DeploymentMonitor:
 
     def _status_age(self, name: str) -> float:
         """Return the seconds since the service's status last changed."""
-        return time.monotonic() - self._last_status.get(name, ("", time.monotonic()))[1]
+        return self._client.clock.monotonic() - self._last_status.get(name, ("", self._client.clock.monotonic()))[1]
 
     def _status_line(self, name: str, health: ServiceHealth, *, strict: bool) -> tuple[str, str]:
         """Return a service's status text and color. With `strict`, omit the failure reason, which the raised error contains."""
@@ -214,7 +216,7 @@ class DeploymentMonitor:
         if health.is_healthy:
             return health.summary, "green"
         if self._last_status.get(name, ("",))[0] != health.summary:
-            self._last_status[name] = health.summary, time.monotonic()
+            self._last_status[name] = health.summary, self._client.clock.monotonic()
         elapsed = self._status_age(name)
         return health.summary + (
             f", for {humanize_duration(elapsed // STATUS_REPORT_INTERVAL * STATUS_REPORT_INTERVAL)}"
@@ -229,9 +231,9 @@ def _warn_about_failures(states: dict[str, ServiceHealth]) -> None:
             echo(f"WARNING: service {name} has failed: {escape_control_chars(health.failure_reason)}", err=True)
 
 
-def _follow_step(step: Step, max_monitor_period: float) -> Convergence:
+def _follow_step(clock: Clock, step: Step, max_monitor_period: float) -> Convergence:
     """Return the decision for a plan's service. Tasks that the deployment leaves alone need not prove that they are stable."""
     changed = step["Action"] != "keep"
     has_new_tasks = changed or step.get("Restarts")
     follower = RevisionConvergence if "Key" in step else Convergence  # --no-recreate adds steps that were not deployed
-    return follower(changed=changed, max_monitor_period=max_monitor_period if has_new_tasks else 0)
+    return follower(clock, changed=changed, max_monitor_period=max_monitor_period if has_new_tasks else 0)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 from typing import NamedTuple
 
 from cli.service.convergence import Convergence
@@ -59,7 +58,7 @@ class RevisionConvergence(Convergence):
             period = min(monitor_period_override(default=math.inf), self._max_monitor_period)
             return self._await_monitor_period(health, period)
         if service.get("Stopped"):
-            has_converged = self.stable_at <= time.monotonic()
+            has_converged = self.stable_at <= self._clock.monotonic()
             return health if has_converged else health._replace(state="failed", reason="stopped during the deployment")
 
         self.stable_at = math.inf

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import suppress
 
 from cli.api.client import DaemonClient
@@ -42,7 +41,7 @@ class SlowStartLogs:
         self._last_tail: dict[str, list[str]] = {}
 
     def show(self, lines: StatusLines, key: str, service: Service, task_id: str) -> None:
-        now = time.monotonic()
+        now = self._client.clock.monotonic()
         if now < self._next_read_at.setdefault(task_id, now + SLOW_START_LOG_INTERVAL):
             return
         self._next_read_at[task_id] = now + SLOW_START_LOG_INTERVAL

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -131,7 +130,7 @@ def _wait_for_tasks_to_stop(
             else:
                 lines.set_status(f"service {service}", "removed", "green")
         services = [service for service in services if service in remaining]
-        time.sleep(REMOVAL_POLL_INTERVAL if services else 0)
+        client.clock.sleep(REMOVAL_POLL_INTERVAL if services else 0)
 
 
 def _display_name(service: Service) -> str:
@@ -140,11 +139,11 @@ def _display_name(service: Service) -> str:
 
 def _wait_for_volume_removal(client: DaemonClient, volume: str) -> bool:
     """Return whether the volume disappeared from this node in time. Nodes that are down remove it when they return."""
-    deadline = time.monotonic() + VOLUME_REMOVAL_TIMEOUT
-    while time.monotonic() < deadline:
+    deadline = client.clock.monotonic() + VOLUME_REMOVAL_TIMEOUT
+    while client.clock.monotonic() < deadline:
         try:
             client.get(object_path("volumes", volume))
         except ApiError:
             return True
-        time.sleep(REMOVAL_POLL_INTERVAL)
+        client.clock.sleep(REMOVAL_POLL_INTERVAL)
     return False

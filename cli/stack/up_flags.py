@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Collection, Sequence
 from typing import Any, NamedTuple
 
@@ -124,7 +123,7 @@ def stop_after_exit(client: DaemonClient, plan: Plan, awaited: str, timeout: int
     finally:
         running = [service for key, service in services.items() if not states[key].has_ended]
         stop_services_and_wait(client, running, timeout)
-        time.sleep(LOG_DRAIN_DELAY)
+        client.clock.sleep(LOG_DRAIN_DELAY)
 
 
 def _wait_for_exit(monitor: DeploymentMonitor, awaited: str) -> _ServiceExit:

@@ -97,6 +97,11 @@ def describe_working_version(view: StoreView, service: Service) -> UpdateFallbac
     is_proven = is_marked_stable(view, service) or state == "rollback_completed"
     if not (live or service.stopped) or not (is_proven or any(_has_worked(view, task) for task in tasks)):
         return None
+    return _describe_tasks(view, service, live)
+
+
+def _describe_tasks(view: StoreView, service: Service, live: list[Task]) -> UpdateFallback:
+    version = service.spec_version.index
     running = [task for task in live if task.status.state is TaskState.RUNNING]
     if not running:  # it is being restarted or moved, or a user has stopped it for this update
         return UpdateFallback(spec_version=version)

@@ -36,15 +36,15 @@ from manager.loops.workqueue import ReconcileBatch, ReconcileQueue
 from manager.state.canary import with_canary_state
 from manager.state.health import ServiceHealth, assess_health
 from manager.state.specs import apply_service_spec
-from manager.store.base import Change, PutObject
+from manager.store.base import Change, CommitEvent, PutObject
 from manager.store.codec import decode_transaction, encode_transaction
 from manager.store.store import StoreStateMachine
 from manager.store.transaction import Transaction, apply_transaction
 from manager.store.unknown_fields import PreservedUnknownFields
 from manager.store.view import LiveStoreView
+from tests.simulation.worker import Behavior, Fault, next_transition
 
 replace = msgspec.structs.replace
-STARTUP_STATES = (TaskState.ACCEPTED, TaskState.PREPARING, TaskState.READY, TaskState.STARTING, TaskState.RUNNING)
 
 
 def next_batch(queue: ReconcileQueue, view: LiveStoreView) -> ReconcileBatch | None:
@@ -107,11 +107,13 @@ class Simulation:
         transaction = decode_transaction(encode_transaction(changes, self.now, PreservedUnknownFields()))
         assert isinstance(transaction, Transaction)
         event = apply_transaction(self._machine.tables, self.view.revision + 1, transaction)
-        violations = [
-            text for change in event.changes for text in find_transition_violations(change)
-        ] + find_invariant_violations(self.view)
-        assert not violations, violations
+        self.check_commit(event)
         self.queue.observe(event)
+
+    def check_commit(self, event: CommitEvent) -> None:
+        violations = [text for change in event.changes for text in find_transition_violations(change)]
+        violations += find_invariant_violations(self.view)
+        assert not violations, violations
 
     def settle(self) -> None:
         for _ in range(10_000):
@@ -150,25 +152,20 @@ class Simulation:
         node = self.view.get(Node, task.node_id)
         if current is None or node is None or node.status.state != "ready":
             return False
-        state = self._next_state(current)
-        if state is not None:
-            self.report(current, state)
-        return state is not None
+        transition = next_transition(current, self.behavior)
+        if transition is None or not transition.is_due(self.now):
+            return False
+        self.commit(PutObject(transition.apply(current, self.now)))
+        return True
 
-    def _next_state(self, task: Task) -> TaskState | None:
-        state = task.status.state
-        if state.order < TaskState.ASSIGNED.order or state.terminal:
-            return None
-        if task.desired_state.order > TaskState.COMPLETE.order:
-            return TaskState.SHUTDOWN
-        if state == TaskState.RUNNING:
-            job = task.desired_state == TaskState.COMPLETE
-            return TaskState.FAILED if self.fails(task) else TaskState.COMPLETE if job else None
-        if state == TaskState.PREPARING and self.rejects(task):
-            return TaskState.REJECTED
-        after = next(step for step in STARTUP_STATES if step.order > state.order)
-        allowed = TaskState.READY if task.desired_state == TaskState.READY else TaskState.RUNNING
-        return after if after.order <= allowed.order else None
+    def behavior(self, task: Task) -> Behavior:
+        """Return how the task's container behaves. By default, it takes no time."""
+        fault = None
+        if task.status.state is TaskState.RUNNING and self.fails(task):
+            fault = Fault(TaskState.RUNNING)
+        elif task.status.state is TaskState.PREPARING and self.rejects(task):
+            fault = Fault(TaskState.PREPARING, result=TaskState.REJECTED)
+        return Behavior(fault=fault, is_stateless=self.is_stateless)
 
     def report(self, task: Task, state: TaskState) -> None:
         since = self.now if state == TaskState.RUNNING else task.status.up_since

@@ -17,12 +17,12 @@ from common.model.stack import MAX_REVISIONS
 from common.model.task import PORT_TIMEOUT_ERROR, UNHEALTHY_ERROR, ClosedPorts
 from manager.dispatcher.endpoints import build_service_endpoint
 from manager.stacks.revisions import default_rollback_revision
-from manager.state.slots import should_task_run
 from manager.state.specs import task_route_ports, task_spec
 from manager.state.task_failure import MAX_CONSECUTIVE_EXITS
 from manager.store.base import Change, PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.test_stacks import plan
+from tests.simulation.worker import Behavior, Fault
 
 Definition = dict[str, Any]
 TICK = 0.25  # seconds
@@ -117,19 +117,12 @@ class Site(Simulation):
         for _ in range(int(seconds / TICK)):
             self.advance(TICK)
 
-    def step(self, task: Task) -> bool:
-        current = self.view.get(Task, task.id)
-        if current is None or not should_task_run(current):
-            return super().step(task)
-        release = release_of(self.image(current))
-        if current.status.state is not release.fails_in or not current.status.healthy:
-            return super().step(task)
-        if (self.now - current.status.timestamp).total_seconds() < release.after:
-            return False
+    def behavior(self, task: Task) -> Behavior:
+        release = release_of(self.image(task))
+        if release.fails_in is None:
+            return super().behavior(task)
         error = "" if release.result is TaskState.COMPLETE else release.error
-        status = replace(current.status, state=release.result, timestamp=self.now, err=error, healthy=False)
-        self.commit(PutObject(replace(current, status=status)))
-        return True
+        return Behavior(fault=Fault(release.fails_in, release.after, release.result, error))
 
     def image(self, task: Task) -> str:
         return task_spec(self.view, task).container_spec.image.partition("@")[0].removesuffix(":latest")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 from cli.api.client import UNKNOWN_ENDPOINT_MESSAGE, DaemonClient
@@ -64,7 +63,7 @@ def _wait_for_restore(client: DaemonClient, id: str, volume: str, *, quiet: bool
                     lines.set_status(title, restore["State"], transient=True)
                     return restore
                 lines.set_status(title, restore["Message"], "yellow")
-                time.sleep(POLL_INTERVAL)
+                client.clock.sleep(POLL_INTERVAL)
     except (KeyboardInterrupt, CliError) as error:
         if not isinstance(error, ApiError) or error.status >= 500:
             echo(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 from typing import Any
 
@@ -46,7 +45,7 @@ def wait_for_move(session: CliSession, name: str, known_losses: Sequence[dict[st
         if (phase := _describe_move_phase(volume)) != last_phase:
             last_phase = phase
             print(phase)
-        time.sleep(POLL_INTERVAL)
+        session.client.clock.sleep(POLL_INTERVAL)
         volume = find_cluster_volume(session, name)
     known_times = {loss["At"] for loss in known_losses}
     losses = [

@@ -1,5 +1,6 @@
 """Tests how `shoal up` waits for an automatic rollback, and what it reports about a failed deploy."""
 
+import time
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -24,7 +25,7 @@ HISTORY = {"GET /shoal/v1/cluster/stacks/shop": json_response({"Revisions": [{"S
 
 @pytest.fixture(autouse=True)
 def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(monitor.time, "sleep", lambda _: None)
+    monkeypatch.setattr(time, "sleep", lambda _: None)
     monkeypatch.setattr(monitor.StackWatch, "wait_for_change", lambda *_: None)
 
 
@@ -40,7 +41,7 @@ def web(update: str, state: str, ready: int) -> dict[str, Any]:
 
 def fail_deploy(wait: str, *polls: dict[str, Any]) -> DeployFailed:
     remaining = [*polls]
-    client: Any = SimpleNamespace(get=lambda *_, **__: [remaining.pop(0)])
+    client: Any = SimpleNamespace(clock=time, get=lambda *_, **__: [remaining.pop(0)])
     with pytest.raises(DeployFailed) as caught:
         getattr(DeploymentMonitor(client, PLAN), wait)(StatusLines(["web"], live=False))
     assert not remaining

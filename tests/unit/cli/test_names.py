@@ -1,5 +1,6 @@
 """Tests container commands that are given a service, task or stack name, including unknown and ambiguous names."""
 
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
@@ -231,7 +232,7 @@ def test_client_orders_the_stop_for_older_managers() -> None:
     ]
     waves: list[list[str]] = []
     client: Any = SimpleNamespace(
-        post=lambda path: None, get=lambda _, filters, **query: waves.append(filters["id"]) or []
+        clock=time, post=lambda path: None, get=lambda _, filters, **query: waves.append(filters["id"]) or []
     )
     stop_one_by_one(client, services, None)
     assert waves == [["worker"], ["proxy"], ["web"], ["db"], ["a"], ["b"]]

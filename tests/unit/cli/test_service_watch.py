@@ -1,5 +1,6 @@
 """Tests waiting for a service to converge, and the conditions under which waiting fails."""
 
+import time
 from types import SimpleNamespace
 from typing import Any
 
@@ -7,7 +8,6 @@ import pytest
 
 from cli.api.errors import CliError
 from cli.commands.service.ls import format_replicas
-from cli.service import watch
 from cli.service.health import ServiceHealth, fetch_service_health
 from cli.service.progress import current_tasks, format_task_progress_bars
 from cli.service.watch import wait_for_service
@@ -44,8 +44,8 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> None:
     """Advance a fake clock by one second per sleep, and require tasks to stay up for three."""
     monkeypatch.setenv("SHOAL_SERVICE_MONITOR", "3")
     now = [100.0]
-    monkeypatch.setattr(watch.time, "monotonic", lambda: now[0])
-    monkeypatch.setattr(watch.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
+    monkeypatch.setattr(time, "monotonic", lambda: now[0])
+    monkeypatch.setattr(time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
 
 
 def run_watcher(*results: PollResult, **options: Any) -> None:
@@ -101,7 +101,7 @@ def test_update_awaiting_approval_is_reported(capsys: pytest.CaptureFixture[str]
 def test_scheduled_job_prints_next_run_without_waiting(capsys: pytest.CaptureFixture[str]) -> None:
     health = {"State": "well", "Why": "", "Wanted": 0, "Ready": 0, "Done": 0, "Running": 0}
     job = {"Spec": {"Name": "save"}, "JobStatus": {"NextRun": "2999-01-01T03:00:00Z"}, "Health": health}
-    wait_for_service(SimpleNamespace(get=lambda path, **_: [job]), "svc", detach=False)  # type: ignore[arg-type]
+    wait_for_service(SimpleNamespace(clock=time, get=lambda path, **_: [job]), "svc", detach=False)  # type: ignore[arg-type]
     assert capsys.readouterr().out.startswith("next run: in ")
 
 
@@ -141,7 +141,7 @@ def test_ctrl_c_leaves_operation_running_in_background(
     def interrupt(_: float) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(watch.time, "sleep", interrupt)
+    monkeypatch.setattr(time, "sleep", interrupt)
     run_watcher(("changing", {}))
     assert "Operation continuing in background" in capsys.readouterr().out
 
@@ -161,7 +161,7 @@ def legacy_manager(*tasks: str, mode: str = "Replicated", update: str = "") -> A
         "ServiceStatus": {"DesiredTasks": 2, "CompletedTasks": 0},
         "UpdateStatus": {"State": update, "Message": "why"},
     }
-    return SimpleNamespace(get=lambda path, **_: task_list if path == "/tasks" else [service])
+    return SimpleNamespace(clock=time, get=lambda path, **_: task_list if path == "/tasks" else [service])
 
 
 @pytest.mark.parametrize(

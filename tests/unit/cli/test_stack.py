@@ -1,6 +1,7 @@
 """Tests `shoal up` and related commands without a cluster: project discovery, plan output and waiting for services."""
 
 import json
+import time
 from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
@@ -153,7 +154,7 @@ def test_rollback_is_a_failure_only_for_services_the_deploy_updated(action: str,
     update = {"State": "rollback_completed", "Message": format_update_failure("update rolled back", "t1", "exit 1")}
     health = {"State": "well", "Why": "", "Wanted": 1, "Ready": 1, "Done": 0, "Running": 1}
     client: Any = SimpleNamespace(
-        get=lambda *_, **__: [{"Spec": {"Name": "shop_web"}, "UpdateStatus": update, "Health": health}]
+        clock=time, get=lambda *_, **__: [{"Spec": {"Name": "shop_web"}, "UpdateStatus": update, "Health": health}]
     )
     plan = {"Name": "shop", "Steps": [{"Kind": "service", "Name": "shop_web", "Action": action}]}
     assert DeploymentMonitor(client, plan).poll_health()["web"].failure_reason == failure
@@ -164,8 +165,8 @@ def test_wait_requires_new_tasks_to_stay_up(
 ) -> None:
     """The stability period is the same as for `service create`. Long waits report the elapsed time."""
     now, exited = [0.0], [False]
-    monkeypatch.setattr(monitor.time, "monotonic", lambda: now[0])
-    monkeypatch.setattr(monitor.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
+    monkeypatch.setattr(time, "monotonic", lambda: now[0])
+    monkeypatch.setattr(time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
     monkeypatch.setattr(monitor.StackWatch, "wait_for_change", lambda *_: None)
 
     def list_services(*_: object, **__: object) -> list[dict[str, Any]]:
@@ -174,7 +175,7 @@ def test_wait_requires_new_tasks_to_stay_up(
         health = {"State": state, "Why": reason, "Wanted": 1, "Ready": int(state == "well"), "Done": 0, "Running": 0}
         return [{"Spec": {"Name": "shop_web"}, "Health": health}]
 
-    client: Any = SimpleNamespace(get=list_services)
+    client: Any = SimpleNamespace(clock=time, get=list_services)
     plan = {"Name": "shop", "Steps": [{"Kind": "service", "Name": "shop_web", "Action": "create"}]}
     assert DeploymentMonitor(client, plan).wait_until_converged(StatusLines(["web"], live=False))
     assert now[0] == 26
@@ -204,8 +205,8 @@ def test_detached_up_returns_once_containers_have_started(
 ) -> None:
     """The command waits for a slow image pull, and fails if a task stays unschedulable."""
     now = [0.0]
-    monkeypatch.setattr(monitor.time, "monotonic", lambda: now[0])
-    monkeypatch.setattr(monitor.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
+    monkeypatch.setattr(time, "monotonic", lambda: now[0])
+    monkeypatch.setattr(time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
     monkeypatch.setattr(monitor.StackWatch, "wait_for_change", lambda *_: None)
 
     def list_services(*_: object, **__: object) -> list[dict[str, Any]]:
@@ -221,7 +222,7 @@ def test_detached_up_returns_once_containers_have_started(
         return [{"Spec": {"Name": "shop_web"}, "Health": health}]
 
     plan = {"Name": "shop", "Steps": [{"Kind": "service", "Name": "shop_web", "Action": "create"}]}
-    watch = DeploymentMonitor(SimpleNamespace(get=list_services), plan)  # type: ignore[arg-type]
+    watch = DeploymentMonitor(SimpleNamespace(clock=time, get=list_services), plan)  # type: ignore[arg-type]
     with pytest.raises(CliError, match=error) if error else nullcontext():
         watch.wait_until_started(StatusLines(["web"], live=False))
     assert now[0] == seconds
@@ -238,7 +239,7 @@ def test_detached_up_fails_only_if_a_failed_dependency_is_required(
         "shop_web": blocked if required else {"State": "changing", "Why": ""},
     }
     services = [{"Spec": {"Name": name}, "Health": counts | health} for name, health in states.items()]
-    client: Any = SimpleNamespace(get=lambda *_, **__: services)
+    client: Any = SimpleNamespace(clock=time, get=lambda *_, **__: services)
     steps = [{"Kind": "service", "Name": name, "Action": "create"} for name in states]
     monitor = DeploymentMonitor(client, {"Name": "shop", "Steps": steps})
     if required:
@@ -259,7 +260,7 @@ def test_up_does_not_wait_for_the_approval_of_a_dependency(capsys: pytest.Captur
         "Started": False,
         "Unapproved": True,
     }
-    client: Any = SimpleNamespace(get=lambda *_, **__: [{"Spec": {"Name": "shop_web"}, "Health": health}])
+    client: Any = SimpleNamespace(clock=time, get=lambda *_, **__: [{"Spec": {"Name": "shop_web"}, "Health": health}])
     watch = DeploymentMonitor(
         client, {"Name": "shop", "Steps": [{"Kind": "service", "Name": "shop_web", "Action": "create"}]}
     )
@@ -320,7 +321,7 @@ def test_services_that_share_a_build_are_built_once(tmp_path: Path, monkeypatch:
     }
     services["e"] = {"build": {**shared, "args": {"A": "2"}}}
     calls: list[tuple[str, ...]] = []
-    client: Any = SimpleNamespace(post=lambda path, **to: calls.append(("tag", path, to["repo"])))
+    client: Any = SimpleNamespace(clock=time, post=lambda path, **to: calls.append(("tag", path, to["repo"])))
     monkeypatch.setattr(images, "send_deployment", lambda *_, **__: None)
     monkeypatch.setattr(images, "build_deployment", lambda *_: None)
     monkeypatch.setattr(
@@ -346,7 +347,7 @@ def test_services_that_share_a_build_are_built_once(tmp_path: Path, monkeypatch:
 
 def test_wait_fails_if_service_is_removed() -> None:
     plan = {"Name": "shop", "Steps": [{"Kind": "service", "Name": "shop_web", "Action": "create"}]}
-    client: Any = SimpleNamespace(get=lambda *_, **__: [])
+    client: Any = SimpleNamespace(clock=time, get=lambda *_, **__: [])
     with pytest.raises(CliError, match="service web: removed during the deployment"):
         DeploymentMonitor(client, plan).wait_until_converged(StatusLines(()), strict=True)
 

@@ -1,13 +1,13 @@
 """Tests how `shoal up` waits for changes to its stack."""
 
 import socket
+import time
 from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
 
 from cli.api.errors import ApiError
-from cli.stack import changes
 from cli.stack.changes import StackWatch
 
 FOREVER = 3600.0  # seconds
@@ -16,7 +16,8 @@ FOREVER = 3600.0  # seconds
 @pytest.fixture
 def sleeps(monkeypatch: pytest.MonkeyPatch) -> list[float]:
     recorded: list[float] = []
-    monkeypatch.setattr(changes, "time", SimpleNamespace(monotonic=lambda: 0.0, sleep=recorded.append))
+    monkeypatch.setattr(time, "monotonic", lambda: 0.0)
+    monkeypatch.setattr(time, "sleep", recorded.append)
     return recorded
 
 
@@ -29,7 +30,7 @@ def test_wait_ends_with_a_change_and_reopens_a_closed_stream(sleeps: list[float]
         managers.append(theirs)
         return SimpleNamespace(connection=SimpleNamespace(sock=ours), close=ours.close)
 
-    with closing(StackWatch(SimpleNamespace(stream=open_stream), "shop")) as watch:
+    with closing(StackWatch(SimpleNamespace(clock=time, stream=open_stream), "shop")) as watch:
         watch.wait_for_change(FOREVER)
         managers[0].sendall(b"change")
         watch.wait_for_change(FOREVER)
@@ -47,5 +48,5 @@ def test_wait_takes_its_full_time_if_the_daemon_has_no_watch_stream(sleeps: list
     def reject(*_, **__):
         raise ApiError(404, "page not found")
 
-    StackWatch(SimpleNamespace(stream=reject), "shop").wait_for_change(1)
+    StackWatch(SimpleNamespace(clock=time, stream=reject), "shop").wait_for_change(1)
     assert sleeps == [1]

@@ -71,6 +71,7 @@ async def assert_verdict(manager: Api, level: str, text: str) -> None:
 
 async def test_working_stack_has_no_problems(manager: Api) -> None:
     await deploy(manager, **ROUTE)
+    await manager.settle()
     status = await manager.get(PATH, stack="shop")
     (service,), (last,) = status["Services"], status["Deploys"]
     assert (status["Level"], status["Problems"]) == ("ok", [])

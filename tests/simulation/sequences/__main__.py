@@ -1,0 +1,71 @@
+"""Runs random sequences, or replays one. Exits with 1 if an invariant was violated."""
+
+import argparse
+import gc
+import logging
+import sys
+import time
+
+import structlog
+
+from tests.simulation.sequences.generate import count_steps, generate_steps
+from tests.simulation.sequences.real import lab_cluster
+from tests.simulation.sequences.runner import run_steps, shrink_steps
+from tests.simulation.sequences.target import Violation
+from tests.simulation.sequences.virtual import virtual_cluster
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="python -m tests.simulation.sequences", description=__doc__)
+    parser.add_argument(
+        "--seed", type=int, default=int(time.time()), help="of the first sequence (default: a fresh one)"
+    )
+    parser.add_argument("--steps", type=int, default=1000, help="in total, not counting file edits")
+    parser.add_argument("--length", type=int, default=25, help="steps per sequence")
+    parser.add_argument("--lab", action="store_true", help="use three real nodes instead of virtual time")
+    parser.add_argument("--replay", metavar="STEPS", help="run these steps, separated by semicolons")
+    parser.add_argument("--shrink", action="store_true", help="shorten the sequences that fail in virtual time")
+    parser.add_argument("--verbose", action="store_true", help="print each step and command")
+    return parser.parse_args()
+
+
+def check_sequence(title: str, steps: list[str], options: argparse.Namespace) -> bool:
+    performed = []
+
+    def log(text: str) -> None:
+        if not text.startswith(" "):
+            performed.append(text)
+        if options.verbose:
+            print(text, file=sys.__stdout__, flush=True)
+
+    try:
+        run_steps(steps, lab_cluster if options.lab else virtual_cluster, log)
+    except Violation as violation:
+        shown = shrink_steps(performed, violation.invariant) if options.shrink else performed
+        print(f"{title}: {violation}\n  --replay '{'; '.join(shown)}'", flush=True)
+        return False
+    return True
+
+
+def main() -> int:
+    options = parse_arguments()
+    gc.freeze()
+    gc.set_threshold(50_000)
+    structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
+    if options.replay:
+        return int(not check_sequence("replay", [step.strip() for step in options.replay.split(";")], options))
+
+    total = 0
+    failures = 0
+    seed = options.seed
+    while total < options.steps:
+        steps = generate_steps(seed, options.length)
+        failures += not check_sequence(f"seed {seed}", steps, options)
+        total += count_steps(steps)
+        seed += 1
+    print(f"{total} steps from seeds {options.seed} to {seed - 1}: {failures} sequences with a violation")
+    return int(failures > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

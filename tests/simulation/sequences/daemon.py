@@ -1,0 +1,134 @@
+"""Serves the real manager API from a simulated world, with stand-ins for the few routes of `shoald` that the commands use."""
+
+import asyncio
+
+from aiohttp import web
+
+from common.api import http
+from common.model.volume_restore import STOPPING, VolumeRestore
+from manager.api.routes import routes
+from manager.api.server import create_local_app
+from manager.context import Context
+from manager.controllers.members import StandaloneConsensusGroup
+from manager.dispatcher.dispatcher import Dispatcher
+from manager.stacks.volume_restore import begin_restore
+from tests.simulation.sequences.world import NODES, VAULT, World
+
+INFO = {
+    "Name": NODES[0],
+    "Swarm": {"NodeID": NODES[0], "Nodes": len(NODES), "ControlAvailable": True},
+    "RegistryConfig": {"Asks": True},
+}
+
+
+class _SimulatedStore:
+    """The part of `Store` that the API uses. The loops run only when time passes, so a client can see the state in between."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+
+    def view(self):
+        return self._world.view
+
+    frozen_view = view
+
+    async def commit(self, changes, **_) -> int:
+        if changes:
+            self._world.commit(*changes)
+        return self._world.view.revision
+
+    async def barrier(self) -> None:
+        pass
+
+    def watch(self) -> None:
+        """Return no events: the dispatcher subscribes, but never runs."""
+
+    def is_leader(self) -> bool:
+        return True
+
+
+class _SingleThreadLoop(asyncio.SelectorEventLoop):
+    def run_in_executor(self, executor, function, *arguments):
+        future = self.create_future()
+        future.set_result(function(*arguments))
+        return future
+
+
+class _ResponseCollector(asyncio.Transport):
+    def __init__(self, closed: asyncio.Future) -> None:
+        super().__init__()
+        self.data = b""
+        self._closed = closed
+
+    def write(self, data: bytes) -> None:
+        self.data += data
+
+    def is_closing(self) -> bool:
+        return self._closed.done()
+
+    def close(self) -> None:
+        if not self._closed.done():
+            self._closed.set_result(None)
+
+
+def _respond_with(body: object):
+    async def handler(request: web.Request) -> web.Response:
+        return http.json_response(body)
+
+    return handler
+
+
+class SimulatedDaemon:
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self._loop = _SingleThreadLoop()
+        self._loop.run_until_complete(self._start())
+
+    async def _start(self) -> None:
+        store = _SimulatedStore(self._world)
+        group = StandaloneConsensusGroup(NODES[0])
+        context = Context(store, Dispatcher(store), VAULT, group, NODES[0], ["10.0.0.0/8"])
+        own = [
+            web.get("/info", _respond_with(INFO)),
+            web.get("/shoal/v1/cluster/web/ready", _respond_with({})),
+            web.get("/tasks/{id}/logs", self._return_no_logs),
+            web.post("/containers/{id}/restart", _respond_with({})),
+            web.get("/containers/{id}/json", _respond_with({"State": {}})),
+            web.post("/shoal/v1/volumes/backup", self._back_up),
+            web.post("/shoal/v1/volumes/restore/in-place", self._restore),
+        ]
+        self._runner = web.AppRunner(create_local_app([*own, *routes(context)], store), access_log=None)
+        await self._runner.setup()
+
+    async def _return_no_logs(self, request: web.Request) -> web.Response:
+        return web.Response()
+
+    async def _back_up(self, request: web.Request) -> web.Response:
+        volume = self._world.volumes[(await request.json())["Volume"]]
+        volume.backup = volume.read_rows(volume.placement.primary)
+        return web.Response()
+
+    async def _restore(self, request: web.Request) -> web.Response:
+        world = self._world
+        volume = world.volumes[(await request.json())["Volume"]]
+        node_id = volume.placement.primary
+        restore = VolumeRestore(id=world.new_id(), volume=volume.name, node_id=node_id, snapshot="1", state=STOPPING)
+        world.commit(*begin_restore(world.view, restore))
+        return http.json_response({"ID": restore.id, "Time": world.now})
+
+    def respond(self, request: bytes) -> bytes:
+        return self._loop.run_until_complete(self._exchange(request))
+
+    async def _exchange(self, request: bytes) -> bytes:
+        closed = self._loop.create_future()
+        transport = _ResponseCollector(closed)
+        protocol = self._runner.server()
+        protocol.connection_made(transport)
+        protocol.data_received(request)
+        await closed
+        protocol.connection_lost(None)
+        return transport.data
+
+    def close(self) -> None:
+        self._loop.run_until_complete(self._runner.cleanup())
+        self._loop.close()

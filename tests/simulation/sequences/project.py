@@ -1,0 +1,166 @@
+"""Defines the compose project under test, and the containers that a fresh deploy of it must run."""
+
+import json
+from collections import Counter
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+STACKS = ("shop", "blog")
+ROLES = ("db", "migrate", "web", "worker")
+REPOSITORY = "localhost:5000/app"
+IMAGE_COUNT = 3
+READY_TIMEOUT = 30  # seconds
+
+
+class Container(NamedTuple):
+    """Describes what a container sees. `schema` is "pending" in a release whose migration fails."""
+
+    stack: str
+    role: str
+    name: str
+    release: str
+    fault: str
+    schema: str
+    volume: str
+    image: str
+    secret: str
+    config: str
+
+    @property
+    def is_broken(self) -> bool:
+        return self.fault not in ("", "slow")
+
+
+ENVIRONMENT_FIELDS = Container._fields[:-3]
+
+
+@dataclass(frozen=True)
+class Project:
+    """The step `edit FIELD VALUE` sets a field. A service named "none" is not in the file."""
+
+    stack: str
+    release: str = "1"  # the image and environment of web, worker and migrate
+    env: str = "1"  # of web only
+    dbenv: str = "1"
+    secret: str = "1"
+    config: str = "1"
+    web: str = "web"
+    worker: str = "worker"
+    migrate: str = "migrate"
+    db: str = "db"
+    replicas: str = "1"
+    canary: str = "no"
+    copies: str = "0"
+    port: str = "none"
+    route: str = "www"
+    volume: str = "data"
+    uploads: str = "none"  # a volume of "web", or one "shared" with the worker
+    network: str = "default"
+    depends: str = "yes"
+    fault: str = "none"  # ROLE-crash, ROLE-unhealthy (it listens), ROLE-hang (it does not) or ROLE-slow
+
+    def edit(self, field: str, value: str) -> "Project":
+        if value == "next":
+            value = str(int(getattr(self, field)) + 1)
+        return replace(self, **{field: value})
+
+    @property
+    def names(self) -> dict[str, str]:
+        """The name of each role's service."""
+        return {role: getattr(self, role) for role in ROLES if getattr(self, role) != "none"}
+
+    @property
+    def is_good(self) -> bool:
+        return not any(self.container(role).is_broken for role in self.names)
+
+    @property
+    def hostnames(self) -> dict[str, str]:
+        return {route: f"{route}.{self.stack}.internal" for route in ("www", "app")}
+
+    @property
+    def ports(self) -> dict[str, str]:
+        return {port: f"8{STACKS.index(self.stack)}{port}" for port in ("80", "81")}
+
+    def addresses(self) -> dict[str, bool]:
+        """Return whether each hostname and port that the project can have leads to the site."""
+        choices = self.hostnames | self.ports
+        return {address: choice in (self.route, self.port) for choice, address in choices.items()}
+
+    def container(self, role: str) -> Container:
+        faulty_role, _, fault = self.fault.partition("-")
+        awaits_migration = role in ("web", "worker") and self.depends != "no" and "migrate" in self.names
+        return Container(
+            stack=self.stack,
+            role=role,
+            name=self.names[role],
+            release={"db": self.dbenv, "web": f"{self.release}.{self.env}"}.get(role, self.release),
+            fault=fault if faulty_role == role else "",
+            schema="pending" if awaits_migration and self.fault == "migrate-crash" else "",
+            volume=self._volume_of(role),
+            image="0" if role == "db" else str(int(self.release) % IMAGE_COUNT),
+            secret=self.secret if role in ("web", "worker") else "",
+            config=self.config if role == "web" else "",
+        )
+
+    def _volume_of(self, role: str) -> str:
+        if role == "db":
+            return self.volume
+        users = {"none": (), "web": ("web",), "shared": ("web", "worker")}[self.uploads]
+        return "uploads" if role in users else ""
+
+    def containers(self) -> Counter[Container]:
+        counts = {"web": int(self.replicas), "worker": 1, "db": 1}
+        return Counter({self.container(role): count for role, count in counts.items() if role in self.names})
+
+    def files(self) -> dict[str, str]:
+        volume = {"x-shoal": {"copies": int(self.copies)}} if int(self.copies) else {}
+        document = {
+            "name": self.stack,
+            "services": {name: self._service(role) for role, name in self.names.items()},
+            "secrets": {"key": {"file": "./key.txt"}},
+            "configs": {"app": {"file": "./app.conf"}},
+            "volumes": dict.fromkeys(filter(None, map(self._volume_of, self.names)), volume),
+            "networks": {self.network: {}},
+        }
+        return {"compose.yaml": json.dumps(document), "key.txt": self.secret, "app.conf": self.config}
+
+    def _service(self, role: str) -> dict:
+        container = self.container(role)
+        service = {
+            "image": f"{REPOSITORY}:{container.image}",
+            "environment": {"APP": "|".join(getattr(container, field) for field in ENVIRONMENT_FIELDS)},
+            "networks": [self.network],
+            "depends_on": self._dependencies(role),
+            "x-shoal": {"ready_timeout": f"{READY_TIMEOUT}s"},
+        }
+        if role != "migrate":
+            service["restart"] = "always"
+        if role in ("web", "db"):
+            service["healthcheck"] = {"test": "test -e /tmp/healthy", "interval": "3s", "retries": 2}
+        if container.volume:
+            service["volumes"] = [f"{container.volume}:/data"]
+        if container.secret:
+            service["secrets"] = ["key"]
+        if role == "web":
+            self._expose(service)
+        return service
+
+    def _dependencies(self, role: str) -> dict:
+        if role == "db" or self.depends == "no":
+            return {}
+        dependencies = {self.db: {"condition": "service_healthy"}}
+        if role != "migrate":
+            dependencies[self.db]["restart"] = self.depends == "restart"
+            if "migrate" in self.names:
+                dependencies[self.migrate] = {"condition": "service_completed_successfully"}
+        return dependencies
+
+    def _expose(self, service: dict) -> None:
+        service["x-shoal"]["web"] = f"http://{self.hostnames[self.route]}:80"
+        service["configs"] = [{"source": "app", "target": "/etc/app.conf"}]
+        service["deploy"] = {"replicas": int(self.replicas)}
+        if self.port != "none":
+            service["ports"] = [f"{self.ports[self.port]}:80"]
+        if self.canary == "yes":
+            order = "start-first" if self.uploads == "none" else "stop-first"
+            service["deploy"]["update_config"] = {"canary": 1, "failure_action": "rollback", "order": order}

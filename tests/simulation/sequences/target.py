@@ -1,0 +1,63 @@
+"""Defines what a sequence needs from the cluster that it runs on."""
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple, Protocol
+
+from tests.simulation.sequences.project import Container
+
+COMMAND_TIMEOUT = 400  # seconds; more than the longest documented wait
+BACKUP_TARGET = "spare"
+
+
+class Violation(Exception):
+    def __init__(self, invariant: str, detail: object) -> None:
+        super().__init__(f"{invariant}: {str(detail).strip()[-1500:]}")
+        self.invariant = invariant
+
+
+class Result(NamedTuple):
+    code: int | None  # None if the command hung
+    output: str
+
+
+class Disturbance(NamedTuple):
+    """Happens `after` seconds into a command: the signal "INT" or "KILL", or a function, which runs even if the command ends first."""
+
+    after: float
+    action: str | Callable[[], None]
+
+
+class Target(Protocol):
+    nodes: list[str]
+
+    def now(self) -> float: ...
+
+    def wait(self, seconds: float) -> None: ...
+
+    def run_command(self, directory: Path, arguments: Sequence[str], disturbance: Disturbance | None) -> Result: ...
+
+    def get(self, path: str) -> Any:
+        """Return the API's response, or None for status 404."""
+
+    def containers(self, stack: str) -> list[Container]:
+        """Return the running containers."""
+
+    def take_started(self, stack: str) -> list[Container]:
+        """Return the containers that were seen to start since the last call."""
+
+    def responds(self, address: str) -> bool:
+        """Return whether a request to the hostname or port reaches a web task."""
+
+    def downtime(self, stack: str) -> float | None:
+        """Return the total seconds without a working web task, or None if that is not measured."""
+
+    def insert_row(self, stack: str, row: str) -> tuple[str, set[str]] | None:
+        """Return the running database's volume and rows, after adding one. Raises Violation if the volume has had two writers."""
+
+    def crash(self, stack: str, role: str) -> None: ...
+
+    def kill_leader(self) -> None: ...
+
+    def reboot(self, node: str, seconds: float) -> None:
+        """Cut the node's power for this long."""

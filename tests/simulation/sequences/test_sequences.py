@@ -1,0 +1,91 @@
+"""Runs the sequences that have found bugs, some seeded ones, and injected bugs that the invariants must catch."""
+
+import pytest
+
+from cli.stack.progress import RevisionConvergence
+from manager.loops import rollout, updater, volume_moves
+from manager.stacks import partial_deploy, planner
+from manager.state import dependencies
+from tests.simulation.sequences.generate import generate_steps
+from tests.simulation.sequences.runner import run_steps
+from tests.simulation.sequences.target import Violation
+
+NEXT = "edit release next"
+FAILED_MIGRATION = f"{NEXT}; edit fault migrate-crash; up"
+DRAIN_ALL = "drain 0; wait 35; drain 1; wait 35; drain 2; wait 35"
+SEQUENCES = {
+    "drain after a failed migration": f"edit uploads web; up; {FAILED_MIGRATION}; {DRAIN_ALL}",
+    "start after a failed migration": f"up; {FAILED_MIGRATION}; stop web; start web; stop all; start all",
+    "start without a removed dependency": "up; edit migrate none; edit fault web-crash; up; stop all; start all",
+    "failed migration after an interrupted crash": (
+        f"edit uploads web; up; edit fault web-crash; interrupt INT 5 up; {FAILED_MIGRATION}"
+    ),
+    "rollback past a migration": f"up; {NEXT}; up; rollback; stop all; start all",
+    "deploy during a drain": f"edit uploads web; up; drain 0; {NEXT}; up; drain 1; {NEXT}; up; drain 2; {NEXT}; up",
+    "repeated up": "up; edit fault web-hang; interrupt INT 4 up; up",
+    "good up after a stop": "up; edit fault web-crash; up; stop all; edit undo all; up",
+    "rollback to a partial revision": (
+        f"up; edit fault worker-crash; up; edit fault none; {NEXT}; partial web deps; up; rollback"
+    ),
+    "rollback after a restart": f"up; {NEXT}; up; crash worker; {NEXT}; up; rollback",
+    "forced restart after a rollback": "edit depends restart; up; edit dbenv next; edit fault web-crash; up",
+    "abandoned release": f"up; edit replicas 3; {FAILED_MIGRATION}; edit fault none; {NEXT}; up",
+    "scale after a stop": "up; stop all; scale 2",
+    "slow release": "edit uploads web; up; edit fault web-slow; up",
+    "moves": "up; move 0; move 1; move 2",
+}
+INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
+    "exit code ignores the rollback": (
+        "bad-up-fails",
+        "repeated up",
+        (RevisionConvergence, "_assess_failure", lambda self, health, progress: health),
+    ),
+    "rollback reruns migrations": (
+        "rollback-runs-no-migration",
+        "rollback past a migration",
+        (planner, "find_migrations", lambda *_: set()),
+    ),
+    "partial revision keeps a failed definition": (
+        "rollback-picks-last-good",
+        "rollback to a partial revision",
+        (partial_deploy, "find_running_revision", lambda stack, service: stack.current_revision),
+    ),
+    "update stops first": (
+        "no-downtime",
+        "rollback after a restart",
+        (updater, "starts_replacement_first", lambda *_, **__: False),
+    ),
+    "slow task is killed": ("good-up-succeeds", "slow release", (rollout, "slow_start_deadline", lambda *_: None)),
+    "stable version waits for a failed migration": (
+        "site-stays-up",
+        "start after a failed migration",
+        (dependencies, "is_marked_stable", lambda *_: False),
+    ),
+    "move does not wait for the data": (
+        "data-is-kept",
+        "moves",
+        (
+            volume_moves,
+            "_close_if_ready",
+            lambda view, moved, _: volume_moves.promote_replica(moved, moved.move_target),
+        ),
+    ),
+}
+
+
+@pytest.mark.parametrize("name", SEQUENCES)
+def test_known_sequence_keeps_all_invariants(name: str) -> None:
+    run_steps(SEQUENCES[name].split("; "), log=print)
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_random_sequence_keeps_all_invariants(seed: int) -> None:
+    run_steps(generate_steps(seed, 25), log=print)
+
+
+@pytest.mark.parametrize("name", INJECTED_BUGS)
+def test_invariant_catches_an_injected_bug(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    invariant, sequence, replacement = INJECTED_BUGS[name]
+    monkeypatch.setattr(*replacement)
+    with pytest.raises(Violation, match=f"^{invariant}:"):
+        run_steps(SEQUENCES[sequence].split("; "), log=print)

@@ -1,0 +1,179 @@
+"""Runs the real CLI, manager API, planner and control loops in one process, by giving the CLI a virtual clock and transport."""
+
+import io
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import chdir, closing, contextmanager, redirect_stderr, redirect_stdout
+from pathlib import Path
+from random import Random
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import patch
+
+from cli.api.address import Endpoint
+from cli.api.client import DaemonClient
+from cli.api.connection import DaemonConnection
+from cli.api.errors import ApiError
+from cli.main import run_command_line
+from common.model import Service
+from manager.loops.invariants import find_invariant_violations
+from tests.simulation.sequences.checks import require
+from tests.simulation.sequences.daemon import SimulatedDaemon
+from tests.simulation.sequences.project import STACKS, Container
+from tests.simulation.sequences.target import COMMAND_TIMEOUT, Disturbance, Result
+from tests.simulation.sequences.world import NODES, World
+
+ENDPOINT = Endpoint("unix:///simulated", path="/simulated")
+MAX_OVERSLEEP = 8.0  # seconds; a slow client polls less often, which saves most of a run's time
+
+
+class _Killed(BaseException):
+    """Ends a command with the exit code in its argument."""
+
+
+class _CommandClock:
+    """Advances the world while a command sleeps, and disturbs the command on time."""
+
+    def __init__(self, world: World, disturbance: Disturbance | None) -> None:
+        self._world = world
+        self._started_at = self.monotonic()
+        self.disturbance = disturbance
+
+    def monotonic(self) -> float:
+        return self._world.now.timestamp()
+
+    def sleep(self, seconds: float) -> None:
+        elapsed = self.monotonic() - self._started_at
+        if elapsed > COMMAND_TIMEOUT:
+            raise _Killed(None)
+        if seconds:
+            seconds += self._world.random.uniform(0, MAX_OVERSLEEP)
+        if self.disturbance is None or elapsed + seconds < self.disturbance.after:
+            self._world.run(seconds)
+            return
+
+        after, action = self.disturbance
+        self.disturbance = None
+        self._world.run(after - elapsed)
+        if action == "INT":
+            raise KeyboardInterrupt
+        if action == "KILL":
+            raise _Killed(-9)
+        action()
+
+
+class _Socket:
+    """Carries one request. The watch stream always reports a change, so that the client polls after each sleep."""
+
+    def __init__(self, daemon: SimulatedDaemon) -> None:
+        self._daemon = daemon
+        self._request = b""
+        self._response: io.BytesIO | None = None
+
+    def sendall(self, data: bytes) -> None:
+        self._request += data
+
+    def recv(self, size: int) -> bytes:
+        if self._request.startswith(b"GET /shoal/v1/cluster/watch"):
+            return b"HTTP/1.1 200 OK\r\n\r\n"
+        if self._response is None:
+            response = self._daemon.respond(self._request)
+            require(not response.startswith(b"HTTP/1.1 500"), "no-traceback", response)
+            self._response = io.BytesIO(response)
+        return self._response.read(size)
+
+    def settimeout(self, seconds: float) -> None:
+        pass
+
+    def close(self) -> None:
+        pass
+
+
+class VirtualCluster:
+    nodes = NODES
+
+    def __init__(self, world: World, daemon: SimulatedDaemon) -> None:
+        self._world = world
+        self._daemon = daemon
+
+    def _connect(self, endpoint: Endpoint, timeout: float | None) -> DaemonConnection:
+        return DaemonConnection(_Socket(self._daemon), endpoint)
+
+    def now(self) -> float:
+        return self._world.now.timestamp()
+
+    def wait(self, seconds: float) -> None:
+        self._world.run(seconds)
+
+    def run_command(self, directory: Path, arguments: Sequence[str], disturbance: Disturbance | None) -> Result:
+        clock = _CommandClock(self._world, disturbance)
+        client = DaemonClient(ENDPOINT, connect=self._connect, clock=clock)
+        output = io.StringIO()
+        with chdir(directory), redirect_stdout(output), redirect_stderr(output):
+            try:
+                code = run_command_line([*arguments], client)
+            except _Killed as killed:
+                (code,) = killed.args
+
+        self.wait(0.2)  # until the next command has started
+        if clock.disturbance and callable(clock.disturbance.action):
+            clock.disturbance.action()
+        violations = find_invariant_violations(self._world.view)
+        require(not violations, "store-is-consistent", violations)
+        return Result(code, output.getvalue())
+
+    def get(self, path: str) -> Any:
+        try:
+            return DaemonClient(ENDPOINT, connect=self._connect).get(path)
+        except ApiError as error:
+            require(error.status == 404, "api-responds", error.message)
+            return None
+
+    def containers(self, stack: str) -> list[Container]:
+        running = map(self._world.container, self._world.running_tasks.values())
+        return [container for container in running if container.stack == stack]
+
+    def take_started(self, stack: str) -> list[Container]:
+        started = self._world.started
+        self._world.started = [container for container in started if container.stack != stack]
+        return [container for container in started if container.stack == stack]
+
+    def responds(self, address: str) -> bool:
+        tasks = (task for stack in STACKS for task in self._world.find_serving(stack))
+        for service in filter(None, (self._world.view.get(Service, task.service_id) for task in tasks)):
+            ports = (str(port.published_port) for port in service.endpoint.ports)
+            if address in (*ports, *(route.host for route in service.spec.web)):
+                return True
+        return False
+
+    def downtime(self, stack: str) -> float:
+        return self._world.downtime[stack]
+
+    def insert_row(self, stack: str, row: str) -> tuple[str, set[str]] | None:
+        for task in self._world.find_running(stack, "db"):
+            if task.status.healthy:
+                return self._world.volume_of(task).name, set(self._world.insert_row(task, row))
+        return None
+
+    def crash(self, stack: str, role: str) -> None:
+        self._world.kill(*self._world.find_running(stack, role)[:1])
+
+    def kill_leader(self) -> None:
+        self._world.change_leader()
+
+    def reboot(self, node: str, seconds: float) -> None:
+        self._world.reboot(node, seconds)
+
+
+@contextmanager
+def virtual_cluster() -> Iterator[VirtualCluster]:
+    """Create a cluster that depends on nothing of this machine: its IDs, its open ports or its user's settings."""
+    ids = Random(0)
+    with (
+        patch("common.ids.secrets", SimpleNamespace(token_bytes=ids.randbytes, choice=ids.choice)),
+        patch("manager.api.ports.listening_tcp_ports", lambda *_: []),
+        patch.dict(os.environ, SHOAL_HOST=ENDPOINT.url, SHOAL_CONFIG="config", DOCKER_CONFIG="config", clear=True),
+    ):
+        world = World()
+        with closing(SimulatedDaemon(world)) as daemon:
+            yield VirtualCluster(world, daemon)

@@ -1,0 +1,85 @@
+"""The fake worker of all cluster simulations: it derives a task's next status from the behavior of its container."""
+
+from collections.abc import Callable
+from datetime import datetime, timedelta
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from common.model import ContainerStatus, Task, TaskState, TaskStatus
+from common.model.task import LISTENING_UNHEALTHY_MESSAGE
+
+STARTUP_STATES = (TaskState.ACCEPTED, TaskState.PREPARING, TaskState.READY, TaskState.STARTING, TaskState.RUNNING)
+
+
+class Fault(NamedTuple):
+    """A task that has been in `state` for `after` seconds moves to `result`. The result RUNNING stands for unhealthy."""
+
+    state: TaskState
+    after: float = 0
+    result: TaskState = TaskState.FAILED
+    error: str = ""
+
+
+class Behavior(NamedTuple):
+    """Describes a container. Times are in seconds; the last two count from when the task turned unhealthy."""
+
+    fault: Fault | None = None
+    is_stateless: bool = True
+    reported_states: tuple[TaskState, ...] = STARTUP_STATES  # a real worker omits those that pass quickly
+    prepare_time: float = 0
+    start_time: float = 0  # until its health check passes
+    stop_time: float = 0
+    recovery_time: float | None = None
+    listening_time: float | None = None
+
+
+class Transition(NamedTuple):
+    status: TaskStatus
+    due_at: datetime | None = None  # None for immediately
+
+    def is_due(self, now: datetime) -> bool:
+        return self.due_at is None or self.due_at <= now
+
+    def apply(self, task: Task, now: datetime) -> Task:
+        before = task.status
+        timestamp = before.timestamp if self.status.state is before.state else now
+        up_since = timestamp if self.status.state is TaskState.RUNNING else before.up_since
+        return replace(task, status=replace(self.status, timestamp=timestamp, up_since=up_since))
+
+
+def next_transition(task: Task, behavior_of: Callable[[Task], Behavior]) -> Transition | None:
+    state = task.status.state
+    if state.order < TaskState.ASSIGNED.order or state.terminal:
+        return None
+    behavior = behavior_of(task)
+
+    def after(seconds: float, target: TaskState, since: datetime = task.status.timestamp, **fields) -> Transition:
+        container = ContainerStatus(container_id=task.id) if target.order >= TaskState.READY.order else None
+        status = TaskStatus(state=target, container_status=container, stateless=behavior.is_stateless, **fields)
+        return Transition(status, since + timedelta(seconds=seconds) if seconds else None)
+
+    if task.desired_state.order > TaskState.COMPLETE.order:
+        has_started = state.order >= TaskState.STARTING.order
+        return after(behavior.stop_time if has_started else 0, TaskState.SHUTDOWN, task.updated_at)
+
+    fault = behavior.fault
+    is_unhealthy = state is TaskState.RUNNING and not task.status.healthy
+    if fault and fault.state is state and not (is_unhealthy and fault.result is state):
+        return after(fault.after, fault.result, err=fault.error, healthy=not fault.error)
+    if is_unhealthy and behavior.recovery_time is not None:
+        return after(behavior.recovery_time, state)
+    if is_unhealthy and behavior.listening_time is not None and not task.status.message:
+        fields = {"err": task.status.err, "healthy": False, "message": LISTENING_UNHEALTHY_MESSAGE}
+        return after(behavior.listening_time, state, **fields)
+    if state is TaskState.RUNNING:
+        return after(0, TaskState.COMPLETE) if task.desired_state is TaskState.COMPLETE else None
+
+    target = next(step for step in behavior.reported_states if step.order > state.order)
+    if task.desired_state is TaskState.READY and target.order > TaskState.READY.order:
+        return None
+    if target is TaskState.STARTING:
+        return after(0, target, healthy=not behavior.start_time)
+    return after(
+        {TaskState.READY: behavior.prepare_time, TaskState.RUNNING: behavior.start_time}.get(target, 0), target
+    )
