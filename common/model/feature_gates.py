@@ -74,6 +74,7 @@ DATA_PATH_ENCRYPTION = "data path encryption"
 PEER_SOURCES = "peer sources"  # an older node would drop `Peer.sources`, and its assignment digest would differ
 CLUSTER_API = "cluster API"  # an older manager would not listen on the cluster's TCP port
 RETAINED_DATA = "retained data"  # an older node would ignore the label that retains a Swarm service's data
+SLOT_HOSTNAMES = "slot hostnames"  # an older node would drop `Task.inherited_hostname`, and its digest would differ
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -115,6 +116,7 @@ SUPPORTED_FEATURES = [
     PEER_SOURCES,
     MANUAL_FAILOVER,
     RETAINED_DATA,
+    SLOT_HOSTNAMES,
 ]
 # assumed for older nodes that join without a feature list
 LEGACY_FEATURES = (

@@ -552,6 +552,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `fallback`: set while `previous_spec` is the last version that worked (manager/state/fallback.py).
     - `policy`: read it through `service_policy` (manager/state/policy.py).
     - `restored_ports`: the fallback's `open_ports`, which the tasks of a rollback must open again.
+    - `slot_hostnames`: the default hostnames that new tasks inherit, by slot key (manager/loops/slot_hostnames.py).
     - `updated_by`: the deploy user who made the last update, or "" for an admin. An automatic rollback has that user's permissions.
     - `credentials`, `previous_credentials`: registry credentials for `spec` and `previous_spec`, encrypted by the Vault and never shown.
     """
@@ -578,5 +579,6 @@ class Service(Object, frozen=True, kw_only=True):
     resumes_after_restore: bool = False
     canary_state: CanaryState | None = field(name="Trial", default=None)
     fallback: UpdateFallback | None = None
+    slot_hostnames: dict[str, str] = {}
     updated_by: str = ""
     pending_delete: bool = False

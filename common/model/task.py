@@ -85,6 +85,7 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     web_port: int = 0  # extension: the image's only exposed TCP port, or 0 if it has none or several
     # extension: the container has no writable mount; reported only for routed and `shoal up` tasks
     stateless: bool = False
+    hostname: str = ""  # extension: set if later tasks must inherit it (worker/agent/slot_hostname.py)
 
 
 class NetworkAttachment(Spec, frozen=True, kw_only=True):
@@ -111,6 +112,7 @@ class Task(Object, frozen=True, kw_only=True):
     - `confined`: a user with the deploy role configured the service.
     - `foreign_images`: a confined task's images that are named after another stack, which may have built them on the node.
     - `fresh`: the container inherits nothing from its predecessor, as in scheduled runs.
+    - `inherited_hostname`: the slot's entry in `Service.slot_hostnames`.
     - `route_ports`: the ports on which the proxy sends it requests. 0 stands for the image's only exposed port.
 
     These fields are the managers' bookkeeping:
@@ -138,6 +140,7 @@ class Task(Object, frozen=True, kw_only=True):
     confined: bool = False
     foreign_images: tuple[str, ...] = ()
     fresh: bool = False
+    inherited_hostname: str = ""
     route_ports: tuple[int, ...] = ()
     job_iteration: Version | None = None
     restarts: tuple[datetime, ...] = ()

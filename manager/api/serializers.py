@@ -51,6 +51,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "spec_version",
         "past_templates",
         "past_ports",
+        "slot_hostnames",
         "restored_ports",
         "policy",
         "respecified_at",
@@ -173,7 +174,9 @@ def _description_json(raw: Json) -> Json:
 
 def _task_status_json(view: StoreView, task: Task) -> Json:
     status = reported_task_status(task)
-    raw = to_json(replace(status, err=task_status_message(view, task), healthy=True, up_since=None, stateless=False))
+    raw = to_json(
+        replace(status, err=task_status_message(view, task), healthy=True, up_since=None, stateless=False, hostname="")
+    )
     raw.pop("ClosedPorts", None)
     raw.setdefault("State", status.state.value)
     raw.setdefault("Timestamp", msgspec.to_builtins(task.created_at))

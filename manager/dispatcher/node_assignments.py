@@ -30,7 +30,14 @@ from common.model import (
     VolumePlacement,
     WebCertificate,
 )
-from common.model.feature_gates import PEER_SOURCES, RETAINED_DATA, ROUTE_OPTIONS, ROUTE_PORTS, SUPPORTED_FEATURES
+from common.model.feature_gates import (
+    PEER_SOURCES,
+    RETAINED_DATA,
+    ROUTE_OPTIONS,
+    ROUTE_PORTS,
+    SLOT_HOSTNAMES,
+    SUPPORTED_FEATURES,
+)
 from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_digest
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
@@ -39,7 +46,7 @@ from manager.state.foreign_images import find_foreign_images
 from manager.state.slots import is_job
 from manager.state.specs import with_spec_and_networks
 from manager.store.base import StoreView
-from manager.store.indices import referenced_config_ids, referenced_secret_ids
+from manager.store.indices import base_slot_key, referenced_config_ids, referenced_secret_ids
 
 replace = msgspec.structs.replace
 
@@ -88,6 +95,7 @@ class NodeAssignments:
         self._supports_route_ports = ROUTE_PORTS in features
         self._supports_peer_sources = PEER_SOURCES in features
         self._supports_retained_data = RETAINED_DATA in features
+        self._supports_slot_hostnames = SLOT_HOSTNAMES in features
         self._sent: dict[str, dict[str, Any]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._dirty: dict[str, dict[str, None]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._task_dependencies: dict[str, frozenset[ObjectRef]] = {}  # by task ID
@@ -256,6 +264,7 @@ class NodeAssignments:
                 resolved,
                 route_ports=self._route_ports(service, task),
                 has_credentials=registry_auth.has_registry_credentials(view, service),
+                inherited_hostname=self._inherited_hostname(service, task),
                 confined=service.spec.confined,
                 foreign_images=find_foreign_images(view, service, resolved.spec),
                 fresh=service.spec.schedule is not None or ONE_OFF_LABEL in service.spec.labels,
@@ -265,6 +274,11 @@ class NodeAssignments:
             # The service was deleted, so keep the spec that was last sent.
             resolved = replace(resolved, spec=sent.spec)
         return resolved
+
+    def _inherited_hostname(self, service: Service, task: Task) -> str:
+        if not service.slot_hostnames or not self._supports_slot_hostnames:
+            return ""
+        return service.slot_hostnames.get(base_slot_key(task), "")
 
     def _route_ports(self, service: Service, task: Task) -> tuple[int, ...]:
         """Return the ports that the worker waits for when the task starts and stops. A stopped service does not wait."""

@@ -29,6 +29,7 @@ from manager.loops.roles import NodeRoleChangeLoop
 from manager.loops.root_rotation import RootCARotationLoop
 from manager.loops.scheduler import Scheduler
 from manager.loops.schedules import CronLoop
+from manager.loops.slot_hostnames import SlotHostnameLoop
 from manager.loops.slot_pins import SlotPinLoop
 from manager.loops.socket_groups import SocketGroupLoop
 from manager.loops.stack_gc import StackGarbageCollector
@@ -55,6 +56,7 @@ def create_control_loops(
         ClockRepairLoop(),
         SlotPinLoop(),
         NodeWaitLoop(),
+        SlotHostnameLoop(),
         VolumeLineageLoop(),
         VolumePlacementLoop(heartbeat_age, leader_age),
         TraefikMiddlewareLoop(),

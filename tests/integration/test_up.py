@@ -330,6 +330,9 @@ def test_data_outside_named_volumes_persists_as_in_docker_compose(project: Compo
     project.write(".env", "LEVEL=2\n")
     project.shoal("up", "--wait")
     assert preserved_directories() == ("/data",), "an update creates a new container"
+    assert task_hostname() == name
+    [updated] = services.running("shop_db")
+    assert call_api(f"/containers/{name.strip()}/json")["Id"] == updated["Status"]["ContainerStatus"]["ContainerID"]
     project.write(".env", "LEVEL=3\n")
     project.shoal("up", "--wait", "-V")
     assert preserved_directories() == ()

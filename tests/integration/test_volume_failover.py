@@ -13,7 +13,7 @@ COMPOSE_FILE = """
 services:
   db:
     image: busybox
-    command: sh -c 'cat /data/runs; hostname >>/data/runs; exec sleep 100000'
+    command: sh -c 'cat /data/runs; cat /proc/sys/kernel/random/uuid >>/data/runs; exec sleep 100000'
     stop_signal: SIGKILL
     volumes: ["data:/data", "dumps:/dumps"]
 volumes:

@@ -16,6 +16,7 @@ from common.errors import Conflict, NotFound
 from common.model import Task, TaskState
 from common.protocol.wire import Assignments
 from worker.agent.naming import TASK_NAME_LABEL
+from worker.agent.slot_hostname import derive_slot_hostname
 from worker.agent.templates import service_name
 from worker.engine.container.container import SERVICE_LABEL, SERVICE_NAME_LABEL, TASK_LABEL, Container
 from worker.engine.containers import ContainerManager
@@ -51,14 +52,16 @@ class SlotAnonymousVolumes:
         }
         if STACK_LABEL in annotations:
             labels[STACK_LABEL] = annotations[STACK_LABEL]
+        hostname = task.inherited_hostname or derive_slot_hostname(task)
         previous = self._slot_containers(slot)
         has_live_predecessor = any(_keeps_running(container, assignments) for container in previous)
         if has_live_predecessor and task.desired_state is not TaskState.READY:
-            return InheritedStorage(labels)
+            return InheritedStorage(labels, hostname=hostname)
         names = self._inheritable_volumes(slot, previous, int(annotations.get(VOLUMES_RENEWED_LABEL, 0)))
-        if has_live_predecessor:
-            return InheritedStorage(labels, names)
-        return InheritedStorage(labels, names, _find_same_spec_container(previous, task, assignments))
+        root = "" if has_live_predecessor else _find_same_spec_container(previous, task, assignments)
+        if root:  # that container may have a hostname that was never reported
+            return InheritedStorage(labels, names, root, task.inherited_hostname)
+        return InheritedStorage(labels, names, hostname=hostname)
 
     def _inheritable_volumes(self, slot: str, previous: Sequence[Container], since: int) -> dict[str, str]:
         """Return the slot's latest anonymous volumes by mount path, excluding those from service versions before `since`."""

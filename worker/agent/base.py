@@ -37,6 +37,7 @@ class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     ports: tuple[PortConfig, ...] = ()  # bound host-mode ports
     web_port: int = 0  # the exposed TCP port, if there is exactly one
     stateless: bool = False  # no volume or bind mount is writable
+    hostname: str = ""  # only if the container has persistent data
     exit_message: str = ""  # final output of a failed container
     fencing_reason: str = ""  # set if this node stopped the container to fence it
     failure: str = ""  # fails the task, regardless of phase or exit code

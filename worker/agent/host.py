@@ -40,6 +40,7 @@ from worker.agent.web_port import default_web_port
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.record import MountPoint
 from worker.engine.containers import ContainerManager
+from worker.engine.spec.mounts import has_persistent_data
 from worker.host.events import EventBus
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.store import LocalImageStore
@@ -257,6 +258,7 @@ class EngineTaskHost:
             ports=self._host_ports(id),
             web_port=default_web_port(container.config.exposed_ports, container.labels),
             stateless=not any(map(_can_hold_data, container.record.mounts)),
+            hostname=container.config.hostname if has_persistent_data(container.record.mounts) else "",
             failure=self.hooks.get_failure(container),
             fencing_reason=self.lease.fencing_reason(container),
         )

@@ -9,6 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
+from msgspec.structs import replace
+
 from common.compose.runtime_policy import ready_timeout, runtime_policy
 from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import ContainerStatus, NetworkAttachment, Task, TaskState, TaskStatus
@@ -18,6 +20,7 @@ from worker.agent.actions import TaskAction, TaskActionKind
 from worker.agent.base import ContainerPhase, ObservedContainer
 from worker.agent.exit_message import describe_oom_kill
 from worker.agent.readiness import PortReadiness
+from worker.agent.slot_hostname import hostname_to_report
 
 
 @dataclass
@@ -150,7 +153,7 @@ def next_status(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     if tracked.observed.phase is ContainerPhase.CREATED:
         return _advance_created(tracked, now)
     if tracked.observed.phase is ContainerPhase.RUNNING:
-        return _advance_running(tracked, now)
+        return _advance_running(tracked, now) or _report_hostname(tracked, tracked.observed)
     return _advance_exited(tracked, now)
 
 
@@ -211,6 +214,12 @@ def _advance_running(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     if tracked.is_unhealthy_despite_listening:
         return build_task_status(tracked, TaskState.RUNNING, LISTENING_UNHEALTHY_MESSAGE, now, err)
     return None
+
+
+def _report_hostname(tracked: TrackedTask, observed: ObservedContainer) -> TaskStatus | None:
+    """Add the hostname to a status that version 0.2.0 or earlier reported."""
+    hostname = hostname_to_report(tracked.task, observed.hostname)
+    return replace(tracked.status, hostname=hostname) if hostname != tracked.status.hostname else None
 
 
 def _advance_exited(tracked: TrackedTask, now: datetime) -> TaskStatus:
@@ -283,6 +292,7 @@ def build_task_status(tracked: TrackedTask, state: TaskState, message: str, now:
         ),
         port_status=PortStatus(ports=list(observed.ports)) if observed.ports else None,
         web_port=observed.web_port,
+        hostname=hostname_to_report(tracked.task, observed.hostname),
         stateless=observed.stateless and _may_start_first_by_default(tracked.task),
         healthy=tracked.health in ("", "healthy"),
         up_since=up_since,

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from common import ids
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.text.random_names import random_name
-from worker.engine.container.container import Container
+from worker.engine.container.container import TASK_LABEL, Container
+
+_SHORT_ID_PATTERN = re.compile(r"[0-9a-f]{12}")
 
 
 class ContainerIndex:
@@ -33,9 +36,17 @@ class ContainerIndex:
         matches = [c for id, c in self._by_id.items() if id.startswith(ref)] if ref else []
         if len(matches) > 1:
             raise InvalidArgument(f"multiple IDs found with provided prefix: {ref}", ("container", ref))
-        if not matches:
+        container = matches[0] if matches else self._find_task_by_hostname(ref)
+        if container is None:
             raise NotFound(f"No such container: {ref}", ("container", ref))
-        return matches[0]
+        return container
+
+    def _find_task_by_hostname(self, ref: str) -> Container | None:
+        """Find a task by its slot's hostname, which applications take for their short container ID. Prefer one that is running."""
+        if not _SHORT_ID_PATTERN.fullmatch(ref):
+            return None
+        tasks = (c for c in self._by_id.values() if c.config.hostname == ref and TASK_LABEL in c.labels)
+        return max(tasks, key=lambda c: (c.is_alive, c.record.created), default=None)
 
     def get_referenced(self, ref: str) -> Container:
         """Look up a container named in a create request. Raises InvalidArgument, since NotFound would make clients pull the image."""

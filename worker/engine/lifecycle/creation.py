@@ -25,6 +25,7 @@ from worker.engine.spec import links
 from worker.engine.spec.merge import merge_image_config
 from worker.engine.spec.mounts import (
     InheritedStorage,
+    has_persistent_data,
     inherit_volume,
     parse_mounts,
     parse_secret_config_mounts,
@@ -54,11 +55,11 @@ async def create_container(
 ) -> tuple[Container, list[str]]:
     """Create a container and return it with warnings. Raises InvalidArgument, Unsupported, NotFound (image), Conflict (name)."""
     id = id or ids.random_hex_id()
-    if inherited and inherited.root and not config.hostname:  # applications may name their data after the hostname
-        config = msgspec.structs.replace(config, hostname=parts.index.get_referenced(inherited.root).config.hostname)
     image = _resolve_image(parts, config.image)
     with parts.index.reserve_name(name or parts.index.generate_name(), id) as reserved:
         record, warnings = _build_record(parts, reserved, id, image, config, host, networking)
+        if inherited and not config.hostname:
+            record = _inherit_hostname(parts, record, inherited)
         process, mount = choose_selinux_labels(record.host, parts)
         mounts = tuple(map(without_recursive_read_only, record.mounts)) if non_recursive_read_only else record.mounts
         mounts = tuple(with_default_propagation(point, parts.settings.root) for point in mounts)
@@ -80,6 +81,19 @@ async def create_container(
         parts.index.add(container)
     parts.publish_event(container, "create")
     return container, warnings
+
+
+def _inherit_hostname(deps: ContainerDeps, record: ContainerRecord, inherited: InheritedStorage) -> ContainerRecord:
+    """Replace the default hostname, because applications may name their data after it."""
+    if not record.config.hostname:  # it uses that of the host or of another container
+        return record
+    if inherited.hostname and has_persistent_data(record.mounts):
+        hostname = inherited.hostname
+    elif inherited.root:
+        hostname = deps.index.get_referenced(inherited.root).config.hostname
+    else:
+        return record
+    return msgspec.structs.replace(record, config=msgspec.structs.replace(record.config, hostname=hostname))
 
 
 def _resolve_image(deps: ContainerDeps, reference: str) -> Image | None:

@@ -17,6 +17,8 @@ from common import ids
 from common.errors import InvalidArgument, Unsupported
 from common.model.container import ContainerConfig, HostConfig
 from common.model.shared import Mount
+from common.project_paths import CONFIG_FILE, PATH_KIND_LABEL
+from common.specs.bind_mounts import can_hold_data
 from common.specs.docker_socket import DOCKER_SOCKET_PATHS
 from worker.engine.container.record import MountPoint
 from worker.engine.spec.tmpfs import parse_tmpfs_options, tmpfs_mount_options
@@ -41,11 +43,19 @@ class InheritedStorage(NamedTuple):
 
     `labels` are set on anonymous volumes that outlive their container, and `names` maps mount destinations to the predecessor's
     volumes. `root` is the exited container from which the new container takes its writable layer and hostname.
+    `hostname` replaces the default hostname if the container has persistent data.
     """
 
     labels: Mapping[str, str]
     names: Mapping[str, str] = {}
     root: str = ""
+    hostname: str = ""
+
+
+def has_persistent_data(points: Sequence[MountPoint]) -> bool:
+    """Return whether a container writes to a volume or a host directory. Sockets and a project's config files do not count."""
+    writable = (point for point in points if point.rw and point.labels.get(PATH_KIND_LABEL) != CONFIG_FILE)
+    return any(point.type == "volume" or (point.type == "bind" and can_hold_data(point.source)) for point in writable)
 
 
 def parse_mounts(
