@@ -11,6 +11,7 @@ from functools import partial
 
 import msgspec
 
+from common.compose.runtime_policy import runtime_policy
 from common.errors import Conflict, NotFound
 from common.model import PortConfig, Task
 from common.model.container import PortBinding
@@ -119,6 +120,7 @@ class EngineTaskHost:
                 translate.networking_config(task),
                 files,
                 self._slot_volumes.find_inherited_storage(task, assignments),
+                has_startup_probes=runtime_policy(task.service_annotations).guards_updates,
             )
         except BaseException:
             self._files.remove(task.id)

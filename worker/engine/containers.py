@@ -121,14 +121,24 @@ class ContainerManager:
         networking: NetworkingConfig,
         files: Sequence[Mount] = (),
         inherited: InheritedStorage | None = None,
+        *,
+        has_startup_probes: bool = False,
     ) -> Container:
         """Create a container. `files` are a task's secrets and configs, which are mounted but hidden from the API.
 
         Raises InvalidArgument, Unsupported, NotFound (image), Conflict (name).
         """
-        return (
-            await creation.create_container(self._deps, name, config, host, networking, files, inherited=inherited)
-        )[0]
+        container, _ = await creation.create_container(
+            self._deps,
+            name,
+            config,
+            host,
+            networking,
+            files,
+            inherited=inherited,
+            has_startup_probes=has_startup_probes,
+        )
+        return container
 
     async def create_with_warnings(
         self,

@@ -59,6 +59,7 @@ class ContainerRecord(msgspec.Struct, frozen=True, kw_only=True):
     files: tuple[MountPoint, ...] = ()
     process_label: str = ""
     mount_label: str = ""
+    has_startup_probes: bool = False  # see worker/engine/lifecycle/startup_probes.py
 
     @property
     def delivery_root(self) -> str:

@@ -52,6 +52,7 @@ async def create_container(
     inherited: InheritedStorage | None = None,
     id: str = "",
     non_recursive_read_only: bool = False,
+    has_startup_probes: bool = False,
 ) -> tuple[Container, list[str]]:
     """Create a container and return it with warnings. Raises InvalidArgument, Unsupported, NotFound (image), Conflict (name)."""
     id = id or ids.random_hex_id()
@@ -69,6 +70,7 @@ async def create_container(
             files=parse_secret_config_mounts(files, record.mounts),
             process_label=process,
             mount_label=mount,
+            has_startup_probes=has_startup_probes,
         )
         container = Container(record, ContainerState(), parts.store)
         try:

@@ -16,6 +16,7 @@ from common.model.shared import HealthConfig
 from worker.engine.container.container import Container
 from worker.engine.container.deps import ContainerDeps
 from worker.engine.container.record import ContainerHealth, ContainerState, HealthProbeResult
+from worker.engine.lifecycle.startup_probes import may_be_initializing_data, startup_probe_delay
 from worker.engine.spec.health_config import healthcheck_retries, healthcheck_seconds, is_healthcheck_enabled
 from worker.runtime.base import ExecSpec
 from worker.runtime.execs import ExecProcess
@@ -36,21 +37,39 @@ async def watch_health(deps: ContainerDeps, container: Container) -> None:
     assert check is not None
     ended, clock = container.ended.next_occurrence(), asyncio.get_running_loop().time
     started_at = clock() - _uptime(container.state)  # read the wall clock only once, because it can jump
+    has_succeeded = container.state.health is not None and container.state.health.status == "healthy"
+    due_at = clock() + next_probe_delay(container.state.health, check, clock() - started_at)
     while True:
-        await asyncio.wait({ended}, timeout=next_probe_delay(container.state.health, check, clock() - started_at))
+        extra_at = clock() + startup_probe_delay(check, clock() - started_at)
+        is_extra = container.record.has_startup_probes and not has_succeeded and extra_at < due_at
+        await asyncio.wait({ended}, timeout=(extra_at if is_extra else due_at) - clock())
         if ended.done():
             return
-        if container.paused or container.suspended:
-            continue
-        probed_at, uptime = clock(), clock() - started_at
+
+        uptime = clock() - started_at
         try:
-            result = await _probe(deps, container, check)
+            result = await _try_probe(deps, container, check, is_extra=is_extra)
         except NotFound:  # the container has just exited
             return
-        if result.exit_code and container.frozen_until > probed_at:
-            continue  # it was frozen during the probe
-        if container.active and container.state.health is not None and not ended.done():
+        if result is not None and container.active and container.state.health is not None and not ended.done():
             _update_health(deps, container, apply_probe_result(container.state, result, check, uptime))
+            has_succeeded |= result.exit_code == 0
+        if has_succeeded or not is_extra:
+            due_at = clock() + next_probe_delay(container.state.health, check, clock() - started_at)
+
+
+async def _try_probe(
+    deps: ContainerDeps, container: Container, check: HealthConfig, *, is_extra: bool
+) -> HealthProbeResult | None:
+    """Run a probe. Return None if it is skipped, or if its failure does not count. Raises NotFound."""
+    if is_extra and await may_be_initializing_data(container):
+        return None
+    if container.paused or container.suspended:
+        return None
+    probed_at = asyncio.get_running_loop().time()
+    result = await _probe(deps, container, check)
+    was_frozen = container.frozen_until > probed_at
+    return None if result.exit_code and (is_extra or was_frozen) else result
 
 
 def _uptime(state: ContainerState) -> float:
