@@ -182,7 +182,7 @@ def test_volume_of_lost_primary_is_restored_on_another_node(failover_cluster: Da
     ids = failover_cluster.node_id(manager), failover_cluster.node_id(worker)
     add_target(manager)
     manager.docker("node", "update", "--availability", "drain", ids[0])
-    file = COMPOSE_FILE.replace("echo here >/data/file", "echo on $$(hostname) >>/data/file").replace(
+    file = COMPOSE_FILE.replace("echo here >/data/file", "cat /proc/sys/kernel/random/uuid >>/data/file").replace(
         "node.id == NODE", "node.id != none"
     )
     name = "bank_data"

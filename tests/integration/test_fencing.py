@@ -18,7 +18,8 @@ COMPOSE_FILE = f"""
 services:
   db:
     image: busybox
-    command: sh -c 'trap "" TERM; while :; do echo "$$(cat /proc/uptime) $$(hostname)" >>/data/log; sleep 0.1; done'
+    command: sh -c 'trap "" TERM; while :; do echo "$$(cat /proc/uptime) $$TASK_ID" >>/data/log; sleep 0.1; done'
+    environment: ["TASK_ID={{{{.Task.ID}}}}"]
     volumes: ["data:/data"]
 volumes:
   data:
@@ -57,7 +58,7 @@ def has_replica(lab_cluster: ClusterLab) -> bool:
 
 
 def written_lines(host: Host, volume: str = "shop_data") -> list[tuple[float, str]]:
-    """Return the timestamp and container of each written line. All lab hosts share the clock."""
+    """Return the timestamp and task ID of each written line. All lab hosts share the clock."""
     try:
         lines = host.run("cat", LOG_PATH.format(volume)).splitlines()
     except LabError:
