@@ -22,7 +22,9 @@ from manager.loops.node_waits import find_node_wait_reason
 from manager.loops.ordered import can_evict, task_became_healthy
 from manager.loops.restart_backoff import is_task_start_held, next_restart_count, restart_due_at
 from manager.state.canary import is_update_paused
+from manager.state.dependencies import is_update_in_progress
 from manager.state.disruption import is_running_healthy
+from manager.state.fallback import runs_fallback_version
 from manager.state.runs import active_job_runs
 from manager.state.slots import (
     EXITED_STATES,
@@ -97,14 +99,15 @@ class TaskRestartLoop(TaskCreatingLoop):
             return
         to_replace = [task for task in tasks if should_task_run(task) and _needs_replacement(view, service, task)]
         alive = [task for task in tasks if should_task_run(task) and task not in to_replace]
-        if len(to_replace) == 1 and _serves_until_replaced(view, service, to_replace[0], tasks):
-            draining = to_replace.pop()
+        if draining := next((each for each in to_replace if _serves_until_replaced(view, service, each, tasks)), None):
+            to_replace.remove(draining)
             yield Requeue(f"slot:{slot}", view.now + DRAIN_POLL_INTERVAL)
-            if not alive:
+            if not alive and not to_replace:
                 yield PutObject(draining)  # conflicts with another key of this batch that would create a successor too
                 yield PutObject(self._create_overlapping_successor(service, draining))
         yield from map(shut_down_task, to_replace)
-        if to_replace and not alive and (successor := self._create_successor(view, service, to_replace[-1])):
+        is_vacated = to_replace and not alive and not draining
+        if is_vacated and (successor := self._create_successor(view, service, to_replace[-1])):
             yield PutObject(successor)
         # Only the oldest live task can start: a prepared replacement waits for the task that it replaces.
         if alive and not to_replace and is_task_start_held(alive[0]):
@@ -150,19 +153,21 @@ class TaskRestartLoop(TaskCreatingLoop):
 def _serves_until_replaced(view: StoreView, service: Service, task: Task, slot_tasks: list[Task]) -> bool:
     """Return whether a task on a drained node keeps running, because its replacement starts first and is not ready yet.
 
-    If the replacement fails or fits on no node, the task is evicted anyway, so that the drain completes.
+    If the replacement fails or fits on no node, the task is evicted anyway, so that the drain completes. A new version
+    that has yet to prove itself is no such replacement: the updater decides when it takes over.
     """
     if not task.slot or is_job(service) or service.spec.one_by_one or is_on_lost_node(view, task):
         return False
     if not is_running_healthy(task) or not starts_replacement_first(view, service, task):
         return False
-    successors = (
-        other for other in slot_tasks if other is not task and (should_task_run(other) or other.replaces == task.id)
-    )
-    return all(
-        should_task_run(other) and other.status.state.order < TaskState.RUNNING.order and not other.status.err
-        for other in successors
-    )
+
+    others = [other for other in slot_tasks if other is not task]
+    if runs_fallback_version(service, task) and is_update_in_progress(service):
+        others = [other for other in others if runs_fallback_version(service, other)]
+    if any(other.replaces == task.id and other.status.state in EXITED_STATES for other in others):
+        return False
+    live = filter(should_task_run, others)
+    return all(other.status.state.order < TaskState.RUNNING.order and not other.status.err for other in live)
 
 
 def _active_run(service: Service, task: Task) -> JobRun | None:

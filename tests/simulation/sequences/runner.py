@@ -86,7 +86,7 @@ def run_steps(steps: Sequence[str], cluster=virtual_cluster, log: Callable[[str]
 
 def shrink_steps(steps: list[str], invariant: str) -> list[str]:
     """Return a sublist that still violates the invariant in virtual time."""
-    size = len(steps) // 2
+    size = max(len(steps) // 3, 1)
     while size:
         for start in reversed(range(0, len(steps), size)):
             candidate = steps[:start] + steps[start + size :]

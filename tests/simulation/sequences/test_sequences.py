@@ -3,7 +3,8 @@
 import pytest
 
 from cli.stack.progress import RevisionConvergence
-from manager.loops import rollout, updater, volume_moves
+from manager.loops import rollout, updater
+from manager.scheduling.scheduler import filters
 from manager.stacks import partial_deploy, planner
 from manager.state import dependencies
 from tests.simulation.sequences.generate import generate_steps
@@ -32,7 +33,10 @@ SEQUENCES = {
     "abandoned release": f"up; edit replicas 3; {FAILED_MIGRATION}; edit fault none; {NEXT}; up",
     "scale after a stop": "up; stop all; scale 2",
     "slow release": "edit uploads web; up; edit fault web-slow; up",
-    "moves": "up; move 0; move 1; move 2",
+    "deploy during a drain's handover": "edit migrate none; up; "
+    + "; ".join(f"{NEXT}; drain {node}; up" for node in range(3)),
+    "drain of an old task and its replacement": f"up; {NEXT}; partial web deps; reboot 0 80; scale 3; interrupt INT 1 rollback; drain 1",
+    "moves": "up; interrupt KILL 1 move 1; crash db; drain 0; crash db; drain 1; crash db; move 0",
 }
 INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     "exit code ignores the rollback": (
@@ -61,14 +65,10 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         "start after a failed migration",
         (dependencies, "is_marked_stable", lambda *_: False),
     ),
-    "move does not wait for the data": (
+    "task ignores the node of its volume": (
         "data-is-kept",
         "moves",
-        (
-            volume_moves,
-            "_close_if_ready",
-            lambda view, moved, _: volume_moves.promote_replica(moved, moved.move_target),
-        ),
+        (filters.VolumeLocalityFilter, "accepts_node", lambda *_: True),
     ),
 }
 

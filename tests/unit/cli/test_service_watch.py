@@ -19,6 +19,8 @@ PollResult = tuple[str, dict[str, Any]]
 class ScriptedClient:
     """Returns one (health state, update status) pair per poll, and repeats the last one."""
 
+    clock = time
+
     def __init__(self, *looks: PollResult) -> None:
         self._results = list(looks)
 
