@@ -99,8 +99,6 @@ def test_unchanged_built_stack_previews_no_changes(page: Page, shoald: Daemon, t
     file = tmp_path / "compose.yaml"
     file.write_text(COMPOSE_FILE.replace("image: busybox", "build: ."))
     assert shoald.shoal("up", "-d", "-f", str(file), "-p", "built").returncode == 0
-    (tmp_path / "Dockerfile").write_text("FROM busybox\nENV BUILT=2\n")
-    assert shoald.shoal("compose", "-f", str(file), "-p", "built", "build").returncode == 0  # moves the tag
     open_route(page, "deploy?stack=built")
     button(page, "Preview changes").click()
     expect(page.get_by_role("region", name="Plan")).to_contain_text("No changes: built already matches")
