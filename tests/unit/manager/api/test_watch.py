@@ -150,7 +150,7 @@ async def test_stack_appears_with_first_service_and_disappears_with_last(manager
         await lines.next()
         await manager.post(f"{STACKS}/shop", deploy_request(project(web={})))
         stack = await lines.until("stacks")
-        assert stack | {"at": 0} == {"name": "shop", "revision": 1, "by": "me@laptop", "at": 0}
+        assert stack | {"at": 0} == {"name": "shop", "revision": 1, "by": "me@laptop", "at": 0, "status": "deploying"}
         await create(manager, "old_web", Labels={"com.docker.stack.namespace": "old"})
         assert (await lines.until("stacks"))["revision"] == 0
         for name in ("old_web", "shop_web"):
