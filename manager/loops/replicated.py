@@ -12,6 +12,7 @@ from manager.loops.base import Requeue, TaskEvent
 from manager.loops.ordered import has_ordered_slots, removable_slots, startable_tasks, task_became_healthy
 from manager.loops.stopped import stop_slots
 from manager.state.canary import requires_approval
+from manager.state.policy import service_policy
 from manager.state.slots import (
     MAX_TASKS_PER_RECONCILE,
     IdGenerator,
@@ -22,7 +23,6 @@ from manager.state.slots import (
     is_task_stopped,
     new_task,
     remove_task,
-    reported_task_status,
     service_mode_name,
     should_task_run,
     stable_spec_version,
@@ -131,7 +131,7 @@ def _surplus_slots(service: Service, filled: Slots, done: Slots, desired: int) -
     Within each group, the highest slot number goes first.
     """
     finished_first = sorted(done, reverse=True)[: max(len(filled) + len(done) - desired, 0)]
-    ranked = _rank_slots(filled)
+    ranked = _rank_slots(service, filled)
     if requires_approval(service):  # keep one slot with the approved version
         approved = next((slot for slot in ranked if _has_approved_version(service, filled[slot])), None)
         ranked.sort(key=lambda slot: slot != approved)
@@ -142,19 +142,25 @@ def _has_approved_version(service: Service, tasks: list[Task]) -> bool:
     return all(task.spec_version == stable_spec_version(service) for task in tasks if should_task_run(task))
 
 
-def _rank_slots(slots: Slots) -> list[int]:
-    """Sort slots by priority to keep. Running slots come first, and each node's first slot precedes any node's second."""
+def _rank_slots(service: Service, slots: Slots) -> list[int]:
+    """Sort slots by priority to keep. Working slots come first, and each node's first slot precedes any node's second."""
     on_node: Counter[str] = Counter()
+    risk = {slot: _assess_slot_risk(service, tasks) for slot, tasks in slots.items()}
     rank = {}
-    for slot in sorted(slots, key=lambda slot: (not _has_running_task(slots[slot]), slot)):
+    for slot in sorted(slots, key=lambda slot: (risk[slot], slot)):
         node = next(task.node_id for task in slots[slot] if should_task_run(task))
         on_node[node] += 1
-        rank[slot] = (not _has_running_task(slots[slot]), on_node[node], slot)
+        rank[slot] = (risk[slot], on_node[node], slot)
     return sorted(slots, key=rank.__getitem__)
 
 
-def _has_running_task(tasks: list[Task]) -> bool:
-    return any(should_task_run(task) and reported_task_status(task).state == TaskState.RUNNING for task in tasks)
+def _assess_slot_risk(service: Service, tasks: list[Task]) -> tuple[bool, bool, bool]:
+    """Return a sort key that is lowest for a slot that serves the stable version, which a rollback to fewer replicas must keep."""
+    running = [task for task in tasks if should_task_run(task) and task.status.state is TaskState.RUNNING]
+    healthy = {task.spec_version.index for task in running if task.status.healthy}
+    stable = service.fallback.spec_version if service.fallback else service.spec_version.index
+    is_unproven = stable not in healthy and not service.canary_state and service_policy(service).tracks_stable_version
+    return not running, not healthy, is_unproven
 
 
 class SlotCounts:

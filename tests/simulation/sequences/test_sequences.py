@@ -36,6 +36,7 @@ SEQUENCES = {
     "deploy during a drain's handover": "edit migrate none; up; "
     + "; ".join(f"{NEXT}; drain {node}; up" for node in range(3)),
     "drain of an old task and its replacement": f"up; {NEXT}; partial web deps; reboot 0 80; scale 3; interrupt INT 1 rollback; drain 1",
+    "rollback to fewer replicas": "edit replicas 2; up; crash web; scale 1; edit fault web-unhealthy; up",
     "moves": "up; interrupt KILL 1 move 1; crash db; drain 0; crash db; drain 1; crash db; move 0",
 }
 INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace

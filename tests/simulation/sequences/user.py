@@ -130,10 +130,14 @@ class StackUser:
         candidates = [number for number in self.checks.verified if contents.get(number) not in (None, current)]
         migrations = self._migration_tasks()
         result = self._interruptible("rollback")
+        if not contents:
+            return
+        added = self.checks.revisions()[-1]
+        if not all(f"|{role}|" in json.dumps(added["Project"]) for role in ("web", "db")):
+            self.checks.has_worked = False  # the user has returned to a first deploy of only some services
         if self._interruption or not candidates:
             return
 
-        added = self.checks.revisions()[-1]
         require(added["Number"] not in contents, "rollback-is-accepted", result.output)
         number = int(added["Note"].split()[-1])
         is_latest = number >= max(candidates) or contents[number] == contents[max(candidates)]
