@@ -16,6 +16,7 @@ from common.notation import autoscale, backups, renamed, units, web
 from common.notation.renamed import NO_RENAMES, RenamedKeys
 from common.notation.rollouts import APPROVE
 from common.project_paths import DATA, FILES, SEED
+from common.projectfiles.moves import MOVE_SETTINGS, MOVED_FROM, REPLACES
 from common.specs import route_checks
 from common.specs.volume_labels import MAX_VOLUME_REPLICAS
 
@@ -237,7 +238,13 @@ def _volume_extension() -> Schema:
 
 def _project_paths() -> Schema:
     content = ("Whether the path is never sent, copied once, or kept up to date.", _choice([DATA, SEED, FILES]))
-    settings = _map(("content", *volume_options.KEYS), {"content": content, **_volume_details()})
+    details = {
+        "content": content,
+        MOVED_FROM: ("The earlier path whose volume this path keeps.", _TEXT),
+        REPLACES: ("The earlier paths without whose data this path may start.", _STRINGS),
+        **_volume_details(),
+    }
+    settings = _map(("content", *MOVE_SETTINGS, *volume_options.KEYS), details)
     return {
         "description": "Settings for the project's mounted paths, such as ./data.",
         "additionalProperties": settings,

@@ -151,6 +151,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `pending_removal`: the volume is being removed from all nodes.
     - `released`: tasks may start with an empty volume on another node (manager/loops/reprovision.py).
     - `losses`: the unacknowledged data losses, oldest first (manager/state/volume_losses.py).
+    - `former_mounts`: the service key, target and subpath of a project volume's mounts when its stack was last removed.
     - `addresses`: the peer host:port of these nodes. It is set only in assignments, never in the store.
     - `tracks_lineage`: the manager adopts the lineages and epochs that nodes report. It is also set only in assignments.
     """
@@ -173,5 +174,6 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     released: bool = False
     states: dict[str, VolumeState] = {}
     losses: list[VolumeLoss] = []
+    former_mounts: list[tuple[str, str, str]] = []
     addresses: dict[str, str] = {}
     tracks_lineage: bool = False

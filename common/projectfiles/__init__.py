@@ -8,10 +8,13 @@ The result is an ordinary compose project, so revisions, rollbacks, placement, r
 The sender is the CLI, or the daemon that follows a git repository. The modules, in the order in which a deploy uses them:
 
     deployed   what the stack already has: volumes, images, and bind mounts that hold data
+    moves      the volumes that renamed paths keep
     layout     which volume holds each path
     listing    the files of a path
     contents   which of those files are sent, and when a deploy is refused
     mounts     the rewritten project
+    replaced   the data that the rewritten project would leave behind
+    sharing    warnings about paths outside the project
     archive    the upload
     merge      which files a node changes in a volume that the application also writes to
 """

@@ -2,15 +2,26 @@
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from common.compose.names import Sections
 from common.composefile.bind_mounts import bound_device
-from common.project_paths import CONTENT_POLICY_LABEL, FILES_IMAGE_LABEL, PATH_KIND_LABEL
+from common.project_paths import CONTENT_NAME, CONTENT_POLICY_LABEL, FILES_IMAGE_LABEL, PATH_KIND_LABEL
 
 PATH_KEY = "x-shoal-path"  # in a mount of a revision: the project path whose volume or image it mounts
+MOVED_TO_KEY = "x-shoal-moved-to"  # next to it: the path that the compose file has now, if it differs (moves.py)
 Mount = dict[str, Any]
+
+
+class DataMount(NamedTuple):
+    """Describes a writable mount of the volume of the path `root`. `subpath` is "" if all of the path is mounted."""
+
+    service: str
+    target: str
+    root: str
+    subpath: str
 
 
 class DeployedContent(NamedTuple):
@@ -29,6 +40,7 @@ class DeployedPaths(NamedTuple):
     - `unplaced`: the other paths of which nodes have a volume, such as unchanged config files. Empty without `volumes`.
     - `tags`: the tags of the stack's file images that need no upload.
     - `host_paths`: the directories on nodes in which the stack's services have kept data, also after `shoal down`.
+    - `former_mounts`: the mounts before `shoal down`, of the services that have not been deployed since.
     - `outdated_manager`: the name of a manager that does not support project paths, if any.
     """
 
@@ -38,11 +50,18 @@ class DeployedPaths(NamedTuple):
     host_paths: Collection[str] = ()
     outdated_manager: str = ""
     unplaced: Collection[str] = ()
+    former_mounts: Collection[DataMount] = ()
 
     @classmethod
     def from_json(cls, body: Mapping[str, Any]) -> DeployedPaths:
         return cls(
-            body["Project"], body["Volumes"], body["Tags"], body["HostPaths"], body["OutdatedManager"], body["Unplaced"]
+            body["Project"],
+            body["Volumes"],
+            body["Tags"],
+            body["HostPaths"],
+            body["OutdatedManager"],
+            body["Unplaced"],
+            [DataMount(*mount) for mount in body.get("FormerMounts", ())],  # 0.2.0 omits it
         )
 
     def to_json(self) -> dict[str, Any]:
@@ -53,6 +72,7 @@ class DeployedPaths(NamedTuple):
             "HostPaths": sorted(self.host_paths),
             "OutdatedManager": self.outdated_manager,
             "Unplaced": sorted(self.unplaced),
+            "FormerMounts": sorted(self.former_mounts),
         }
 
     def contents(self) -> dict[str, DeployedContent]:
@@ -79,6 +99,15 @@ def service_mounts(project: Sections) -> Iterator[tuple[str, Mount]]:
         for mount in service.get("volumes") or ():
             if isinstance(mount, dict):
                 yield name, mount
+
+
+def data_mounts(project: Sections) -> Iterator[DataMount]:
+    """Yield the writable mounts of project volumes in a rewritten project."""
+    for service, mount in service_mounts(project):
+        if PATH_KEY in mount and mount.get("type") == "volume" and not mount.get("read_only"):
+            options = mount.get("volume") or {}
+            subpath = str(options.get("subpath", "")).removeprefix(CONTENT_NAME).lstrip("/")
+            yield DataMount(service, posixpath.normpath(str(mount.get("target"))), mount[PATH_KEY], subpath)
 
 
 def host_source(project: Sections, mount: Mount) -> str:

@@ -42,6 +42,9 @@ from common.projectfiles.deployed import PATH_KEY, DeployedContent, DeployedPath
 from common.projectfiles.host_data import find_host_data
 from common.projectfiles.layout import VolumeLayout, nearest_ancestor
 from common.projectfiles.listing import FileEntry, Listing, listing_digest
+from common.projectfiles.moves import MOVE_SETTINGS, PathMoves, without_move_settings
+from common.projectfiles.replaced import check_data_not_replaced
+from common.projectfiles.sharing import describe_unshared_volume
 
 MAX_VOLUME_NAME_LENGTH = 200  # leaves room in a file name for the suffixes of replicas and set-aside copies
 _MAX_TAG_NAME_LENGTH = 60
@@ -87,8 +90,12 @@ def plan_project_paths(
     cache_directory: str = "",
 ) -> ProjectPathPlan:
     """Plan the paths that the `selected` services mount, or those of all services if it is empty. Blocking. Raises ComposeError."""
-    planner = _MountPlanner(stack, project, paths, deployed, registry, cache_directory)
-    return planner.plan(selected or project["services"])
+    moves = PathMoves(stack, paths, deployed.volumes)
+    current = moves.with_current_paths(deployed)
+    planner = _MountPlanner(stack, project, without_move_settings(paths), current, moves, registry, cache_directory)
+    plan = planner.plan(selected or project["services"])
+    check_data_not_replaced(plan.project, paths, deployed, moves)
+    return plan
 
 
 class _MountPlanner:
@@ -98,6 +105,7 @@ class _MountPlanner:
         project: Sections,
         paths: ProjectPaths,
         deployed: DeployedPaths,
+        moves: PathMoves,
         registry: str,
         cache_directory: str,
     ) -> None:
@@ -106,6 +114,7 @@ class _MountPlanner:
         self._project = project
         self._paths = paths
         self._deployed = deployed
+        self._moves = moves
         self._registry = registry
         self._deployed_contents = deployed.contents()
         self._locations = {path: source for source, path in paths.by_source.items()}
@@ -131,7 +140,13 @@ class _MountPlanner:
                 mounts = self._rewrite_mounts(service["volumes"], f"services.{name}.volumes")
                 self._plan.project["services"][name] = {**service, "volumes": mounts}
         self._drop_replaced_volumes()
+        self._note_unshared_volumes()
         return self._plan
+
+    def _note_unshared_volumes(self) -> None:
+        for path, content in DeployedPaths(self._plan.project).contents().items():
+            if content.kind == DATA_PATH and self._moves.current_path(path) not in self._deployed.volumes:
+                self._plan.notes.extend(describe_unshared_volume(self._stack, path, self._paths.writable))
 
     def _check_settings(self, path: str) -> None:
         where = f"{PATHS_KEY}.{display_path(path)}"
@@ -209,7 +224,8 @@ class _MountPlanner:
         shown = display_path(path)
         return (
             f"{shown} stays in {self._host_data[path]} on its node, where an earlier deploy mounted it. To use a volume instead, "
-            f"copy it from there into the project, and add `x-shoal: {{paths: {{{shown}: {{content: {SEED}}}}}}}`"
+            f"copy it from there into the project, and add `x-shoal: {{paths: {{{shown}: {{content: {SEED}}}}}}}`. "
+            "Remove the setting after that deploy if later edits in the project should reach the volume"
         )
 
     def _rewrite_mount(self, mount: Mount, path: str, where: str) -> Mount:
@@ -255,18 +271,21 @@ class _MountPlanner:
         subpath = posixpath.normpath(f"{CONTENT_NAME}/{relative}")
         return {
             "type": "volume",
-            "source": volume_key(root),
+            "source": volume_key(self._moves.stored_path(root)),
             "target": mount.get("target"),
             "read_only": as_bool(mount.get("read_only"), where),
             "volume": {"nocopy": True, "subpath": subpath, "labels": labels},
-            PATH_KEY: root,
+            **self._moves.mount_keys(root),
         }
 
+    def _volume_name(self, root: str) -> str:
+        return project_volume_name(self._stack, self._moves.stored_path(root))
+
     def _declare_volume(self, root: str, options: dict[str, Any], where: str) -> None:
-        key = volume_key(root)
+        key = volume_key(self._moves.stored_path(root))
         if key in self._project["volumes"]:
             raise ComposeError(f"volumes.{key}", f"this name is reserved for {display_path(root)}: rename the volume")
-        if len(project_volume_name(self._stack, root)) > MAX_VOLUME_NAME_LENGTH:
+        if len(self._volume_name(root)) > MAX_VOLUME_NAME_LENGTH:
             raise ComposeError(where, f"{display_path(root)} is too long for the name of its volume: shorten the path")
         self._plan.project["volumes"][key] = {EXTENSION_KEY: options} if options else {}
 
@@ -338,7 +357,7 @@ class _MountPlanner:
                 is_new=not source.deployed.image,
                 is_changed=is_changed,
                 needs_upload=needs_upload,
-                checked_volume=project_volume_name(self._stack, source.path) if needs_check else "",
+                checked_volume=self._volume_name(source.path) if needs_check else "",
             )
             self._plan.deliveries.append(delivery)
         return image
@@ -357,5 +376,5 @@ def _check_volume_options(options: dict[str, Any], where: str) -> bool:
         return False
     from common.compose import volume_options  # it imports the model, which would double the time of a deploy
 
-    check_compose_keys(options, ("content", *volume_options.KEYS), where)
+    check_compose_keys(options, ("content", *MOVE_SETTINGS, *volume_options.KEYS), where)
     return bool(volume_options.parse_volume_options(options, where))

@@ -8,7 +8,8 @@ from common.model import Node, RegistryContent, RegistryManifest, RegistryTag, S
 from common.model.feature_gates import PROJECT_PATHS
 from common.model.registry import repository_object_id
 from common.project_paths import DATA_PATH, display_path, files_repository, path_of_volume
-from common.projectfiles.deployed import PATH_KEY, DeployedPaths, host_source, service_mounts
+from common.projectfiles.deployed import MOVED_TO_KEY, PATH_KEY, DeployedPaths, host_source, service_mounts
+from manager.stacks.former_mounts import find_former_mounts
 from manager.stacks.plan import DeployRejected
 from manager.stacks.revisions import find_stack
 from manager.state.references import is_tag_needed
@@ -27,6 +28,7 @@ def describe_deployed_paths(view: StoreView, name: str) -> DeployedPaths:
         project=project,
         volumes=volumes,
         unplaced=unplaced,
+        former_mounts=[*find_former_mounts(view, name, project)],
         tags=[tag.tag for tag in tags if _is_retained(view, tag)],
         host_paths={path for pin in view.find(SlotPin, "stack", name) for path in pin.host_paths},
         outdated_manager=find_outdated_manager(view, PROJECT_PATHS) or "",
@@ -40,11 +42,15 @@ def check_project_volumes_kept(view: StoreView, name: str, project: Sections, se
     """
     volumes = _placed_paths(view, name)
     mounts = service_mounts(_current_project(view, name)) if volumes else ()
-    deployed = {(service, mount.get("target")): mount.get(PATH_KEY) for service, mount in mounts}
+    deployed = {
+        (service, mount.get("target")): mount.get(MOVED_TO_KEY, mount[PATH_KEY])
+        for service, mount in mounts
+        if mount.get(PATH_KEY) in volumes
+    }
     for service, mount in service_mounts(project) if deployed else ():
         path = deployed.get((service, mount.get("target")))
         is_selected = not selected or service in selected
-        if is_selected and path in volumes and f"/{path}/" in f"{host_source(project, mount)}/":
+        if is_selected and path and f"/{path}/" in f"{host_source(project, mount)}/":
             message = (
                 f"the data of {display_path(path)} is in a volume, but this deploy would mount {host_source(project, mount)} "
                 "on a node instead: deploy with `shoal up`, after upgrading the client. To use that directory on purpose, run "

@@ -20,6 +20,7 @@ from common.ids import random_object_id
 from common.model import Service, SlotPin, Volume, VolumePlacement, VolumeSpec
 from common.project_paths import display_path, path_of_volume
 from manager.loops.reaper import service_removal_changes
+from manager.stacks.former_mounts import record_former_mounts
 from manager.stacks.plan import DeployPlanStep
 from manager.stacks.revisions import find_stack
 from manager.stacks.volumes import stack_volume_names
@@ -78,6 +79,7 @@ def plan_stack_removal(
     stack = find_stack(view, name)
     if stack is not None:
         changes.append(DeleteObject(stack))
+        changes += record_former_mounts(view, name, stack.current_revision.project)
     elif not steps:
         raise NotFound(f"nothing found in stack: {name}", ("stack", name))
     return changes, steps

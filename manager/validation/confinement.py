@@ -32,11 +32,13 @@ from common.model import (
     TaskSpec,
     User,
     Volume,
+    VolumePlacement,
 )
 from common.model.kinds import kind_noun
 from common.model.policy import DeclaredField, Rule, Setter, declared_fields
 from common.model.service import NetworkAttachmentConfig
 from common.model.shared import Driver, Mount
+from common.project_paths import stack_of_project_volume
 from common.specs.project_mounts import mounted_image
 from common.specs.volume_labels import parse_placement_spec
 from common.text.image_reference import parse_reference
@@ -89,11 +91,24 @@ def authorize_changes(view: StoreView, changes: Iterable[Change], identity: Call
     policy = _ConfinementPolicy(view, identity)
     for change in changes:
         kind: type[Any] = type(change.object)
-        if (before := view.get(kind, change.object.id)) is not None:
+        before = view.get(kind, change.object.id)
+        if _records_own_former_mounts(before, change, identity):
+            continue
+        if before is not None:
             policy.check_owner(before)
         if isinstance(change, PutObject):
             policy.check_owner(change.object)
             policy.check_settings(change.object)
+
+
+def _records_own_former_mounts(before: StoredObject | None, change: Change, identity: Caller) -> bool:
+    """Return whether the change only notes where the caller's stack mounted a volume. The rest of a placement is for admins."""
+    if not isinstance(before, VolumePlacement) or stack_of_project_volume(before.spec.name) not in identity.stacks:
+        return False
+    match change:
+        case PutObject(object=VolumePlacement() as after):
+            return after == replace(before, former_mounts=after.former_mounts)
+    return False
 
 
 def check_stack_prefix(view: StoreView, kind: type[Any], name: str) -> None:

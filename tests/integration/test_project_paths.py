@@ -159,6 +159,28 @@ def test_data_survives_deploys_from_any_checkout(project: Project):
     assert project.exec("db", "cat /data/row") == "row"
 
 
+def test_a_renamed_path_keeps_its_data(project: Project):
+    original = f"services: {{db: {{{IDLE}, volumes: ['./postgres:/data']}}}}\n"
+    project.write({"compose.yaml": original})
+    deploy(project)
+    project.exec("db", "echo row >/data/row")
+
+    renamed = original.replace("./postgres", "./data/db")
+    setting = "x-shoal: {paths: {./data/db: {moved_from: ./postgres}}}"
+    project.write({"compose.yaml": renamed})
+    assert setting in project.try_shoal("plan").stderr
+    project.shoal("down")
+    refused = project.try_shoal("up", "-d")
+    assert refused.returncode == 15
+    assert setting in refused.stderr
+
+    project.write({"compose.yaml": renamed + setting})
+    deploy(project)
+    assert project.exec("db", "cat /data/row") == "row"
+    refused = project.try_shoal("stack", "deploy", "-c", "compose.yaml", project.name)
+    assert "the data of ./data/db is in a volume" in refused.stderr
+
+
 def test_a_directory_that_an_earlier_release_left_on_a_node_stops_the_deploy(project: Project):
     project.write({"compose.yaml": f"services: {{db: {{{IDLE}, volumes: ['./postgres:/data']}}}}"})
     hosts = project.target.hosts[:2]

@@ -19,6 +19,7 @@ from manager.api.volumes import PATH as VOLUMES_PATH
 from manager.store.base import DeleteObject, PutObject
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_references import SHOP, deploy
+from tests.unit.manager.api.test_stack_isolation import ALICE, forwarded_headers
 
 
 @pytest.fixture(autouse=True)
@@ -239,3 +240,18 @@ async def test_config_file_inside_a_project_volume_is_reported_after_down(manage
     await manager.call("DELETE", SHOP)
     paths = await manager.get(f"{SHOP}/paths")
     assert (paths["Volumes"], paths["Unplaced"]) == (["."], ["app.conf"])
+
+
+async def test_mounts_of_a_project_volume_are_remembered_until_their_service_is_deployed_again(manager: Api) -> None:
+    options = {"subpath": "content/17", "labels": {PATH_KIND_LABEL: DATA_PATH}}
+    mount = {"type": "volume", "source": "path.db", "target": "/data", "volume": options, PATH_KEY: "db"}
+    await deploy(manager, {"db": {**service(on="w1"), "volumes": [mount]}}, volumes={"path.db": {}})
+    await start_tasks(manager)
+    status, response = await manager.call("DELETE", SHOP, headers=forwarded_headers(ALICE))
+    assert status == 200, response
+    await deploy(manager, {"web": service()})
+    await manager.call("DELETE", SHOP)
+    assert (await manager.get(f"{SHOP}/paths"))["FormerMounts"] == [["db", "/data", "db", "17"]]
+
+    await deploy(manager, {"db": service()})
+    assert (await manager.get(f"{SHOP}/paths"))["FormerMounts"] == []

@@ -1,0 +1,145 @@
+"""Stops a deploy that would mount a new, empty project path at a target where a service has its data."""
+
+from __future__ import annotations
+
+import json
+import posixpath
+import re
+from collections.abc import Collection, Iterator
+from typing import NamedTuple
+
+from common.compose.errors import ComposeError
+from common.compose.names import Sections
+from common.composefile.project_paths import ProjectPaths
+from common.project_paths import FILES, SEED, display_path, path_below
+from common.projectfiles.deployed import DataMount, DeployedPaths, data_mounts, host_source, service_mounts
+from common.projectfiles.moves import MOVED_FROM, REPLACES, PathMoves
+
+
+class _Replacement(NamedTuple):
+    """Describes data that a service would no longer see. `can_move` means that `old` is a whole volume that no path needs."""
+
+    service: str
+    target: str
+    old: str
+    new: str
+    can_move: bool
+
+
+def check_data_not_replaced(planned: Sections, paths: ProjectPaths, deployed: DeployedPaths, moves: PathMoves) -> None:
+    """Raise ComposeError if the rewritten project leaves data behind, and no setting accepts that."""
+    finder = _ReplacementFinder(planned, paths, deployed, moves)
+    found = [*finder.find_replaced_volumes(), *finder.find_replaced_host_data()]
+    refused = {(each.old, each.new): each for each in found if not moves.is_replacement(each.new, each.old)}
+    if refused:
+        replacements = list(refused.values())
+        raise ComposeError(f"services.{replacements[0].service}.volumes", _describe_replacements(replacements))
+
+
+class _ReplacementFinder:
+    def __init__(self, planned: Sections, paths: ProjectPaths, deployed: DeployedPaths, moves: PathMoves) -> None:
+        self._services = planned["services"]
+        self._paths = paths
+        self._deployed = deployed
+        self._moves = moves
+        self._before = [*data_mounts(deployed.project), *deployed.former_mounts]
+        self._after: dict[str, list[DataMount]] = {}
+        for mount in data_mounts(planned):
+            self._after.setdefault(mount.service, []).append(mount)
+
+        known_services = {*deployed.project.get("services", {}), *(mount.service for mount in self._before)}
+        self._new_services = sorted(self._after.keys() - known_services)
+        self._places_with_data = {(mount.root, mount.subpath) for mount in self._before}
+        self._places_with_data.update((root, "") for root in deployed.volumes)
+
+    def find_replaced_volumes(self) -> Iterator[_Replacement]:
+        for old in self._before:
+            if old.root not in self._deployed.volumes:
+                continue
+            for service in self._find_successors(old):
+                if path := self._find_empty_path(service, old.target):
+                    yield self._build_replacement(service, old, path)
+
+    def find_replaced_host_data(self) -> Iterator[_Replacement]:
+        """Find directories on nodes that host_data.py cannot match, because the path has another name now."""
+        for service, mount in service_mounts(self._deployed.project):
+            source = host_source(self._deployed.project, mount)
+            if source not in self._deployed.host_paths:
+                continue
+            target = posixpath.normpath(mount["target"])
+            path = self._find_empty_path(service, target)
+            if path and self._paths.settings.get(path, {}).get("content") not in (SEED, FILES):
+                yield _Replacement(service, target, source, path, can_move=False)
+
+    def _find_successors(self, old: DataMount) -> list[str]:
+        """Return the mount's service, or the services that it may have been renamed to."""
+        if old.service in self._services:
+            return [old.service]
+        if self._is_still_written(old.root):
+            return []
+        return [name for name in self._new_services if any(new.target == old.target for new in self._after[name])]
+
+    def _is_still_written(self, root: str) -> bool:
+        return self._moves.current_path(root) in self._paths.writable
+
+    def _find_empty_path(self, service: str, target: str) -> str:
+        """Return the project path that the service would have at `target`, or "" unless that path is new."""
+        mounts = self._services.get(service, {}).get("volumes") or ()
+        targets = (posixpath.normpath(str(mount.get("target"))) for mount in mounts)
+        innermost = max((outer for outer in targets if path_below(outer, target) is not None), key=len, default="")
+        new = next((mount for mount in self._after.get(service, ()) if mount.target == innermost), None)
+        if new is None:
+            return ""
+
+        subpath = f"{new.subpath}/{path_below(new.target, target)}".strip("/")
+        if (new.root, subpath) in self._places_with_data:
+            return ""
+        return _join(self._moves.current_path(new.root), subpath)
+
+    def _build_replacement(self, service: str, old: DataMount, path: str) -> _Replacement:
+        """Describe the change as a rename of the whole volume, if it is one."""
+        new_root = path.removesuffix(f"/{old.subpath}")
+        is_whole_volume = not old.subpath or new_root != path
+        if is_whole_volume and not self._is_still_written(old.root):
+            return _Replacement(service, old.target, old.root, new_root, can_move=True)
+        return _Replacement(service, old.target, _join(old.root, old.subpath), path, can_move=False)
+
+
+def _describe_replacements(replacements: Collection[_Replacement]) -> str:
+    sentences = [
+        f"{_show(each.new)} would start without the data of {_show(each.old)}, which {each.service} has at {each.target}"
+        for each in replacements
+    ]
+    if movable := [each for each in replacements if each.can_move]:
+        sentences.append(f"To keep the data, add {_format_settings(MOVED_FROM, movable)} at the top level")
+    if others := [_show(each.old) for each in replacements if not each.can_move]:
+        sentences.append(f"To keep the data, mount {', '.join(others)} as before")
+    sentences.append(f"To start without it, add {_format_settings(REPLACES, replacements)}, which deletes nothing")
+    return ". ".join(sentences)
+
+
+def _format_settings(setting: str, replacements: Collection[_Replacement]) -> str:
+    old_paths: dict[str, list[str]] = {}
+    for each in replacements:
+        old_paths.setdefault(each.new, []).append(_quote(each.old))
+
+    entries = []
+    for path, old in old_paths.items():
+        is_list = setting == REPLACES and len(old) > 1
+        value = f"[{', '.join(old)}]" if is_list else old[0]
+        entries.append(f"{_quote(path)}: {{{setting}: {value}}}")
+    return f"`x-shoal: {{paths: {{{', '.join(entries)}}}}}`"
+
+
+def _quote(path: str) -> str:
+    """Return the path as a YAML scalar."""
+    shown = _show(path)
+    return shown if re.fullmatch(r"[\w./-]+", shown) else json.dumps(shown, ensure_ascii=False)
+
+
+def _show(path: str) -> str:
+    return path if posixpath.isabs(path) else display_path(path)
+
+
+def _join(*parts: str) -> str:
+    return posixpath.normpath("/".join(parts))

@@ -1,0 +1,133 @@
+"""Tests that a renamed project path never starts empty unasked, and that the settings in the error work."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from common.compose.errors import ComposeError
+from common.compose.project import translate_project
+from common.composefile.normalize import normalize_project
+from common.projectfiles.deployed import DeployedPaths, data_mounts
+from tests.unit.common.projectfiles.test_project_path_plan import after, checkout, load, mounts_of, plan
+
+DATABASE = {"db": ["./postgres:/data"]}
+MOVE = "x-shoal: {paths: {./pg: {moved_from: ./postgres}}}"
+
+
+def suggested_settings(directory: Path, deployed: DeployedPaths) -> list[str]:
+    with pytest.raises(ComposeError, match="would start without the data of") as refusal:
+        plan(directory, deployed)
+    return re.findall(r"`(x-shoal: .*?)`", str(refusal.value))
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+@pytest.mark.parametrize(
+    ("before", "renamed"),
+    [
+        (["./postgres:/data"], ["./data/postgres:/data/"]),
+        (["./postgres:/data"], ["./a, b:/data"]),
+        (["./postgres:/data"], ["./postgres/17:/data"]),
+        (["./postgres:/data"], ["~/postgres:/data"]),
+        (["./postgres:/data/pg"], ["./all:/data"]),
+        (["./postgres:/data", "./all:/all"], ["./all/postgres:/data", "./all:/all"]),
+        (["./a:/a", "./a/db:/data"], ["./b:/a", "./b/db:/data"]),
+        ([".:/app", "./postgres:/data"], ["..:/app", "../postgres:/data"]),
+    ],
+)
+def test_both_settings_in_the_refusal_work(tmp_path, before, renamed, is_down):
+    directory = tmp_path / "project"
+    first = plan(checkout(directory, {"db": before}))
+    deployed = after(first)
+    if is_down:
+        deployed = DeployedPaths(volumes=deployed.volumes, former_mounts=[*data_mounts(first.project)])
+    keep, start_empty = suggested_settings(checkout(directory, {"db": renamed}), deployed)
+
+    moved = plan(checkout(directory, {"db": renamed}, extra=keep), deployed)
+    assert set(data_mounts(first.project)) <= set(data_mounts(moved.project))
+    assert plan(directory, after(moved)).project == moved.project
+    assert suggested_settings(checkout(directory, {"db": renamed}), after(moved))
+
+    emptied = plan(checkout(directory, {"db": renamed}, extra=start_empty), deployed)
+    assert not set(data_mounts(first.project)) <= set(data_mounts(emptied.project))
+    assert mounts_of(plan(checkout(directory, {"db": renamed}), after(emptied)), "db") == mounts_of(emptied, "db")
+
+
+def test_a_move_does_not_change_the_service(tmp_path):
+    first = plan(checkout(tmp_path, DATABASE))
+    moved = plan(checkout(tmp_path, {"db": ["./pg:/data"]}, extra=MOVE), after(first))
+    assert translate_project("shop", moved.project).services == translate_project("shop", first.project).services
+
+
+def test_files_of_a_moved_path_are_checked_against_its_volume(tmp_path):
+    first = plan(checkout(tmp_path, DATABASE))
+    moved = plan(checkout(tmp_path, {"db": ["./pg:/data"]}, {"pg/server.conf": "port 1"}, MOVE), after(first))
+    assert moved.deliveries[0].checked_volume == "shop_path.postgres"
+
+
+def test_a_move_has_no_effect_on_a_new_cluster(tmp_path):
+    first = plan(checkout(tmp_path, {"db": ["./pg:/data"]}, extra=MOVE))
+    assert mounts_of(plan(tmp_path, after(first)), "db") == {"/data": "path.pg content"}
+
+
+@pytest.mark.parametrize("setting", ["moved_from: ./typo", "replaces: ./typo", "content: seed", "content: data"])
+def test_other_settings_and_a_new_service_name_do_not_hide_a_rename(tmp_path, setting):
+    deployed = after(plan(checkout(tmp_path, DATABASE)))
+    checkout(tmp_path, {"database": ["./pg:/data"]}, extra=f"x-shoal: {{paths: {{./pg: {{{setting}}}}}}}")
+    assert suggested_settings(tmp_path, deployed)[0] == MOVE
+
+
+@pytest.mark.parametrize(
+    "mounts",
+    [{"db": []}, {"db": ["./earlier:/data"]}, {"db": ["./logs:/logs"]}, {**DATABASE, "cache": ["./redis:/data"]}],
+)
+def test_changes_that_put_no_empty_path_in_place_of_data_are_accepted(tmp_path, mounts):
+    deployed = after(plan(checkout(tmp_path, DATABASE)))._replace(volumes=["postgres", "earlier"])
+    assert plan(checkout(tmp_path, mounts), deployed).notes == []
+
+
+def test_an_unchanged_config_file_can_be_renamed(tmp_path):
+    first = plan(checkout(tmp_path, {"web": ["./a.conf:/conf"]}, {"a.conf": "port 1", "b.conf": "port 1"}))
+    second = plan(checkout(tmp_path, {"web": ["./b.conf:/conf"]}), after(first))
+    assert mounts_of(second, "web") == {"/conf": "path.b.conf content"}
+
+
+def test_no_move_is_offered_for_a_part_of_a_volume(tmp_path):
+    deployed = after(plan(checkout(tmp_path, {"db": ["./all:/all", "./all/a:/data"]})))
+    mounts = {"db": ["./all:/all", "./all/b:/data"]}
+    (start_empty,) = suggested_settings(checkout(tmp_path, mounts), deployed)
+    emptied = plan(checkout(tmp_path, mounts, extra=start_empty), deployed)
+    assert mounts_of(emptied, "db")["/data"] == "path.all content/b"
+
+
+def test_a_renamed_path_whose_data_is_in_a_directory_on_a_node_is_refused(tmp_path):
+    project = normalize_project(load(checkout(tmp_path, DATABASE)))
+    deployed = DeployedPaths(project, host_paths=[f"{tmp_path}/postgres"])
+    mounts = {"db": ["./pg:/data"]}
+    (start_empty,) = suggested_settings(checkout(tmp_path, mounts), deployed)
+    emptied = plan(checkout(tmp_path, mounts, extra=start_empty), deployed)
+    assert mounts_of(emptied, "db") == {"/data": "path.pg content"}
+
+
+@pytest.mark.parametrize(
+    ("other", "settings", "message"),
+    [
+        ("./postgres", "./pg: {moved_from: postgres}", "a service still mounts ./postgres"),
+        ("./b", "./pg: {moved_from: postgres}, ./b: {moved_from: postgres}", "has already moved to ./pg"),
+        ("./logs", "./logs: {moved_from: postgres}", "./logs already has a volume of its own"),
+        ("./b", "./pg: {moved_from: [a]}", "moved_from: must be"),
+        ("./b", "./pg: {move_from: a}", "did you mean.*moved_from"),
+    ],
+)
+def test_invalid_moves_are_rejected(tmp_path, other, settings, message):
+    checkout(tmp_path, {"db": ["./pg:/data", f"{other}:/other"]}, extra=f"x-shoal: {{paths: {{{settings}}}}}")
+    with pytest.raises(ComposeError, match=message):
+        plan(tmp_path, DeployedPaths(volumes=["postgres", "logs"]))
+
+
+def test_the_first_deploy_of_a_path_outside_the_project_says_what_is_not_shared(tmp_path):
+    directory = checkout(tmp_path / "project", {"web": ["..:/www", "./logs:/logs"]})
+    first = plan(directory)
+    assert "other stacks that mount this directory do not see its data" in first.notes[0]
+    assert "a mount of .. does not include the data of ./logs" in first.notes[1]
+    assert plan(directory, after(first)).notes == []
