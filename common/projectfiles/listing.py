@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import stat
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
 from common.fs.local_files import archive_permissions, open_scanned_file, to_posix_path
@@ -201,8 +201,12 @@ def listing_digest(listing: Listing) -> str:
 def has_files(listing: Listing) -> bool:
     """Return whether the listing has more than directories and the placeholders that keep them in version control."""
     return any(
-        entry.kind != DIRECTORY and name.rpartition("/")[2] not in _PLACEHOLDER_NAMES for name, entry in listing.items()
+        entry.kind != DIRECTORY and not is_placeholder(name) for name, entry in listing.items()
     )
+
+
+def is_placeholder(name: str) -> bool:
+    return name.rpartition("/")[2] in _PLACEHOLDER_NAMES
 
 
 def has_any_file(location: str) -> bool:
@@ -228,21 +232,35 @@ def relative_name(name: str) -> str:
     return name.partition("/")[2]
 
 
+def parent_name(name: str) -> str:
+    return name.rpartition("/")[0]
+
+
+def ancestors(name: str) -> Iterator[str]:
+    """Yield the directories that contain `name`, innermost first."""
+    while name := parent_name(name):
+        yield name
+
+
+def is_inside_any(name: str, roots: Collection[str]) -> bool:
+    return name in roots or any(directory in roots for directory in ancestors(name))
+
+
 def encode_listing(listing: Listing) -> dict[str, FileEntry]:
     """Make a listing safe for JSON. File names need not be valid UTF-8, so each byte becomes one character."""
-    return {_encode(name): entry._replace(content=_encode(entry.content)) for name, entry in listing.items()}
+    return {encode_name(name): entry._replace(content=encode_name(entry.content)) for name, entry in listing.items()}
 
 
 def decode_listing(encoded: Listing) -> dict[str, FileEntry]:
     """Reverse `encode_listing`. Raises ValueError."""
-    return {_decode(name): entry._replace(content=_decode(entry.content)) for name, entry in encoded.items()}
+    return {decode_name(name): entry._replace(content=decode_name(entry.content)) for name, entry in encoded.items()}
 
 
-def _encode(text: str) -> str:
+def encode_name(text: str) -> str:
     return text.encode(errors="surrogateescape").decode("latin-1")
 
 
-def _decode(text: str) -> str:
+def decode_name(text: str) -> str:
     return text.encode("latin-1").decode(errors="surrogateescape")
 
 

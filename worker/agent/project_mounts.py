@@ -28,7 +28,7 @@ from worker.images.layout import translate_disk_full
 from worker.images.store import LocalImageStore
 from worker.runtime.users import resolve_user
 from worker.volumes.local import LocalVolumeStore
-from worker.volumes.project_content import ROOT, Owner, deliver_files, delivered_image, prepare_mount_source
+from worker.volumes.project_content import ROOT, Owner, deliver_files, is_delivered, prepare_mount_source
 
 log = structlog.get_logger()
 
@@ -63,7 +63,7 @@ class ProjectMountPreparer:
             async with self._volumes.lock_volume(point.name):
                 volume = Path(self._volumes.get(point.name).mountpoint)
                 with translate_disk_full("the project's files"):
-                    if image and image != await asyncio.to_thread(delivered_image, volume):
+                    if image and not await asyncio.to_thread(is_delivered, volume, image):
                         await self._deliver(container, point, volume, image, writer)
                     await asyncio.to_thread(prepare_mount_source, volume, point.subpath, writer)
         except OSError as error:

@@ -9,26 +9,18 @@ from __future__ import annotations
 import os
 import shutil
 import stat
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from common.project_paths import AUTOMATIC, CONTENT_NAME, DATA, SEED
-from common.projectfiles.listing import DIRECTORY, SYMLINK, FileEntry, Listing, has_files, scan_path
-from common.projectfiles.merge import MergePlan, plan_merge
-from worker.runtime.syscalls import open_directory, open_regular_file_in_root, open_without_symlinks, syncfs
-from worker.volumes.project_record import (
-    RECORD_NAME,
-    DeliveryRecord,
-    encode_record,
-    find_application_changes,
-    find_status,
-    open_parent,
-    read_record,
-)
+from common.project_paths import CONTENT_NAME, DATA, SEED
+from common.projectfiles.listing import DIRECTORY, SYMLINK, FileEntry, Listing, decode_name, has_files, is_inside_any, parent_name
+from common.projectfiles.manifest import FilesManifest
+from common.projectfiles.merge import DeliveredFiles, MergePlan, plan_merge
+from worker.runtime.syscalls import lstat_without_symlinks, open_directory, open_regular_file_in_root, syncfs
+from worker.volumes.project_record import JOURNAL_NAME, STAGING_NAME, DeliveryRecord, create_file, list_nonempty_files, read_record, write_journal, write_record
+from worker.volumes.project_tree import ProjectTree, find_status, open_parent, open_subdirectory, read_manifest, scan_image
 
-_STAGING_NAME = "incoming"
 # Images that start as root often switch to another user without changing the owner of their data directory.
 _EMPTY_DIRECTORY_MODE = 0o777
 
@@ -41,49 +33,117 @@ class Owner(NamedTuple):
 ROOT = Owner(0, 0)
 
 
-def delivered_image(volume: Path) -> str:
+def is_delivered(volume: Path, image: str) -> bool:
     with open_directory(volume) as root:
-        return read_record(root).image
+        record = read_record(root)
+    return record.is_complete and record.image == image
 
 
-def check_delivery(volume: Path, project: Listing) -> MergePlan:
-    """Return what a delivery without a content policy would do."""
-    with open_directory(volume) as root:
-        return _plan_delivery(root, read_record(root), project, AUTOMATIC)
-
-
-def deliver_files(volume: Path, image: str, image_root: Path, policy: str, owner: Owner) -> MergePlan:
+def deliver_files(volume: Path, image: str, image_root: Path, policy: str, writer: Owner) -> MergePlan:
     """Apply the files of `image`, which is mounted at `image_root`, except for those in conflict. Return the plan.
 
-    `owner` gets the content if it is new. Other files take the owner of the file that they replace, or of their directory.
+    `writer` is the container's user, or ROOT for a read-only mount.
     """
-    project = _scan_image(image_root)
-    with open_directory(volume) as root, open_directory(image_root) as source, _staging_directory(root) as staging:
+    project = scan_image(image_root)
+    with open_directory(volume) as root, open_directory(image_root) as source:
+        _clear_staging(root)
         record = read_record(root)
-        plan = _plan_delivery(root, record, project, policy)
-        removed = set(plan.removals)
-        files = {name: entry for name, entry in record.files.items() if name not in removed}
-        # Equal content does not transfer ownership: the project may hold a download of the application's file.
-        files |= {name: project[name] for name in plan.writes if name in files or not find_status(root, name)}
+        is_resumed = record.image == image and not record.is_complete
+        if policy in (DATA, SEED) and not is_resumed and any(list_nonempty_files(root)):
+            write_record(root, record._replace(image=image, is_complete=True))
+            return MergePlan()
+        return _Delivery(root, source, project, read_manifest(image_root), policy, writer).run(image, record)
 
-        for number, name in enumerate(plan.writes):
-            _stage_file(source, name, project[name], staging, str(number))
-        with open(_create_file(staging, RECORD_NAME), "wb") as file:
-            file.write(encode_record(DeliveryRecord(image, files)))
-        syncfs(root)
 
+class _Delivery:
+    def __init__(self, root: int, source: int, project: Listing, manifest: FilesManifest, policy: str, writer: Owner) -> None:
+        self._root = root
+        self._source = source
+        self._project = project
+        self._manifest = manifest
+        self._policy = policy
+        self._writer = writer
+        self._tree = ProjectTree(root)
+        self._checkout_owner = self._owner_in_image(CONTENT_NAME)
+        self._opens_directories = not has_files(project) or not (manifest.has_owners or policy == SEED)
+
+    def run(self, image: str, record: DeliveryRecord) -> MergePlan:
+        plan = plan_merge(record.files, self._tree, self._project, self._manifest, self._policy)
+        if self._policy == SEED and CONTENT_NAME not in plan.writes and self._tree.is_directory(CONTENT_NAME):
+            _set_directory_attributes(self._root, CONTENT_NAME, self._directory_mode(CONTENT_NAME), self._choose_owner(CONTENT_NAME))
+        if self._policy != SEED and self._writer.uid == ROOT.uid and not self._tree.exists(CONTENT_NAME):
+            write_record(self._root, record._replace(checkout_uid=self._checkout_owner.uid))
+
+        os.mkdir(STAGING_NAME, 0o700, dir_fd=self._root)
+        with open_subdirectory(self._root, STAGING_NAME) as staging:
+            self._stage(image, plan, staging)
+            self._apply(plan, staging)
+        syncfs(self._root)
+
+        record = read_record(self._root)
+        write_record(self._root, record._replace(files=self._settle_ownership(record.files, plan), is_complete=True))
+        _remove_staging(self._root)
+        return plan
+
+    def _stage(self, image: str, plan: MergePlan, staging: int) -> None:
+        writes = {name: self._project[name] for name in plan.writes}
+        try:
+            for number, (name, entry) in enumerate(writes.items()):
+                _stage_file(self._source, name, entry, staging, str(number))
+            syncfs(self._root)
+            write_journal(self._root, image, writes, plan.removals)
+        except OSError:
+            _remove_staging(self._root)
+            raise
+
+    def _apply(self, plan: MergePlan, staging: int) -> None:
+        """Move the files into place. Other tasks may be running, so each file is checked once more."""
         for name in reversed(plan.removals):
-            _remove(root, name)
-        is_skeleton = not has_files(project)
+            if self._tree.is_directory(name):
+                _remove_empty_directory(self._root, name)
+            elif not self._tree.was_written_since_read(name):
+                _remove_file(self._root, name)
+
         for number, name in enumerate(plan.writes):
-            entry = project[name]
-            if entry.kind == DIRECTORY:
-                _install_directory(root, name, _EMPTY_DIRECTORY_MODE if is_skeleton else entry.mode, owner)
+            owner = self._choose_owner(name)
+            if self._project[name].kind == DIRECTORY:
+                _create_directories(self._root, name, owner)
+                _set_directory_attributes(self._root, name, self._directory_mode(name), owner)
+                os.rmdir(str(number), dir_fd=staging)
+            elif self._tree.was_written_since_read(name):
+                plan.conflicts.append(name)
             else:
-                _install_file(root, name, staging, str(number), owner)
-        os.rename(RECORD_NAME, RECORD_NAME, src_dir_fd=staging, dst_dir_fd=root)
-        os.fsync(root)
-    return plan
+                _install_file(self._root, name, staging, str(number), owner)
+
+    def _settle_ownership(self, files: DeliveredFiles, plan: MergePlan) -> DeliveredFiles:
+        """Give up the files that are the application's from now on."""
+        if self._policy == SEED:
+            return DeliveredFiles(offered=self._project)
+        kept = {*map(decode_name, self._manifest.kept), *plan.unverified}
+        offered = {name: entry for name, entry in files.offered.items() if name in self._project}
+        offered |= {name: self._project[name] for name in plan.equal}
+        retained = (name for name in files.written if name in self._project or is_inside_any(name, kept))
+        written = {name: files.written[name] for name in retained if name not in offered}
+        return DeliveredFiles(written, offered, files.unverified)
+
+    def _directory_mode(self, name: str) -> int:
+        return _EMPTY_DIRECTORY_MODE if self._opens_directories else self._project[name].mode
+
+    def _choose_owner(self, name: str) -> Owner:
+        """Keep the owner of seeded files, and of those that were given to another user than the rest of the path.
+
+        Other files take the owner of the file that they replace, or of their directory, because each checkout has a different one.
+        """
+        original = self._owner_in_image(name)
+        if self._policy == SEED or original.uid not in (self._checkout_owner.uid, ROOT.uid):
+            return original
+        default = original if self._writer.uid == ROOT.uid else self._writer
+        inherited = _find_nearest_owner(self._root, name, default)
+        return inherited if original.gid == self._checkout_owner.gid else Owner(inherited.uid, original.gid)
+
+    def _owner_in_image(self, name: str) -> Owner:
+        status = lstat_without_symlinks(self._source, name)
+        return Owner(status.st_uid, status.st_gid)
 
 
 def prepare_mount_source(volume: Path, subpath: str, writer: Owner) -> None:
@@ -94,80 +154,60 @@ def prepare_mount_source(volume: Path, subpath: str, writer: Owner) -> None:
     with open_directory(volume) as root:
         _create_directories(root, subpath, writer)
         status = find_status(root, CONTENT_NAME)
-        if writer.uid == ROOT.uid or status is None or status.st_uid != ROOT.uid:
+        if writer.uid == ROOT.uid or status is None:
             return
-        for name in (*read_record(root).files, subpath, CONTENT_NAME):
+        record = read_record(root)
+        if status.st_uid not in (ROOT.uid, record.checkout_uid):
+            return
+
+        names = {*record.files.written, *record.files.offered, subpath, CONTENT_NAME}
+        for name in sorted(names, reverse=True):  # CONTENT_NAME is last, so an interrupted change is repeated
             with suppress(OSError), open_parent(root, name) as (parent, base):
-                if os.stat(base, dir_fd=parent, follow_symlinks=False).st_uid == ROOT.uid:
+                if os.stat(base, dir_fd=parent, follow_symlinks=False).st_uid == status.st_uid:
                     os.chown(base, *writer, dir_fd=parent, follow_symlinks=False)
+        if record.checkout_uid:
+            write_record(root, record._replace(checkout_uid=ROOT.uid))
 
 
-def _plan_delivery(root: int, record: DeliveryRecord, project: Listing, policy: str) -> MergePlan:
-    application = find_application_changes(root, record, project)
-    is_empty = not application.has_data and not any(entry.size for entry in record.files.values())
-    if policy in (DATA, SEED) and not is_empty:
-        return MergePlan(writes=[], removals=[], kept=[], conflicts=[])
-    return plan_merge(record.files, project, application, policy)
+def _clear_staging(root: int) -> None:
+    """Record what an interrupted delivery wrote, and discard the rest."""
+    if find_status(root, JOURNAL_NAME):
+        write_record(root, read_record(root))
+    _remove_staging(root)
 
 
-def _scan_image(image_root: Path) -> Listing:
-    content = image_root / CONTENT_NAME
-    if content.is_symlink():  # a user can push any image, and a scan follows this one link
-        raise OSError(f"{CONTENT_NAME} is a symlink in the image")
-    return scan_path(str(content)).listing
-
-
-@contextmanager
-def _staging_directory(root: int) -> Iterator[int]:
-    shutil.rmtree(_STAGING_NAME, ignore_errors=True, dir_fd=root)
-    os.mkdir(_STAGING_NAME, 0o700, dir_fd=root)
-    staging = open_without_symlinks(root, _STAGING_NAME, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        yield staging
-    finally:
-        os.close(staging)
-        shutil.rmtree(_STAGING_NAME, ignore_errors=True, dir_fd=root)
-
-
-def _create_file(directory: int, name: str) -> int:
-    return os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600, dir_fd=directory)
+def _remove_staging(root: int) -> None:
+    # The journal is first: with it, a missing staged file counts as installed.
+    with suppress(FileNotFoundError), open_parent(root, JOURNAL_NAME) as (staging, base):
+        os.unlink(base, dir_fd=staging)
+        os.fsync(staging)
+    shutil.rmtree(STAGING_NAME, ignore_errors=True, dir_fd=root)
 
 
 def _stage_file(source: int, name: str, entry: FileEntry, staging: int, staged_name: str) -> None:
     if entry.kind == DIRECTORY:
+        os.mkdir(staged_name, dir_fd=staging)
         return
     if entry.kind == SYMLINK:
         os.symlink(entry.content, staged_name, dir_fd=staging)
         return
     with open(open_regular_file_in_root(source, name), "rb") as original:
         modified_at = os.fstat(original.fileno()).st_mtime_ns
-        with open(_create_file(staging, staged_name), "wb") as copy:
+        with open(create_file(staging, staged_name), "wb") as copy:
             shutil.copyfileobj(original, copy)
             copy.flush()
             os.fchmod(copy.fileno(), entry.mode)
             os.utime(copy.fileno(), ns=(modified_at, modified_at))
 
 
-def _install_file(root: int, name: str, staging: int, staged_name: str, default_owner: Owner) -> None:
-    owner = _choose_owner(root, name, default_owner)
-    _create_directories(root, name.rpartition("/")[0], owner)
+def _install_file(root: int, name: str, staging: int, staged_name: str, owner: Owner) -> None:
+    _create_directories(root, parent_name(name), owner)
     os.chown(staged_name, *owner, dir_fd=staging, follow_symlinks=False)
     with open_parent(root, name) as (parent, base):
-        with suppress(FileNotFoundError, NotADirectoryError):
-            os.rmdir(base, dir_fd=parent)
         os.rename(staged_name, base, src_dir_fd=staging, dst_dir_fd=parent)
 
 
-def _install_directory(root: int, name: str, mode: int, default_owner: Owner) -> None:
-    owner = _choose_owner(root, name, default_owner)
-    status = find_status(root, name)
-    if status is not None and not stat.S_ISDIR(status.st_mode):
-        _remove(root, name)
-    _create_directories(root, name, owner)
-    _set_directory_attributes(root, name, mode, owner)
-
-
-def _choose_owner(root: int, name: str, default: Owner) -> Owner:
+def _find_nearest_owner(root: int, name: str, default: Owner) -> Owner:
     """Return the owner of `name`, or of its nearest ancestor that exists."""
     while name:
         if status := find_status(root, name):
@@ -186,22 +226,16 @@ def _create_directories(root: int, name: str, owner: Owner) -> None:
 
 
 def _set_directory_attributes(root: int, name: str, mode: int, owner: Owner) -> None:
-    descriptor = open_without_symlinks(root, name, os.O_RDONLY | os.O_DIRECTORY)
-    try:
+    with open_subdirectory(root, name) as descriptor:
         os.fchown(descriptor, *owner)
         os.fchmod(descriptor, mode)
-    finally:
-        os.close(descriptor)
 
 
-def _remove(root: int, name: str) -> None:
-    """Remove a file, or a directory if it is empty."""
-    status = find_status(root, name)
-    if status is None:
-        return
-    with open_parent(root, name) as (parent, base):
-        if stat.S_ISDIR(status.st_mode):
-            with suppress(OSError):
-                os.rmdir(base, dir_fd=parent)
-        else:
-            os.unlink(base, dir_fd=parent)
+def _remove_file(root: int, name: str) -> None:
+    with suppress(FileNotFoundError), open_parent(root, name) as (parent, base):
+        os.unlink(base, dir_fd=parent)
+
+
+def _remove_empty_directory(root: int, name: str) -> None:
+    with suppress(OSError), open_parent(root, name) as (parent, base):
+        os.rmdir(base, dir_fd=parent)

@@ -1,134 +1,138 @@
-"""Records which of a project's files a volume has received, and finds out what the application has changed since.
+"""Records which of a volume's files Shoal wrote.
 
     _data/content          the file or directory that containers mount
     _data/delivered.json   the record. It is inside the volume, so replicas, moves and backups keep it with the files
+    _data/incoming         the staged files of a delivery, named by number, and its journal
 
-Containers can change everything under `_data` at any time, so no path is resolved through a symlink. All functions block.
+A staged file that has left `incoming` was installed, so the journal shows exactly what an interrupted delivery wrote. All functions block.
 """
 
 from __future__ import annotations
 
-import hashlib
 import os
 import stat
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 
 from common.project_paths import CONTENT_NAME
-from common.projectfiles.listing import (
-    DIRECTORY,
-    SKIPPED_DIRECTORIES,
-    SYMLINK,
-    FileEntry,
-    Listing,
-    decode_listing,
-    encode_listing,
-    format_digest,
-)
-from common.projectfiles.merge import ApplicationChanges
-from worker.runtime.syscalls import (
-    lstat_without_symlinks,
-    open_directory,
-    open_regular_file_in_root,
-    open_without_symlinks,
-)
+from common.projectfiles.listing import DIRECTORY, SKIPPED_DIRECTORIES, FileEntry, Listing, decode_listing, decode_name, encode_listing, encode_name
+from common.projectfiles.merge import DeliveredFiles
+from worker.runtime.syscalls import open_directory
+from worker.volumes.project_tree import ProjectTree, find_status, open_parent, read_json
 
 RECORD_NAME = "delivered.json"
-_MAX_RECORD_SIZE = 256 << 20  # bytes
+STAGING_NAME = "incoming"
+JOURNAL_NAME = f"{STAGING_NAME}/journal.json"
 
 
 class StoredDeliveryRecord(msgspec.Struct, frozen=True):
-    """Holds the content of RECORD_NAME. `files` is an encoded listing."""
+    """Holds the content of RECORD_NAME, with encoded names. Version 0.2.0 writes only `image` and `files`."""
 
     image: str = ""
     files: dict[str, FileEntry] = {}
+    offered: dict[str, FileEntry] = {}
+    unverified: list[str] | None = None
+    is_complete: bool = True
+    checkout_uid: int = 0
+
+
+class DeliveryJournal(msgspec.Struct, frozen=True):
+    """Lists what a delivery is about to do, with encoded names. `writes` is in the order of the staged files."""
+
+    image: str
+    writes: dict[str, FileEntry]
+    removals: list[str]
 
 
 class DeliveryRecord(NamedTuple):
-    """Names the image that was delivered last, and lists the delivered files."""
+    """Describes the last delivery. `checkout_uid` owns the files until a container's user receives them."""
 
-    image: str
-    files: Listing
-
-
-@contextmanager
-def open_parent(root: int, name: str) -> Iterator[tuple[int, str]]:
-    """Yield a descriptor of the directory that contains `name`, and the last component of `name`."""
-    parent, _, base = name.rpartition("/")
-    descriptor = open_without_symlinks(root, parent or ".", os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        yield descriptor, base
-    finally:
-        os.close(descriptor)
+    image: str = ""
+    files: DeliveredFiles = DeliveredFiles()
+    is_complete: bool = True
+    checkout_uid: int = 0
 
 
 def read_record(root: int) -> DeliveryRecord:
-    """Return the volume's record. Without a readable one, all files count as the application's."""
+    """Return the volume's record, including an unfinished delivery. Without a readable one, all files are the application's."""
+    stored = read_json(root, RECORD_NAME, StoredDeliveryRecord) or StoredDeliveryRecord()
+    journal = read_json(root, JOURNAL_NAME, DeliveryJournal)
+    unverified = stored.files if stored.unverified is None else stored.unverified
     try:
-        with open(open_regular_file_in_root(root, RECORD_NAME), "rb") as file:
-            size = min(os.fstat(file.fileno()).st_size, _MAX_RECORD_SIZE)
-            stored = msgspec.json.decode(file.read(size), type=StoredDeliveryRecord)
-        return DeliveryRecord(stored.image, decode_listing(stored.files))
-    except (OSError, ValueError, msgspec.MsgspecError):
-        return DeliveryRecord(image="", files={})
+        files = DeliveredFiles(decode_listing(stored.files), decode_listing(stored.offered), {*map(decode_name, unverified)})
+        record = DeliveryRecord(stored.image, files, stored.is_complete, stored.checkout_uid)
+        return _apply_journal(root, record, journal) if journal else record
+    except ValueError:
+        return DeliveryRecord()
 
 
-def encode_record(record: DeliveryRecord) -> bytes:
-    return msgspec.json.encode(StoredDeliveryRecord(record.image, encode_listing(record.files)))
+def _apply_journal(root: int, record: DeliveryRecord, journal: DeliveryJournal) -> DeliveryRecord:
+    written = dict(record.files.written)
+    offered = dict(record.files.offered)
+    unverified = set(record.files.unverified)
+    for name in map(decode_name, journal.removals):
+        if find_status(root, name) is None:
+            written.pop(name, None)
+
+    for number, (name, entry) in enumerate(decode_listing(journal.writes).items()):
+        if find_status(root, f"{STAGING_NAME}/{number}") is not None:
+            continue
+        if name not in written or written[name].content != entry.content:
+            unverified.discard(name)
+        written[name] = entry
+        offered.pop(name, None)
+    return record._replace(image=journal.image, files=DeliveredFiles(written, offered, unverified), is_complete=False)
+
+
+def write_record(root: int, record: DeliveryRecord) -> None:
+    stored = StoredDeliveryRecord(
+        image=record.image,
+        files=encode_listing(record.files.written),
+        offered=encode_listing(record.files.offered),
+        unverified=sorted(encode_name(name) for name in record.files.unverified if name in record.files.written),
+        is_complete=record.is_complete,
+        checkout_uid=record.checkout_uid,
+    )
+    write_json(root, RECORD_NAME, stored)
+
+
+def write_journal(root: int, image: str, writes: Listing, removals: Sequence[str]) -> None:
+    write_json(root, JOURNAL_NAME, DeliveryJournal(image, encode_listing(writes), [*map(encode_name, removals)]))
+
+
+def write_json(root: int, name: str, value: msgspec.Struct) -> None:
+    """Replace a file atomically and durably."""
+    with open_parent(root, name) as (parent, base):
+        temporary = f"{base}.new"
+        with suppress(FileNotFoundError):
+            os.unlink(temporary, dir_fd=parent)
+        with open(create_file(parent, temporary), "wb") as file:
+            file.write(msgspec.json.encode(value))
+            file.flush()
+            os.fsync(file.fileno())
+        os.rename(temporary, base, src_dir_fd=parent, dst_dir_fd=parent)
+        os.fsync(parent)
+
+
+def create_file(directory: int, name: str) -> int:
+    return os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600, dir_fd=directory)
 
 
 def has_application_data(directory: Path) -> bool:
+    """Return whether the application has created, changed or deleted a file."""
     with open_directory(directory) as root:
-        return find_application_changes(root, read_record(root), {}).has_data
+        written = {name: entry for name, entry in read_record(root).files.written.items() if entry.kind != DIRECTORY}
+        if any(name not in written for name in list_nonempty_files(root)):
+            return True
+        tree = ProjectTree(root)
+        return not all(tree.has_content(name, entry) for name, entry in written.items())
 
 
-def find_application_changes(root: int, record: DeliveryRecord, project: Listing) -> ApplicationChanges:
-    """Compare the volume with its record. A file that already equals its entry in `project` is not a change.
-
-    That also makes an interrupted delivery safe to repeat.
-    """
-    changed = set()
-    for name, entry in record.files.items():
-        if entry.kind == DIRECTORY or _matches(root, name, entry):
-            continue
-        is_removed_everywhere = bool(project) and name not in project and find_status(root, name) is None
-        if not is_removed_everywhere and not _matches(root, name, project.get(name)):
-            changed.add(name)
-
-    delivered = {name for name, entry in record.files.items() if entry.kind != DIRECTORY}
-    others = (name for name in _list_nonempty_files(root) if name not in delivered)
-    has_own_files = any(not _matches(root, name, project.get(name)) for name in others)
-    return ApplicationChanges(changed, has_own_files)
-
-
-def find_status(root: int, name: str) -> os.stat_result | None:
-    try:
-        return lstat_without_symlinks(root, name)
-    except OSError:
-        return None
-
-
-def _matches(root: int, name: str, entry: FileEntry | None) -> bool:
-    """Return whether the file has the entry's content."""
-    status = find_status(root, name)
-    if entry is None or status is None or entry.kind == DIRECTORY:
-        return False
-    with suppress(OSError):
-        if entry.kind == SYMLINK:
-            with open_parent(root, name) as (parent, base):
-                return os.readlink(base, dir_fd=parent) == entry.content
-        if not stat.S_ISREG(status.st_mode) or status.st_size != entry.size:
-            return False
-        with open(open_regular_file_in_root(root, name), "rb") as file:
-            return format_digest(hashlib.file_digest(file, "sha256")) == entry.content
-    return False
-
-
-def _list_nonempty_files(root: int) -> Iterator[str]:
+def list_nonempty_files(root: int) -> Iterator[str]:
     """Yield the names of the volume's files. Empty ones hold no data, and runtimes create them as mount points."""
     status = find_status(root, CONTENT_NAME)
     if status is None:
