@@ -82,6 +82,7 @@ class ComposeProject(NamedTuple):
     inactive: Sequence[str] = ()
     keep_orphans: bool = False
     files: ProjectFiles = ProjectFiles()
+    keeps_deployed_files: bool = False  # the command does not change the files of deployed project paths
 
 
 @reporting_compose_errors()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Any
 
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
@@ -19,9 +20,10 @@ from common.fs.file_tree import stream_tar
 from common.fs.scan_cache import user_scan_cache_directory
 from common.project_paths import display_path
 from common.projectfiles.archive import listing_to_tree
-from common.projectfiles.conflicts import check_no_conflicts, check_not_on_nodes, describe_kept_files
-from common.projectfiles.listing import DIRECTORY, encode_listing
-from common.projectfiles.mounts import FileDelivery, plan_project_paths
+from common.projectfiles.conflicts import check_not_on_nodes
+from common.projectfiles.generation import FileDelivery
+from common.projectfiles.listing import DIRECTORY
+from common.projectfiles.mounts import plan_project_paths
 from common.protocol.content_transfer import FILES_FROM_CONTENT_PATH
 from common.text.sizes import format_size
 
@@ -47,17 +49,27 @@ class ProjectFileSender:
         with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
             paths = find_project_paths(project.compose)
             self._plan = plan_project_paths(
-                project.name, sections, project.only, paths, deployed, node.registry, user_scan_cache_directory()
+                project.name,
+                sections,
+                project.only,
+                paths,
+                deployed,
+                node.registry,
+                self._check,
+                user_scan_cache_directory(),
+                keeps_deployed_files=project.keeps_deployed_files,
             )
             if self._plan.new_volumes and not node.sees_project_files(project.compose):
                 self._check_new_volumes()
-            for delivery in self._plan.deliveries:
-                self._check(delivery)
 
     @property
     def project(self) -> Sections:
         """The project with volumes and images in place of its paths."""
         return self._plan.project
+
+    @property
+    def notes(self) -> list[str]:
+        return [escape_control_chars(note) for note in self._plan.notes]
 
     @property
     def has_uploads(self) -> bool:
@@ -76,15 +88,8 @@ class ProjectFileSender:
             for source in sources:
                 check_not_on_nodes(source, [*map(escape_control_chars, nodes.get(source.location, ()))])
 
-    def _check(self, delivery: FileDelivery) -> None:
-        if not delivery.checked_volume:
-            return
-        files = encode_listing(delivery.listing)
-        response = self._client.post_compressed(
-            f"{self._files_path}/check", {"Volume": delivery.checked_volume, "Files": files}
-        )
-        check_no_conflicts(delivery, [*map(escape_control_chars, response.get("Conflicts", ()))])
-        self._plan.notes.extend(describe_kept_files(delivery, response.get("Kept", ())))
+    def _check(self, request: dict[str, Any]) -> Any:
+        return self._client.post_compressed(f"{self._files_path}/check", request)
 
     def upload(self) -> None:
         for delivery in self._plan.deliveries:
@@ -94,13 +99,13 @@ class ProjectFileSender:
     def _upload(self, delivery: FileDelivery) -> None:
         shown = escape_control_chars(display_path(delivery.path))
         echo(f"Sending {shown} ({_describe_files(delivery)})", err=True)
-        query = {"tag": delivery.image.rpartition(":")[2]}
+        query = {"tag": delivery.tag}
 
         def show_progress(chunks: Iterable[bytes], total: int) -> Iterable[bytes]:
             return with_progress_bar(chunks, f"Sending {shown}", total)
 
         with reporting_compose_errors():
-            tree = listing_to_tree(delivery.location, delivery.listing)
+            tree = listing_to_tree(delivery.location, delivery.listing, delivery.manifest)
             upload = ContentUpload(self._client, self._stack, f"path {delivery.path}", tree, show_progress)
             response = upload.post(FILES_FROM_CONTENT_PATH, query)
             if response is None:  # 0.2.0
@@ -109,12 +114,13 @@ class ProjectFileSender:
                     "POST", self._files_path, query=query, body=archive, content_type="application/x-tar"
                 )
         response.close()
+        if delivery.combination:
+            self._client.stream("POST", f"{self._files_path}/combine", query=delivery.combination).close()
 
     def add_to_plan(self, plan: Plan) -> Plan:
         """Add a step for each path whose files change, and the notes."""
         steps = [_plan_step(delivery) for delivery in self._plan.deliveries if delivery.is_changed]
-        notes = [escape_control_chars(note) for note in self._plan.notes]
-        return {**plan, "Steps": [*steps, *plan["Steps"]], "Notes": [*(plan.get("Notes") or ()), *notes]}
+        return {**plan, "Steps": [*steps, *plan["Steps"]], "Notes": [*(plan.get("Notes") or ()), *self.notes]}
 
 
 def _plan_step(delivery: FileDelivery) -> Step:

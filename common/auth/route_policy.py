@@ -257,6 +257,7 @@ GET    /shoal/v1/registry/usage                             view
 POST   /shoal/v1/repository
 POST   /shoal/v1/stacks/{name}/files                 deploy
 POST   /shoal/v1/stacks/{name}/files/check           deploy
+POST   /shoal/v1/stacks/{name}/files/combine         deploy
 GET    /shoal/v1/usage                                                   tunnel
 POST   /shoal/v1/volumes/backup                                          tunnel
 POST   /shoal/v1/volumes/check                                           tunnel

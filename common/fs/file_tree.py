@@ -31,13 +31,22 @@ class LocalTree:
 
     entries: list[TreeEntry] = field(default_factory=list)
     paths: dict[bytes, str] = field(default_factory=dict)
+    generated: dict[bytes, bytes] = field(default_factory=dict)
 
     def add(self, entry: TreeEntry, path: str) -> None:
         self.entries.append(entry)
         if entry.size:
             self.paths[entry.digest] = path
 
+    def add_generated(self, name: str, data: bytes) -> None:
+        """Add a file that exists only in memory."""
+        digest = hashlib.sha256(data).digest()[:DIGEST_SIZE]
+        self.entries.append(TreeEntry(name, stat.S_IFREG | 0o600, len(data), digest))
+        self.generated[digest] = data
+
     def read(self, entry: TreeEntry) -> Iterator[bytes]:
+        if entry.digest in self.generated:
+            return iter([self.generated[entry.digest]])
         return read_verified(self.paths[entry.digest], entry)
 
 

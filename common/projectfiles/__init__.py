@@ -12,6 +12,9 @@ The sender is the CLI, or the daemon that follows a git repository. The modules,
     layout     which volume holds each path
     listing    the files of a path
     contents   which of those files are sent, and when a deploy is refused
+    manifest   the checkout's ignore rules, which `gitignore` matches
+    comparison what those files would change on the cluster
+    generation the image with the path's next files
     mounts     the rewritten project
     replaced   the data that the rewritten project would leave behind
     sharing    warnings about paths outside the project

@@ -9,23 +9,42 @@ from collections.abc import Iterator
 from common.errors import InvalidArgument
 from common.fs.file_tree import LocalTree, stream_tar
 from common.projectfiles.listing import DIRECTORY, SYMLINK, FileEntry, Listing, relative_name
+from common.projectfiles.manifest import MANIFEST_NAME, FilesManifest
 from common.protocol.content_transfer import TreeEntry
 
+_MAX_MAPPED_ID = 65535  # the highest ID that every user namespace maps
 
-def listing_to_tree(source: str, listing: Listing) -> LocalTree:
+
+def listing_to_tree(source: str, listing: Listing, manifest: FilesManifest) -> LocalTree:
     """Return the tree of a listing of `source`. Blocking. Raises InvalidArgument."""
-    root = os.path.realpath(source)
     tree = LocalTree()
-    for name, entry in sorted(listing.items()):
-        path = os.path.normpath(os.path.join(root, relative_name(name)))
-        tree.add(_to_tree_entry(name, entry, path), path)
+    tree.add_generated(MANIFEST_NAME, manifest.encode())
+    add_listing(tree, source, listing, has_owners=manifest.has_owners)
     return tree
 
 
-def stream_archive(source: str, listing: Listing) -> Iterator[bytes]:
+def add_listing(tree: LocalTree, source: str, listing: Listing, *, has_owners: bool) -> None:
+    root = os.path.realpath(source)
+    for name, entry in sorted(listing.items()):
+        path = os.path.normpath(os.path.join(root, relative_name(name)))
+        tree_entry = _to_tree_entry(name, entry, path)
+        tree.add(_with_owner(tree_entry, path) if has_owners else tree_entry, path)
+
+
+def stream_archive(source: str, listing: Listing, manifest: FilesManifest) -> Iterator[bytes]:
     """Yield the tar archive of a listing of `source`. Blocking. Raises InvalidArgument if a file differs from its entry."""
-    tree = listing_to_tree(source, listing)
+    tree = listing_to_tree(source, listing, manifest)
     yield from stream_tar(tree.entries, tree.read)
+
+
+def _with_owner(entry: TreeEntry, path: str) -> TreeEntry:
+    try:
+        status = os.lstat(path)
+    except OSError:  # a mount point that the project lacks
+        return entry
+    if max(status.st_uid, status.st_gid) > _MAX_MAPPED_ID:
+        return entry
+    return entry._replace(uid=status.st_uid, gid=status.st_gid)
 
 
 def _to_tree_entry(name: str, entry: FileEntry, path: str) -> TreeEntry:

@@ -5,19 +5,22 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from common.project_paths import DATA, FILES, SEED, display_path
+from common.projectfiles.comparison import Comparison
 from common.projectfiles.contents import PathSource, ambiguous_path_error
 from common.projectfiles.listing import relative_name
-from common.projectfiles.mounts import FileDelivery
 
 
-def check_no_conflicts(delivery: FileDelivery, conflicts: Sequence[str]) -> None:
-    """Raise ComposeError if the delivery would overwrite or mix with the application's data."""
+def check_no_conflicts(source: PathSource, conflicts: Sequence[str]) -> None:
+    """Raise ComposeError if the deploy would overwrite the application's data."""
     if conflicts:
         problem = (
-            f"holds data that the application wrote on the cluster, and this deploy would add or overwrite "
-            f"{_list_files(delivery, conflicts)}"
+            f"has files that the application wrote on the cluster, and this deploy would overwrite "
+            f"{format_names(source.path, conflicts)}. To keep the cluster's version of a file, add it to .gitignore or "
+            "download it with `shoal compose cp`. To deploy yours, delete the cluster's with `shoal compose exec`. "
+            "A setting decides for the whole path"
         )
-        raise ambiguous_path_error(delivery.path, delivery.where, problem, (DATA, FILES))
+        choices = (FILES,) if source.path == "." else (DATA, FILES)
+        raise ambiguous_path_error(source.path, source.where, problem, choices)
 
 
 def check_not_on_nodes(source: PathSource, nodes: Sequence[str]) -> None:
@@ -30,15 +33,24 @@ def check_not_on_nodes(source: PathSource, nodes: Sequence[str]) -> None:
         raise ambiguous_path_error(source.path, source.where, problem, (SEED, DATA, FILES))
 
 
-def describe_kept_files(delivery: FileDelivery, kept: Sequence[str]) -> list[str]:
-    if not kept:
-        return []
-    shown = display_path(delivery.path)
-    return [
-        f"{shown} holds data that the application wrote, so files that the project no longer has are not deleted: "
-        f"{_list_files(delivery, kept)}. To delete them, add `x-shoal: {{paths: {{{shown}: {{content: {FILES}}}}}}}`"
-    ]
+def describe_comparison(path: str, comparison: Comparison) -> list[str]:
+    """Return the notes that name every file that is deleted, overwritten, skipped or kept."""
+    groups = {
+        "deleting files that the project no longer has": comparison.removals,
+        f"overwriting the application's files, because of `content: {FILES}`": comparison.overwrites,
+        "skipping files that Git ignores, because the application writes there (`shoal compose cp` copies them)": comparison.skipped,
+        "keeping deployed files that this checkout lacks, because Git ignores them": comparison.ignored,
+        "keeping files that the project no longer has, because version 0.2.0 did not record whether the application "
+        "wrote them (delete them with `shoal compose exec`)": comparison.unverified,
+    }
+    return [f"{text}: {format_names(path, names)}" for text, names in groups.items() if names]
 
 
-def _list_files(delivery: FileDelivery, names: Sequence[str]) -> str:
-    return ", ".join(relative_name(name) or display_path(delivery.path) for name in names)
+def format_names(path: str, encoded_names: Sequence[str]) -> str:
+    return ", ".join(_format_name(path, name) for name in encoded_names)
+
+
+def _format_name(path: str, encoded: str) -> str:
+    relative = relative_name(encoded).encode("latin-1", "replace").decode(errors="replace")
+    shown = f"{display_path(path)}/{relative}".removesuffix("/")
+    return shown if shown.isprintable() else repr(shown)

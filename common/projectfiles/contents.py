@@ -1,4 +1,4 @@
-"""Decides what a deploy sends for one project path, and refuses a path that could hold either files or data."""
+"""Decides what a deploy sends for one project path."""
 
 from __future__ import annotations
 
@@ -29,6 +29,7 @@ from common.projectfiles.listing import (
     Listing,
     ScanLimits,
     ScannedPath,
+    as_valid_unicode,
     has_files,
     relative_name,
     scan_path,
@@ -41,7 +42,7 @@ _MIN_CONFIG_FILE_SIZE = len("{}\r\n") + 1  # a shorter file is a placeholder for
 _POLICY_DESCRIPTIONS = {
     DATA: "never send it",
     SEED: "copy it once, into a new volume",
-    FILES: "keep its files up to date, except for databases",
+    FILES: "deploy its files, even over the application's",
 }
 
 
@@ -57,6 +58,7 @@ class PathSource(NamedTuple):
     policy: str
     nested: Mapping[str, FileEntry]
     deployed: DeployedContent
+    volume: str
     cache_directory: str = ""
 
 
@@ -71,6 +73,7 @@ class PathContent(NamedTuple):
     kind: str = DATA_PATH
     policy: str = ""
     reason: str = ""
+    databases: Collection[str] = ()
 
 
 def choose_read_only_content(source: PathSource) -> PathContent:
@@ -97,17 +100,22 @@ def choose_volume_content(source: PathSource) -> PathContent:
 
     scanned = _scan(source, skip_databases=source.policy != SEED)
     if has_files(scanned.listing):
-        _check_no_databases(source, scanned)
-        return PathContent(listing=scanned.listing, kind=_path_kind(source, scanned.listing), policy=source.policy)
+        return PathContent(
+            listing=scanned.listing,
+            kind=_path_kind(source, scanned.listing),
+            policy=source.policy,
+            reason=_describe_databases(scanned.databases),
+            databases=scanned.databases,
+        )
     if scanned.databases:
         reason = "holds a database, or is not readable, so its content is not sent"
         if source.deployed.image:
             return unchanged._replace(reason=reason)
         return PathContent(listing=_empty_file(source.location), policy=DATA, reason=reason)
     has_subdirectories = sum(entry.kind == DIRECTORY for entry in scanned.listing.values()) > 1
-    if has_subdirectories and not source.deployed.image:
+    if has_subdirectories or source.deployed.image:
         return PathContent(listing=scanned.listing, policy=source.policy)
-    return unchanged  # a fresh checkout has only the placeholders of a directory that is not in version control
+    return unchanged
 
 
 def choose_mount_point(location: str, deployed: DeployedContent) -> FileEntry:
@@ -141,12 +149,11 @@ def _is_config_entry(entry: FileEntry) -> bool:
     return entry.kind == TEXT and _MIN_CONFIG_FILE_SIZE <= entry.size <= MAX_CONFIG_FILE_SIZE
 
 
-def _check_no_databases(source: PathSource, scanned: ScannedPath) -> None:
-    if scanned.databases and source.policy == AUTOMATIC:
-        name = relative_name(min(scanned.databases))
-        problem = f"holds both files and {name}, which is a database or is not readable"
-        choices = (FILES, DATA, SEED) if source.path == "." else (DATA, SEED, FILES)  # the likeliest one first
-        raise ambiguous_path_error(source.path, source.where, problem, choices)
+def _describe_databases(names: Collection[str]) -> str:
+    if not names:
+        return ""
+    listed = ", ".join(as_valid_unicode(relative_name(name)) for name in sorted(names))
+    return f"is sent without its databases and unreadable directories: {listed}"
 
 
 def _scan(source: PathSource, *, skip_databases: bool) -> ScannedPath:

@@ -5,9 +5,6 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 
-import re2
-from pathspec.patterns.gitignore.spec import GitIgnoreSpecPattern
-
 from common.projectfiles.listing import ancestors, as_valid_unicode, parent_name, relative_name
 from common.projectfiles.manifest import FilesManifest
 
@@ -48,6 +45,11 @@ class IgnoreRules:
 
 def _compile(text: str) -> list[tuple[re.Pattern[str], bool]]:
     """Return each pattern, and whether it ignores or re-includes. RE2 matches a user's pattern in linear time."""
+    if not text:
+        return []
+    import re2  # imported lazily: most daemons never need these
+    from pathspec.patterns.gitignore.spec import GitIgnoreSpecPattern
+
     patterns = []
     for line in text.splitlines():
         with suppress(ValueError, re2.error):  # Git skips invalid patterns too

@@ -200,9 +200,7 @@ def listing_digest(listing: Listing) -> str:
 
 def has_files(listing: Listing) -> bool:
     """Return whether the listing has more than directories and the placeholders that keep them in version control."""
-    return any(
-        entry.kind != DIRECTORY and not is_placeholder(name) for name, entry in listing.items()
-    )
+    return any(entry.kind != DIRECTORY and not is_placeholder(name) for name, entry in listing.items())
 
 
 def is_placeholder(name: str) -> bool:

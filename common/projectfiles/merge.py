@@ -61,7 +61,9 @@ class MergePlan:
     removals: list[str] = field(default_factory=list)
     conflicts: list[str] = field(default_factory=list)  # the application's version differs from the project's new one
     overwrites: list[str] = field(default_factory=list)  # the conflicts that `content: files` turns into writes
-    skipped: list[str] = field(default_factory=list)  # ignored by Git, and would replace or join the application's files
+    skipped: list[str] = field(
+        default_factory=list
+    )  # ignored by Git, and would replace or join the application's files
     equal: list[str] = field(default_factory=list)  # the application's, and the project now has a copy
     kept: list[str] = field(default_factory=list)  # missing from the project, but ignored by Git
     unverified: list[str] = field(default_factory=list)  # missing from the project, but possibly the application's

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import posixpath
-import re
 from collections.abc import Collection
 from typing import Any, NamedTuple
 
@@ -25,11 +24,11 @@ from common.project_paths import (
     PATH_KIND_LABEL,
     SEED,
     display_path,
-    files_repository,
     path_below,
     project_volume_name,
     volume_key,
 )
+from common.projectfiles.comparison import CheckFiles
 from common.projectfiles.contents import (
     PathContent,
     PathSource,
@@ -39,33 +38,15 @@ from common.projectfiles.contents import (
     is_config_file,
 )
 from common.projectfiles.deployed import PATH_KEY, DeployedContent, DeployedPaths, Mount, host_source, service_mounts
+from common.projectfiles.generation import FileDelivery, GenerationPlanner
 from common.projectfiles.host_data import find_host_data
 from common.projectfiles.layout import VolumeLayout, nearest_ancestor
-from common.projectfiles.listing import FileEntry, Listing, listing_digest
+from common.projectfiles.listing import FileEntry
 from common.projectfiles.moves import MOVE_SETTINGS, PathMoves, without_move_settings
 from common.projectfiles.replaced import check_data_not_replaced
 from common.projectfiles.sharing import describe_unshared_volume
 
 MAX_VOLUME_NAME_LENGTH = 200  # leaves room in a file name for the suffixes of replicas and set-aside copies
-_MAX_TAG_NAME_LENGTH = 60
-
-
-class FileDelivery(NamedTuple):
-    """Describes the files of one path that differ from the deployed ones, or are not in the registry.
-
-    `location` is the path on this machine, and `where` is its key in the compose file. `checked_volume` names the volume that must be
-    checked for conflicts first, if any.
-    """
-
-    path: str
-    location: str
-    where: str
-    listing: Listing
-    image: str
-    is_new: bool
-    is_changed: bool
-    needs_upload: bool
-    checked_volume: str
 
 
 class ProjectPathPlan(NamedTuple):
@@ -87,12 +68,21 @@ def plan_project_paths(
     paths: ProjectPaths,
     deployed: DeployedPaths,
     registry: str,
+    check: CheckFiles,
     cache_directory: str = "",
+    *,
+    keeps_deployed_files: bool = False,
 ) -> ProjectPathPlan:
-    """Plan the paths that the `selected` services mount, or those of all services if it is empty. Blocking. Raises ComposeError."""
+    """Plan the paths that the `selected` services mount, or those of all services if it is empty. Blocking. Raises ComposeError.
+
+    With `keeps_deployed_files`, as for a one-off command, only paths that are not deployed get the checkout's files.
+    """
     moves = PathMoves(stack, paths, deployed.volumes)
     current = moves.with_current_paths(deployed)
-    planner = _MountPlanner(stack, project, without_move_settings(paths), current, moves, registry, cache_directory)
+    generations = GenerationPlanner(stack, current, registry, check)
+    planner = _MountPlanner(
+        stack, project, without_move_settings(paths), current, moves, generations, cache_directory, keeps_deployed_files
+    )
     plan = planner.plan(selected or project["services"])
     check_data_not_replaced(plan.project, paths, deployed, moves)
     return plan
@@ -106,8 +96,9 @@ class _MountPlanner:
         paths: ProjectPaths,
         deployed: DeployedPaths,
         moves: PathMoves,
-        registry: str,
+        generations: GenerationPlanner,
         cache_directory: str,
+        keeps_deployed_files: bool,
     ) -> None:
         self._cache_directory = cache_directory
         self._stack = stack
@@ -115,7 +106,8 @@ class _MountPlanner:
         self._paths = paths
         self._deployed = deployed
         self._moves = moves
-        self._registry = registry
+        self._generations = generations
+        self._keeps_deployed_files = keeps_deployed_files
         self._deployed_contents = deployed.contents()
         self._locations = {path: source for source, path in paths.by_source.items()}
         self._host_data = find_host_data(project, paths, deployed)
@@ -123,7 +115,10 @@ class _MountPlanner:
         self._layout = VolumeLayout(writable, deployed.volumes, paths.settings, self._unplaced_paths(writable))
         self._contents: dict[str, PathContent] = {}
         self._plan = ProjectPathPlan(
-            {section: dict(entries) for section, entries in project.items()}, deliveries=[], notes=[], new_volumes=[]
+            {section: dict(entries) for section, entries in project.items()},
+            deliveries=generations.deliveries,
+            notes=generations.notes,
+            new_volumes=[],
         )
 
     def _unplaced_paths(self, writable: Collection[str]) -> set[str]:
@@ -300,11 +295,11 @@ class _MountPlanner:
             policy=self._paths.settings.get(path, {}).get("content") or AUTOMATIC,
             nested=self._find_mount_points(path),
             deployed=self._deployed_contents.get(path, DeployedContent()),
+            volume=self._volume_name(path),
             cache_directory=self._cache_directory,
         )
         content = choose_volume_content(source) if is_volume else choose_read_only_content(source)
-        if content.listing is not None:
-            content = content._replace(image=self._record_delivery(source, content.listing, content.policy))
+        content = self._with_image(source, content, is_volume=is_volume)
 
         has_volume = path in self._deployed.volumes
         if is_volume and content.kind == DATA_PATH and source.policy == AUTOMATIC and not has_volume:
@@ -315,6 +310,17 @@ class _MountPlanner:
             self._plan.notes.append(f"{display_path(path)} has a volume, so it is copied only if that volume is empty")
         self._contents[path] = content
         return content
+
+    def _with_image(self, source: PathSource, content: PathContent, *, is_volume: bool) -> PathContent:
+        deployed = source.deployed
+        is_deployed = source.path in self._deployed_contents and is_volume == bool(deployed.kind)
+        if self._keeps_deployed_files and is_deployed:
+            if content.listing is not None:
+                self._generations.note_undeployed_changes(source, content, content.listing)
+            return PathContent(image=deployed.image, kind=deployed.kind, policy=deployed.policy)
+        if content.listing is None:
+            return content
+        return content._replace(image=self._generations.choose_image(source, content, content.listing))
 
     def _find_mount_points(self, path: str) -> dict[str, FileEntry]:
         mount_points = {}
@@ -334,33 +340,6 @@ class _MountPlanner:
         inner = next(inner for inner in self._locations if path_below(path, inner))
         steps_up = [os.pardir for _ in str(path_below(path, inner)).split("/")]
         return os.path.normpath(os.path.join(self._locations[inner], *steps_up))
-
-    def _record_delivery(self, source: PathSource, listing: Listing, policy: str) -> str:
-        """Record the upload and the check that the files need, and return the name of their image."""
-        if not self._registry:
-            message = f"cannot send {display_path(source.path)}, because the registry is disabled on this node"
-            raise ComposeError(source.where, f"{message}: start the daemon with --registry localhost:5000")
-        name = re.sub(r"[^a-zA-Z0-9_.]+", "-", source.path)[-_MAX_TAG_NAME_LENGTH:].lstrip(".-") or "project"
-        tag = f"{name}-{listing_digest(listing)}"
-        image = f"{self._registry}/{files_repository(self._stack)}:{tag}"
-
-        is_changed = image != source.deployed.image
-        needs_upload = tag not in self._deployed.tags
-        needs_check = is_changed and policy == AUTOMATIC and source.path in self._deployed.volumes
-        if is_changed or needs_upload:
-            delivery = FileDelivery(
-                path=source.path,
-                location=source.location,
-                where=source.where,
-                listing=listing,
-                image=image,
-                is_new=not source.deployed.image,
-                is_changed=is_changed,
-                needs_upload=needs_upload,
-                checked_volume=self._volume_name(source.path) if needs_check else "",
-            )
-            self._plan.deliveries.append(delivery)
-        return image
 
     def _drop_replaced_volumes(self) -> None:
         """Drop the volumes that bound a project path, so that the revision does not depend on the checkout's location."""

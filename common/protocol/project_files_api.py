@@ -2,7 +2,8 @@
 
 GET  /shoal/v1/cluster/stacks/{name}/paths   how the stack's paths are deployed (common/projectfiles/deployed.py)
 POST /shoal/v1/stacks/{name}/files?tag=TAG   stores the tar archive in the body as an image in the built-in registry
-POST /shoal/v1/stacks/{name}/files/check     compares files with a volume, on the node that has it
+POST /shoal/v1/stacks/{name}/files/check     compares files with a volume, on the node that has it, or with an image
+POST /shoal/v1/stacks/{name}/files/combine   stores as `tag` the image `uploaded`, with the files that it keeps from `deployed`
 GET  /shoal/v1/directories/nodes             lists the nodes that have files in each `directory` of the query
 """
 
@@ -13,22 +14,39 @@ from common.projectfiles.listing import FileEntry
 
 UPLOAD_FILES_PATH = "/shoal/v1/stacks/{name}/files"
 CHECK_FILES_PATH = f"{UPLOAD_FILES_PATH}/check"
+COMBINE_FILES_PATH = f"{UPLOAD_FILES_PATH}/combine"
 CHECK_LOCAL_FILES_PATH = "/shoal/v1/volumes/check-files"  # between nodes
 LOCAL_DIRECTORIES_PATH = "/shoal/v1/directories"  # between nodes
 FIND_DIRECTORIES_PATH = f"{LOCAL_DIRECTORIES_PATH}/nodes"
 VOLUME_PRIMARY_PATH = "/shoal/v1/volume-primary"  # on the manager's UNIX socket
-MAX_REPORTED_NAMES = 5
 
 
 class CheckFilesRequest(Spec, frozen=True, kw_only=True):
-    """Lists the files that a deploy would deliver to `volume`."""
+    """Lists the files that a deploy would deliver to `volume`. `image` has the deployed files. `manifest` is a FilesManifest."""
 
     volume: str
     files: dict[str, FileEntry]
+    manifest: str = "[]"
+    policy: str = ""
+    image: str = ""
+    has_volume: bool = True
 
 
 class CheckFilesResponse(Spec, frozen=True, kw_only=True):
-    """Names the first few conflicts, and removed files that the volume would keep (common/projectfiles/merge.py)."""
+    """Holds the encoded names of a MergePlan (common/projectfiles/merge.py). `ignored` is its `kept`, and `kept` is its `unverified`.
+
+    - `is_complete`: false if the volume does not exist yet, and from version 0.2.0, which sets only `conflicts` and `kept`.
+    - `is_unchanged`: the path has the files of the request's image, and the deploy would not change them.
+    - `combined_digest`: for a path without a volume, the digest of the request's files together with the ignored ones.
+    """
 
     conflicts: list[str] = []
     kept: list[str] = []
+    writes: list[str] = []
+    removals: list[str] = []
+    overwrites: list[str] = []
+    skipped: list[str] = []
+    ignored: list[str] = []
+    is_complete: bool = False
+    is_unchanged: bool = False
+    combined_digest: str = ""

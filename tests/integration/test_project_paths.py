@@ -99,8 +99,15 @@ def test_files_travel_with_the_revision(project: Project):
     assert "Sending" not in deploy(project)
 
     other = project.running_task("other")["ID"]
-    project.write({"app.conf": "version 2"})
-    deploy(project)
+    project.write({"app.conf": "version 2", ".gitignore": "key", "site/new": "new"})
+    (project.directory / "site/key").unlink()  # as in a fresh clone
+    one_off = project.try_shoal("compose", "run", "--rm", "web", "cat", "/app.conf")
+    assert one_off.stdout == "version 1"
+    for result in (one_off, project.try_shoal("compose", "restart", "web")):
+        assert "run `shoal up` to deploy your changes to ./site/new" in result.stderr
+    assert "because Git ignores them: ./site/key" in deploy(project)
+    assert project.exec("web", "cat /site/new /site/key") == "newsecret"
+    assert project.try_shoal("plan").returncode == 0
     assert project.exec("web", "cat /app.conf") == "version 2"
     assert project.running_task("other")["ID"] == other
 
@@ -139,7 +146,7 @@ def test_data_survives_deploys_from_any_checkout(project: Project):
     project.write({"postgres/row": "development", "media/public/upload": "development"})
     refused = project.try_shoal("up", "-d")
     assert refused.returncode == 15
-    assert "would add or overwrite public/upload" in refused.stderr
+    assert "would overwrite ./media/public/upload" in refused.stderr
     assert "x-shoal: {paths: {./media: {content: data}}}" in refused.stderr
 
     colleague = replace(project, directory=project.home / "colleague")

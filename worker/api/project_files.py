@@ -12,6 +12,7 @@ from common.errors import Forbidden
 from common.protocol.project_files_api import (
     CHECK_FILES_PATH,
     CHECK_LOCAL_FILES_PATH,
+    COMBINE_FILES_PATH,
     FIND_DIRECTORIES_PATH,
     LOCAL_DIRECTORIES_PATH,
     UPLOAD_FILES_PATH,
@@ -30,6 +31,15 @@ def routes(files: ProjectFileStore) -> list[web.RouteDef]:
         await files.store(reference, stream_request_body(request))
         return http.json_response({"Image": str(reference)}, 201)
 
+    async def combine(request: web.Request) -> web.Response:
+        stack = authorize_stack(request.match_info["name"])
+        query = request.query
+        files.manager.require_local_manager()
+        await files.combine(
+            stack, tag=query.get("tag", ""), deployed=query.get("deployed", ""), uploaded=query.get("uploaded", "")
+        )
+        return web.Response(status=204)
+
     async def check(request: web.Request) -> web.Response:
         stack = authorize_stack(request.match_info["name"])
         body = await read_compressed_json(request, CheckFilesRequest)
@@ -41,6 +51,7 @@ def routes(files: ProjectFileStore) -> list[web.RouteDef]:
     return [
         web.post(UPLOAD_FILES_PATH, upload),
         web.post(CHECK_FILES_PATH, check),
+        web.post(COMBINE_FILES_PATH, combine),
         web.get(FIND_DIRECTORIES_PATH, find_directories, allow_head=False),
     ]
 

@@ -8,18 +8,42 @@ from __future__ import annotations
 
 import os
 import shutil
-import stat
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from common.project_paths import CONTENT_NAME, DATA, SEED
-from common.projectfiles.listing import DIRECTORY, SYMLINK, FileEntry, Listing, decode_name, has_files, is_inside_any, parent_name
+from common.projectfiles.listing import (
+    DIRECTORY,
+    SYMLINK,
+    FileEntry,
+    Listing,
+    decode_name,
+    has_files,
+    is_inside_any,
+    parent_name,
+)
 from common.projectfiles.manifest import FilesManifest
 from common.projectfiles.merge import DeliveredFiles, MergePlan, plan_merge
 from worker.runtime.syscalls import lstat_without_symlinks, open_directory, open_regular_file_in_root, syncfs
-from worker.volumes.project_record import JOURNAL_NAME, STAGING_NAME, DeliveryRecord, create_file, list_nonempty_files, read_record, write_journal, write_record
-from worker.volumes.project_tree import ProjectTree, find_status, open_parent, open_subdirectory, read_manifest, scan_image
+from worker.volumes.project_record import (
+    JOURNAL_NAME,
+    STAGING_NAME,
+    DeliveryRecord,
+    create_file,
+    list_nonempty_files,
+    read_record,
+    write_journal,
+    write_record,
+)
+from worker.volumes.project_tree import (
+    ProjectTree,
+    find_status,
+    open_parent,
+    open_subdirectory,
+    read_manifest,
+    scan_image,
+)
 
 # Images that start as root often switch to another user without changing the owner of their data directory.
 _EMPTY_DIRECTORY_MODE = 0o777
@@ -56,7 +80,9 @@ def deliver_files(volume: Path, image: str, image_root: Path, policy: str, write
 
 
 class _Delivery:
-    def __init__(self, root: int, source: int, project: Listing, manifest: FilesManifest, policy: str, writer: Owner) -> None:
+    def __init__(
+        self, root: int, source: int, project: Listing, manifest: FilesManifest, policy: str, writer: Owner
+    ) -> None:
         self._root = root
         self._source = source
         self._project = project
@@ -70,7 +96,9 @@ class _Delivery:
     def run(self, image: str, record: DeliveryRecord) -> MergePlan:
         plan = plan_merge(record.files, self._tree, self._project, self._manifest, self._policy)
         if self._policy == SEED and CONTENT_NAME not in plan.writes and self._tree.is_directory(CONTENT_NAME):
-            _set_directory_attributes(self._root, CONTENT_NAME, self._directory_mode(CONTENT_NAME), self._choose_owner(CONTENT_NAME))
+            _set_directory_attributes(
+                self._root, CONTENT_NAME, self._directory_mode(CONTENT_NAME), self._choose_owner(CONTENT_NAME)
+            )
         if self._policy != SEED and self._writer.uid == ROOT.uid and not self._tree.exists(CONTENT_NAME):
             write_record(self._root, record._replace(checkout_uid=self._checkout_owner.uid))
 

@@ -19,7 +19,16 @@ from typing import NamedTuple
 import msgspec
 
 from common.project_paths import CONTENT_NAME
-from common.projectfiles.listing import DIRECTORY, SKIPPED_DIRECTORIES, FileEntry, Listing, decode_listing, decode_name, encode_listing, encode_name
+from common.projectfiles.listing import (
+    DIRECTORY,
+    SKIPPED_DIRECTORIES,
+    FileEntry,
+    Listing,
+    decode_listing,
+    decode_name,
+    encode_listing,
+    encode_name,
+)
 from common.projectfiles.merge import DeliveredFiles
 from worker.runtime.syscalls import open_directory
 from worker.volumes.project_tree import ProjectTree, find_status, open_parent, read_json
@@ -63,7 +72,9 @@ def read_record(root: int) -> DeliveryRecord:
     journal = read_json(root, JOURNAL_NAME, DeliveryJournal)
     unverified = stored.files if stored.unverified is None else stored.unverified
     try:
-        files = DeliveredFiles(decode_listing(stored.files), decode_listing(stored.offered), {*map(decode_name, unverified)})
+        files = DeliveredFiles(
+            decode_listing(stored.files), decode_listing(stored.offered), {*map(decode_name, unverified)}
+        )
         record = DeliveryRecord(stored.image, files, stored.is_complete, stored.checkout_uid)
         return _apply_journal(root, record, journal) if journal else record
     except ValueError:

@@ -18,7 +18,12 @@ import msgspec
 from common.project_paths import CONTENT_NAME
 from common.projectfiles.listing import SYMLINK, FileEntry, Listing, format_digest, scan_path
 from common.projectfiles.manifest import MANIFEST_NAME, FilesManifest
-from worker.runtime.syscalls import lstat_without_symlinks, open_directory, open_regular_file_in_root, open_without_symlinks
+from worker.runtime.syscalls import (
+    lstat_without_symlinks,
+    open_directory,
+    open_regular_file_in_root,
+    open_without_symlinks,
+)
 
 T = TypeVar("T")
 _MAX_JSON_SIZE = 256 << 20  # bytes

@@ -17,6 +17,8 @@ from cli.names.arguments import names_argument
 from cli.names.services import ServiceOrStackMatch
 from cli.session import CliSession
 from cli.stack.current import current_project_name, find_project_services
+from cli.stack.options import project_options_from
+from cli.stack.undeployed_files import warn_about_undeployed_files
 
 _services_argument = names_argument("SERVICE", required=False)
 
@@ -61,3 +63,4 @@ def start(session: CliSession, names: tuple[str, ...]) -> None:
 def restart(session: CliSession, no_deps: bool, timeout: int | None, names: tuple[str, ...]) -> None:
     services = find_project_services(session, names)
     restart_services_in_order(session.client, services, timeout, None, dependents=not no_deps)
+    warn_about_undeployed_files(session.client, project_options_from(session, {}), services)

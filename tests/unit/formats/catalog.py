@@ -363,6 +363,7 @@ FILES: dict[str, Any] = {
     "layer record file": worker.images.layers.Layer,
     "root file system record file": worker.images.rootfs.RootfsRecord,
     "volume record file": worker.volumes.base.VolumeInfo,
+    "project files delivery journal": worker.volumes.project_record.DeliveryJournal,
     "project files delivery record": worker.volumes.project_record.StoredDeliveryRecord,
     "volume placement file": worker.volumes.epoch_record.VolumeEpochRecord,
     "replica metadata file": worker.storage.replication.replica_store.ReplicaMetadata,

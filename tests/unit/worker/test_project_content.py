@@ -1,116 +1,138 @@
 """Tests that a node updates a project's files in a volume without touching the application's data."""
 
+import errno
+import json
 import os
 import shutil
-from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from common.compose.errors import ComposeError
 from common.project_paths import AUTOMATIC, FILES, SEED
-from common.projectfiles.listing import scan_path
+from common.projectfiles import generation
+from common.projectfiles.gitignore import IgnoreRules
+from common.projectfiles.manifest import FilesManifest
+from tests.harness.project_volume import ProjectVolume, read_files, write_files
 from worker.volumes import project_content
-from worker.volumes.project_content import ROOT, Owner, check_delivery, deliver_files, prepare_mount_source
+from worker.volumes.project_content import Owner, prepare_mount_source
 from worker.volumes.project_record import has_application_data
 
-USER = Owner(1000, 1000)
-
-
-class Volume:
-    def __init__(self, directory: Path) -> None:
-        self.root = directory / "volume"
-        self.root.mkdir()
-        self.content = self.root / "content"
-        self._image = directory / "image"
-
-    def _create_image(self, files: dict[str, str]) -> None:
-        shutil.rmtree(self._image, ignore_errors=True)
-        write_files(self._image / "content", files)
-
-    def deliver(self, files: dict[str, str], policy: str = AUTOMATIC, owner: Owner = ROOT):
-        self._create_image(files)
-        return deliver_files(self.root, "image", self._image, policy, owner)
-
-    def check(self, files: dict[str, str]):
-        self._create_image(files)
-        return check_delivery(self.root, scan_path(str(self._image / "content")).listing)
-
-    def files(self) -> dict[str, str]:
-        paths = (path for path in self.content.rglob("*") if path.is_file())
-        return {str(path.relative_to(self.content)): path.read_text() for path in paths}
-
-
-def write_files(directory: Path, files: dict[str, str]) -> None:
-    for name, content in files.items():
-        (directory / name).parent.mkdir(parents=True, exist_ok=True)
-        (directory / name).write_text(content)
+needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="changes owners")
 
 
 @pytest.fixture
-def volume(tmp_path):
-    return Volume(tmp_path)
+def volume(tmp_path, monkeypatch):
+    monkeypatch.setattr(project_content, "syncfs", lambda root: None)
+    return ProjectVolume(tmp_path)
 
 
-def test_a_directory_that_the_application_never_wrote_to_mirrors_the_project(volume):
-    volume.deliver({"a": "1", "old/b": "2", "logo": "\0one", "swap": "file"})
-    write_files(volume.content, {"__pycache__/a.pyc": "cache", "mount-point": ""})
-    updated = {"a": "3", "new/c": "4", "logo": "\0two", "swap/inner": "directory"}
-    assert volume.deliver(updated).conflicts == []
-    assert volume.files() == {**updated, "__pycache__/a.pyc": "cache", "mount-point": ""}
+def test_source_files_follow_the_project_next_to_the_applications_files(volume):
+    volume.deploy({"a": "1", "old/b": "2", "logo": "\0one", "swap": "file", "back/inner": "directory"})
+    write_files(volume.content, {"app.log": "lines"})
+    updated = {"a": "3", "new/c": "4", "logo": "\0two", "swap/inner": "directory", "back": "file"}
+    notes = volume.deploy(updated)
+    assert notes == "deleting files that the project no longer has: ./app/back/inner, ./app/old/b, ./app/swap"
+    assert volume.files() == {**updated, "app.log": "lines"}
     assert not (volume.content / "old").exists()
 
 
-def test_an_edited_config_file_is_updated_next_to_application_data(volume):
-    volume.deliver({"app.yml": "debug: no"})
-    write_files(volume.content, {"state.bin": "rows"})
-    assert volume.check({"app.yml": "debug: yes"}).conflicts == []
-    volume.deliver({"app.yml": "debug: yes"})
-    assert volume.files() == {"app.yml": "debug: yes", "state.bin": "rows"}
+def test_the_last_file_of_a_directory_is_deleted(volume):
+    volume.deploy({"broken.conf": "1"})
+    volume.deploy({})
+    assert volume.files() == {}
+
+
+@pytest.mark.parametrize("name", ["config", "upload"])
+def test_a_different_version_of_the_applications_file_stops_the_deploy(volume, name):
+    volume.deploy({"config": "1"})
+    write_files(volume.content, {name: "real"})
+    with pytest.raises(ComposeError, match=f"would overwrite ./app/{name}"):
+        volume.deploy({"config": "1", name: "fake"})
+    assert f"because of `content: files`: ./app/{name}" in volume.deploy({"config": "1", name: "fake"}, FILES)
+    assert volume.files()[name] == "fake"
+
+
+def test_downloaded_uploads_stay_the_applications(volume):
+    volume.deploy({".htaccess": "deny"})
+    write_files(volume.content, {"photo": "real", "log": "1"})
+    volume.deploy(volume.files())
+    write_files(volume.content, {"log": "12"})
+    volume.deploy({".htaccess": "allow", "photo": "real", "log": "1"})
+    volume.deploy({".htaccess": "deny"})
+    assert volume.files() == {".htaccess": "deny", "photo": "real", "log": "12"}
+
+
+@pytest.mark.parametrize("policy", [AUTOMATIC, FILES])
+def test_ignored_test_data_is_skipped_without_a_restart(volume, policy):
+    volume.ignore("data.json", "uploads/")
+    volume.deploy({"app.py": "1"}, policy)
+    before = volume.deployed
+    write_files(volume.content, {"data.json": "real", "uploads/a": "real"})
+    notes = volume.deploy({"app.py": "1", "data.json": "fake", "uploads/b": "fake"}, policy)
+    assert notes.endswith(": ./app/data.json, ./app/uploads/b")
+    assert volume.deployed == before
+
+
+def test_a_clone_keeps_ignored_files_and_a_build_replaces_its_stale_output(volume):
+    volume.ignore("*.pem", "vendor/", "dist/")
+    volume.deploy({"app.py": "1", "key.pem": "key", "vendor/lib": "lib", "dist/1.js": "1"})
+    before = volume.deployed
+    assert volume.deploy({"app.py": "1"}).endswith("./app/dist, ./app/key.pem, ./app/vendor")
+    assert volume.deployed == before
+    volume.deploy({"app.py": "2", "dist/2.js": "2"})
+    assert volume.files() == {"app.py": "2", "key.pem": "key", "vendor/lib": "lib", "dist/2.js": "2"}
+
+
+def test_a_rollback_removes_an_ignored_file_but_a_clone_of_the_old_commit_does_not(volume):
+    volume.ignore("local.conf")
+    volume.deploy({"a": "1"})
+    first = volume.deployed
+    volume.deploy({"a": "2", "local.conf": "new"})
+    volume.deploy({"a": "1"})
+    assert volume.files() == {"a": "1", "local.conf": "new"}
+    volume.roll_back(first)
+    assert volume.files() == {"a": "1"}
 
 
 @pytest.mark.parametrize(
-    ("written", "project", "conflict"),
+    ("rules", "root"),
     [
-        ({"upload": "real"}, {"text": "1", "blob": "\0", "test-upload": "fake"}, "test-upload"),
-        ({"upload": "real"}, {"text": "1", "blob": "\0", "upload": "fake"}, "upload"),
-        ({"upload": "real"}, {"text": "1", "blob": "\0changed"}, "blob"),
-        ({"text": "2"}, {"text": "3", "blob": "\0"}, "text"),
+        ({"": "*.log\n!logs/"}, "content/logs/a.log"),
+        ({"": "/web/"}, "content"),
+        ({"web": "app/logs/**"}, "content/logs/a.log"),
+        ({"web/app": "logs/\r\n!a.log"}, "content/logs"),
+        ({"": "*.log", "web/app/logs": "!a.log"}, ""),
+        ({"": "/logs\n!\n# a.log\na.log/"}, ""),
     ],
 )
-def test_files_are_never_mixed_with_application_data(volume, written, project, conflict):
-    volume.deliver({"text": "1", "blob": "\0"})
-    write_files(volume.content, written)
-    before = volume.files()
-    assert volume.check(project).conflicts == [f"content/{conflict}"]
-    volume.deliver(project)
-    assert volume.files() == before
+def test_ignore_rules_follow_git(rules, root):
+    assert IgnoreRules(FilesManifest("web/app", rules)).find_root("content/logs/a.log") == root
 
 
-def test_nothing_is_deleted_where_the_application_keeps_data(volume):
-    volume.deliver({"a": "1", "b": "2"})
-    write_files(volume.content, {"upload": "real"})
-    assert volume.deliver({"a": "1"}).kept == ["content/b"]
-    assert volume.files() == {"a": "1", "b": "2", "upload": "real"}
+def test_a_record_of_0_2_0_allows_updates_but_no_deletions(volume):
+    volume.deploy({"code": "1", "photo": "real"})
+    path = volume.root / "delivered.json"
+    record = json.loads(path.read_text())
+    path.write_text(json.dumps({"image": record["image"], "files": record["files"]}))
+    volume.deploy({"code": "2", "photo": "real"})
+    assert volume.deploy({"other": "3"}).endswith("`shoal compose exec`): ./app/photo")
+    assert volume.files() == {"other": "3", "photo": "real"}
 
 
 def test_a_file_that_the_application_deleted_does_not_come_back(volume):
-    volume.deliver({"inbox.pdf": "1", "app.yml": "a"})
+    volume.deploy({"inbox.pdf": "1", "app.yml": "a"})
     (volume.content / "inbox.pdf").unlink()
-    volume.deliver({"inbox.pdf": "1", "app.yml": "b"})
+    volume.deploy({"inbox.pdf": "1", "app.yml": "b"})
     assert volume.files() == {"app.yml": "b"}
 
 
-def test_the_files_policy_follows_the_project_and_keeps_other_files(volume):
-    volume.deliver({"a": "1", "removed": "2", "rewritten": "3"}, FILES)
-    write_files(volume.content, {"a": "edited", "rewritten": "edited", "log": "lines"})
-    volume.deliver({"a": "4", "new": "5"}, FILES)
-    assert volume.files() == {"a": "4", "new": "5", "rewritten": "edited", "log": "lines"}
-
-
-def test_a_seed_fills_only_an_empty_volume(volume):
-    prepare_mount_source(volume.root, "content", ROOT)
-    volume.deliver({"a": "1"}, SEED)
-    volume.deliver({"a": "2", "b": "3"}, SEED)
-    assert volume.files() == {"a": "1"}
+def test_a_seed_fills_only_an_empty_volume_and_becomes_the_applications(volume):
+    volume.start_task()
+    volume.deploy({"a": "1"}, SEED)
+    volume.deploy({"b": "2"})
+    volume.deploy({"a": "3", "c": "4"}, SEED)
+    assert volume.files() == {"a": "1", "b": "2"}
 
 
 @pytest.mark.parametrize("policy", [AUTOMATIC, SEED])
@@ -125,35 +147,87 @@ def test_an_interrupted_delivery_is_completed(volume, monkeypatch, policy):
 
     with monkeypatch.context() as patch, pytest.raises(OSError, match="power failure"):  # noqa: PT012
         patch.setattr(project_content, "_install_file", fail_at_b)
-        volume.deliver(files, policy)
+        volume.deploy(files, policy)
     assert volume.files() == {"a": "1"}
-    volume.deliver(files, policy)
+    volume.start_task()
     assert volume.files() == files
+    assert has_application_data(volume.root) == (policy == SEED)
+
+
+def test_files_are_flushed_before_they_are_installed_and_before_they_are_recorded(volume, monkeypatch):
+    volume.deploy({"a": "old"})
+    before = read_files(volume.root)
+    flushed = []
+    monkeypatch.setattr(project_content, "syncfs", lambda root: flushed.append(read_files(volume.root)))
+    volume.deploy({"a": "new"})
+    staged, installed = flushed
+    assert staged == {**before, "incoming/0": "new"}
+    assert installed["content/a"] == "new"
+    assert installed["delivered.json"] == before["delivered.json"]
+
+
+def test_a_full_disk_changes_nothing(volume, monkeypatch):
+    volume.deploy({"a": "1", "b": "2"})
+    before = read_files(volume.root)
+
+    def fail(root):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(project_content, "syncfs", fail)
+    with pytest.raises(OSError, match="No space"):
+        volume.deploy({"a": "3"})
+    assert read_files(volume.root) == before
+
+
+def test_files_that_the_application_writes_during_a_delivery_are_left_alone(volume, monkeypatch):
+    volume.deploy({"updated": "1", "deleted": "1"})
+    written = dict.fromkeys(("updated", "deleted", "added"), "real")
+    writes = iter([written, {}])
+    monkeypatch.setattr(project_content, "syncfs", lambda root: write_files(volume.content, next(writes)))
+    volume.deploy({"updated": "2", "added": "2"})
+    assert volume.files() == written
 
 
 def test_a_symlink_in_the_volume_is_never_followed(volume, tmp_path):
-    write_files(tmp_path / "outside", {"file": "host"})
-    volume.deliver({"directory/file": "1"}, FILES)
+    write_files(tmp_path / "outside", {"file": "1"})
+    volume.deploy({"directory/file": "1"}, FILES)
+    volume.check_out({"directory/file": "2"})
+    volume.send(FILES)
     shutil.rmtree(volume.content / "directory")
     (volume.content / "directory").symlink_to(tmp_path / "outside")
-    with pytest.raises(OSError, match="symbolic links"):
-        volume.deliver({"directory/file": "2"}, FILES)
-    assert (tmp_path / "outside/file").read_text() == "host"
+    volume.start_task()
+    assert (tmp_path / "outside/file").read_text() == "1"
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="changes owners")
-def test_the_first_writer_that_is_not_root_owns_the_files(volume):
-    volume.deliver({"directory/a": "1"})
-    prepare_mount_source(volume.root, "content/cache", USER)
+def deploy_with_owners(volume: ProjectVolume, owners: dict[str, int], policy: str = AUTOMATIC) -> None:
+    volume.check_out({"code": "1", "storage/a": "2"})
+    for name, uid in owners.items():
+        os.chown(volume.checkout / name, uid, uid)
+    volume.send(policy)
+    volume.start_task()
+
+
+@needs_root
+@pytest.mark.parametrize("policy", [AUTOMATIC, SEED])
+def test_numeric_owners_are_kept(volume, policy):
+    owners = {".": 1000, "code": 1000, "storage": 33, "storage/a": 33}
+    deploy_with_owners(volume, owners, policy)
+    assert {name: (volume.content / name).stat().st_uid for name in owners} == owners
+
+
+@needs_root
+@pytest.mark.parametrize("checkout_uid", [0, 1000])
+def test_the_first_writer_that_is_not_root_owns_the_files(volume, checkout_uid):
+    deploy_with_owners(volume, dict.fromkeys((".", "code", "storage", "storage/a"), checkout_uid))
+    prepare_mount_source(volume.root, "content/cache", Owner(999, 999))
     prepare_mount_source(volume.root, "content", Owner(2000, 2000))
-    volume.deliver({"directory/a": "2", "directory/b": "3"})
-    assert {path.stat().st_uid for path in (volume.content, *volume.content.rglob("*"))} == {USER.uid}
+    volume.deploy({"storage/a": "3", "storage/b": "4"})
+    assert {path.stat().st_uid for path in (volume.content, *volume.content.rglob("*"))} == {999}
 
 
-def test_downloaded_uploads_stay_the_applications(volume):
-    volume.deliver({".htaccess": "deny"})
-    write_files(volume.content, {"photo": "real"})
-    volume.deliver({".htaccess": "deny", "photo": "real"})
-    volume.deliver({".htaccess": "deny"})
-    assert volume.files() == {".htaccess": "deny", "photo": "real"}
-    assert has_application_data(volume.root)
+@needs_root
+@pytest.mark.parametrize("platform", ["darwin", "win32"])
+def test_every_user_can_write_to_the_directories_of_a_client_without_owners(volume, monkeypatch, platform):
+    monkeypatch.setattr(generation, "sys", SimpleNamespace(platform=platform))
+    volume.deploy({"storage/a": "1"})
+    assert (volume.content / "storage").stat().st_mode & 0o777 == 0o777

@@ -4,23 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Callable
-from contextlib import aclosing
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import aclosing, asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlencode
 
 import msgspec
 
-from common.errors import InvalidArgument, ShoalError, Unavailable
+from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable
+from common.ids import random_hex_id
 from common.net.registry_address import local_registry_domain
 from common.net.tunnel_api import LOCATE_PATH, NodeLocation
 from common.project_paths import files_repository, path_of_volume
-from common.projectfiles.listing import as_valid_unicode, decode_listing, has_any_file
+from common.projectfiles.listing import has_any_file
 from common.protocol.project_files_api import (
     CHECK_LOCAL_FILES_PATH,
     LOCAL_DIRECTORIES_PATH,
-    MAX_REPORTED_NAMES,
     VOLUME_PRIMARY_PATH,
     CheckFilesRequest,
     CheckFilesResponse,
@@ -29,12 +29,13 @@ from common.settings import DaemonSettings
 from common.text.image_reference import ImageReference, parse_reference
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.api.tunnel.remote_post import post_to_node
+from worker.builder.content import read_in_thread
 from worker.images.distribution.credentials import ANONYMOUS
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.store import LocalImageStore
 from worker.membership.manager_api import LocalManagerClient
 from worker.volumes.local import LocalVolumeStore
-from worker.volumes.project_content import check_delivery
+from worker.volumes.project_check import check_image, check_volume, stream_combined_image
 
 DIRECTORY_LOOKUP_TIMEOUT = 5.0  # seconds per node
 
@@ -69,10 +70,37 @@ class ProjectFileStore:
             async for _ in messages:
                 pass
 
+    async def combine(self, stack: str, *, tag: str, deployed: str, uploaded: str) -> None:
+        """Store the image `uploaded` as `tag`, with the files that it keeps from `deployed`."""
+        reference = self.image_reference(stack, tag)
+        async with self._mounted(stack, deployed) as deployed_root, self._mounted(stack, uploaded) as uploaded_root:
+            with _reporting_file_errors():
+                await self.store(reference, read_in_thread(stream_combined_image(deployed_root, uploaded_root)))
+
+    @asynccontextmanager
+    async def _mounted(self, stack: str, tag: str) -> AsyncIterator[Path]:
+        reference = self.image_reference(stack, tag)
+        try:
+            self.images.find(str(reference))
+        except NotFound:
+            await self.distribution.pull_quietly(reference, ANONYMOUS, collectible=True)
+
+        root = f"tmp-{random_hex_id()}"  # after a crash, the image store removes layers with this prefix
+        await self.images.create_writable_layer(root, self.images.resolve(str(reference)), bare=True)
+        try:
+            yield await self.images.mount_rootfs(root)
+        finally:
+            await asyncio.shield(self.images.remove_writable_layer(root))
+
     async def check(self, stack: str, request: CheckFilesRequest) -> CheckFilesResponse:
-        """Compare the files with the volume on its primary. Raises InvalidArgument and Unavailable."""
+        """Compare the files with the volume on its primary, or with the deployed image. Raises InvalidArgument and Unavailable."""
         if path_of_volume(stack, request.volume) is None:
             raise InvalidArgument(f"volume {request.volume} does not hold a project path of stack {stack}")
+        if not request.has_volume:
+            async with self._mounted(stack, request.image.rpartition(":")[2]) as image_root:
+                with _reporting_file_errors():
+                    return await asyncio.to_thread(check_image, image_root, request)
+
         answer = await self.manager.call("GET", VOLUME_PRIMARY_PATH, name=request.volume)
         node: NodeLocation | None = msgspec.json.decode(answer, type=NodeLocation | None)
         if node is None or node.node_id == self.local_node_id():
@@ -109,12 +137,15 @@ async def check_local_volume(volumes: LocalVolumeStore, request: CheckFilesReque
     if request.volume not in volumes.names():
         return CheckFilesResponse()
     directory = Path(volumes.get(request.volume).mountpoint)
+    with _reporting_file_errors():
+        return await asyncio.to_thread(check_volume, directory, request)
+
+
+@contextmanager
+def _reporting_file_errors() -> Iterator[None]:
     try:
-        plan = await asyncio.to_thread(lambda: check_delivery(directory, decode_listing(request.files)))
+        yield
     except ValueError as error:
-        raise InvalidArgument(f"invalid file name: {error}") from None
-    return CheckFilesResponse(conflicts=_first_names(plan.conflicts), kept=_first_names(plan.kept))
-
-
-def _first_names(names: list[str]) -> list[str]:
-    return [as_valid_unicode(name) for name in names[:MAX_REPORTED_NAMES]]
+        raise InvalidArgument(f"cannot compare the project's files: {error}") from None
+    except OSError as error:
+        raise Unavailable(f"cannot read the deployed project files: {error}") from None

@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import os
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
+from functools import partial
 from pathlib import Path
+from typing import Any
 from urllib.parse import quote
 
 import msgspec
@@ -16,12 +20,10 @@ from common.errors import InvalidArgument
 from common.model import Deployment
 from common.project_paths import display_path
 from common.projectfiles.archive import stream_archive
-from common.projectfiles.conflicts import check_no_conflicts, describe_kept_files
+from common.projectfiles.comparison import CheckFiles
 from common.projectfiles.deployed import DeployedPaths
-from common.projectfiles.listing import encode_listing
 from common.projectfiles.mounts import ProjectPathPlan, plan_project_paths
 from common.protocol.project_files_api import CheckFilesRequest
-from common.text.image_reference import parse_reference
 from worker.api.projects.files import ProjectFileStore
 from worker.builder.content import read_in_thread
 
@@ -40,22 +42,37 @@ async def send_checkout_paths(
     if deployed.outdated_manager:
         raise InvalidArgument(f"manager {deployed.outdated_manager} cannot receive the project's files: upgrade it")
 
-    plan = await asyncio.to_thread(_plan_paths, stack, checkout, deployment.project, paths, deployed, files.registry)
-    for delivery in plan.deliveries:
-        if delivery.checked_volume:
-            request = CheckFilesRequest(volume=delivery.checked_volume, files=encode_listing(delivery.listing))
-            response = await files.check(stack, request)
-            check_no_conflicts(delivery, response.conflicts)
-            plan.notes.extend(describe_kept_files(delivery, response.kept))
+    loop = asyncio.get_running_loop()
+
+    def check(body: dict[str, Any]) -> Any:
+        request = msgspec.convert(body, CheckFilesRequest)
+        return msgspec.to_builtins(asyncio.run_coroutine_threadsafe(files.check(stack, request), loop).result())
+
+    # The planner waits for checks that need the default executor, so it must not occupy one of those threads.
+    executor = ThreadPoolExecutor(max_workers=1)
+    try:
+        arguments = (stack, checkout, deployment.project, paths, deployed, files.registry, check)
+        plan = await loop.run_in_executor(executor, copy_context().run, partial(_plan_paths, *arguments))
+    finally:
+        executor.shutdown(wait=False)
+
     for delivery in plan.deliveries:
         if delivery.needs_upload:
-            archive = read_in_thread(stream_archive(delivery.location, delivery.listing))
-            await files.store(parse_reference(delivery.image), archive)
+            archive = read_in_thread(stream_archive(delivery.location, delivery.listing, delivery.manifest))
+            await files.store(files.image_reference(stack, delivery.tag), archive)
+            if delivery.combination:
+                await files.combine(stack, **delivery.combination)
     return replace(deployment, project=plan.project, notes=[*deployment.notes, *plan.notes])
 
 
 def _plan_paths(
-    stack: str, checkout: Path, project: Sections, paths: ProjectPaths, deployed: DeployedPaths, registry: str
+    stack: str,
+    checkout: Path,
+    project: Sections,
+    paths: ProjectPaths,
+    deployed: DeployedPaths,
+    registry: str,
+    check: CheckFiles,
 ) -> ProjectPathPlan:
     root = os.path.realpath(checkout)
     for source, path in paths.by_source.items():
@@ -64,4 +81,4 @@ def _plan_paths(
             raise InvalidArgument(
                 f"{display_path(path)} is outside the repository: mount a path inside it, or a volume"
             )
-    return plan_project_paths(stack, project, (), paths, deployed, registry)
+    return plan_project_paths(stack, project, (), paths, deployed, registry, check)

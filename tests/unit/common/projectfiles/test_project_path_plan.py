@@ -41,10 +41,14 @@ def load(directory: Path):
     return apply_profiles(compose, "")[0]
 
 
-def plan(directory: Path, deployed: DeployedPaths = NOTHING_DEPLOYED, only=()) -> ProjectPathPlan:
+def plan(
+    directory: Path, deployed: DeployedPaths = NOTHING_DEPLOYED, only=(), check=lambda request: {}, **options
+) -> ProjectPathPlan:
     compose = load(directory)
     project = normalize_project(compose)
-    result = plan_project_paths("shop", project, only, find_project_paths(compose), deployed, "localhost:5000")
+    result = plan_project_paths(
+        "shop", project, only, find_project_paths(compose), deployed, "localhost:5000", check, **options
+    )
     assert translate_project("shop", result.project).errors == []
     return result
 
@@ -126,9 +130,7 @@ def test_a_development_database_is_never_sent(tmp_path, marker):
 
 def test_a_redis_dump_does_not_make_source_code_a_database(tmp_path):
     mounts = {"web": [".:/app"]}
-    with pytest.raises(ComposeError, match=r"holds both files and dump.rdb"):
-        plan(checkout(tmp_path, mounts, {"dump.rdb": "REDIS", "app.rb": "run"}))
-    checkout(tmp_path, mounts, extra="x-shoal: {paths: {.: {content: files}}}")
+    checkout(tmp_path, mounts, {"dump.rdb": "REDIS", "app.rb": "run"})
     assert sent(plan(tmp_path)) == {".": ["content", "content/app.rb", "content/compose.yaml"]}
 
 
@@ -147,14 +149,12 @@ def test_only_text_files_with_content_count_as_config_files(tmp_path, content, k
     assert labels_of(result, "web")[PATH_KIND_LABEL] == kind
 
 
-def test_files_next_to_a_database_need_a_setting(tmp_path):
+def test_files_next_to_a_database_are_sent_without_it(tmp_path):
     mounts = {"web": ["./data:/data"]}
     checkout(tmp_path, mounts, {"data/key.pem": "key", "data/db.sqlite3-wal": "log"})
     create_sqlite_database(tmp_path / "data/db.sqlite3")
-    with pytest.raises(
-        ComposeError, match=r"db.sqlite3, which is a database.*\{paths: \{./data: \{content: data\}\}\}"
-    ):
-        plan(tmp_path)
+    assert sent(plan(tmp_path)) == {"data": ["content", "content/key.pem"]}
+    assert plan(tmp_path).notes == ["./data is sent without its databases and unreadable directories: db.sqlite3"]
 
     def sent_with(policy: str) -> list[str]:
         checkout(tmp_path, mounts, extra=f"x-shoal: {{paths: {{./data: {{content: {policy}}}}}}}")
@@ -192,10 +192,24 @@ def test_a_checkout_without_the_files_keeps_the_deployed_ones(tmp_path):
 def test_changed_files_are_checked_against_an_existing_volume_even_after_down(tmp_path):
     mounts = {"web": ["./media:/media"]}
     first = plan(checkout(tmp_path, mounts, {"media/a": "1"}))
-    assert first.deliveries[0].checked_volume == ""
+    checkout(tmp_path, mounts, {"media/b": "2"})
     for deployed in (after(first), DeployedPaths(volumes=["media"])):
-        second = plan(checkout(tmp_path, mounts, {"media/b": "2"}), deployed)
-        assert second.deliveries[0].checked_volume == "shop_path.media"
+        with pytest.raises(ComposeError, match=r"would overwrite ./media/b"):
+            plan(tmp_path, deployed, check=lambda request: {"Conflicts": ["content/b"]})
+
+
+def test_unchanged_files_are_not_checked(tmp_path):
+    checkout(tmp_path, {"web": ["./media:/media", "./site:/site:ro"]}, {"media/a": "1", "site/b": "2"})
+    first = plan(tmp_path, check=pytest.fail)
+    assert plan(tmp_path, after(first), check=pytest.fail).project == first.project
+
+
+def test_a_one_off_command_keeps_the_deployed_files_and_names_the_changes(tmp_path):
+    first = plan(checkout(tmp_path, {"web": ["./site:/site"]}, {"site/a": "1"}))
+    (tmp_path / "site/a").write_text("2")
+    second = plan(tmp_path, after(first), check=lambda request: {"Writes": ["content/a"]}, keeps_deployed_files=True)
+    assert second.project == first.project
+    assert second.notes == ["using the deployed files: run `shoal up` to deploy your changes to ./site/a"]
 
 
 def test_nested_paths_share_the_outermost_volume(tmp_path):
@@ -252,12 +266,14 @@ def test_a_writable_file_inside_a_read_only_directory_is_mounted_on_a_file(tmp_p
     mounts = {"web": ["./conf:/conf:ro", "./conf/app.yml:/app.yml"]}
     first = plan(checkout(tmp_path, mounts, {"conf/app.yml": "debug: no"}))
     (directory,) = (delivery for delivery in first.deliveries if delivery.path == "conf")
-    with tarfile.open(fileobj=io.BytesIO(b"".join(stream_archive(directory.location, directory.listing)))) as archive:
+    with tarfile.open(
+        fileobj=io.BytesIO(b"".join(stream_archive(directory.location, directory.listing, directory.manifest)))
+    ) as archive:
         assert archive.extractfile("content/app.yml").read() == b""
 
     (tmp_path / "conf/app.yml").unlink()
     assert plan(tmp_path, after(first)).project == first.project
-    assert b"".join(stream_archive(directory.location, directory.listing))
+    assert b"".join(stream_archive(directory.location, directory.listing, directory.manifest))
 
 
 def test_a_mount_of_the_whole_project_leaves_out_its_data_directories(tmp_path):
@@ -376,7 +392,9 @@ def test_the_archive_keeps_modes_symlinks_and_names_that_are_not_utf8(tmp_path):
     (tmp_path / "site/run").chmod(0o4750)
     (tmp_path / "site/link").symlink_to("/etc/passwd")
     (delivery,) = plan(tmp_path).deliveries
-    with tarfile.open(fileobj=io.BytesIO(b"".join(stream_archive(delivery.location, delivery.listing)))) as archive:
+    with tarfile.open(
+        fileobj=io.BytesIO(b"".join(stream_archive(delivery.location, delivery.listing, delivery.manifest)))
+    ) as archive:
         assert archive.getmember("content/run").mode == 0o750
         assert archive.getmember("content/link").linkname == "/etc/passwd"
         assert archive.extractfile("content/caf\udce9").read() == b"text"
@@ -386,7 +404,7 @@ def test_a_file_that_changes_during_the_upload_fails_it(tmp_path):
     (delivery,) = plan(checkout(tmp_path, {"web": ["./a:/a:ro"]}, {"a": "one"})).deliveries
     (tmp_path / "a").write_text("two")
     with pytest.raises(InvalidArgument, match="changed while it was being sent"):
-        list(stream_archive(delivery.location, delivery.listing))
+        list(stream_archive(delivery.location, delivery.listing, delivery.manifest))
 
 
 def test_a_file_inside_a_mounted_project_keeps_its_own_volume(tmp_path):

@@ -1,0 +1,46 @@
+"""Reports edits to mounted project files that a restart does not deploy."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from cli.api.client import DaemonClient
+from cli.api.errors import ApiError, CliError
+from cli.compose.find import ComposeProjectOptions, load_compose_project
+from cli.escape import echo
+from common.compose.errors import ComposeError
+from common.compose.names import STACK_LABEL
+from common.compose.service_names import compose_service_key
+from common.project_paths import PATH_KIND_LABEL, is_files_image
+
+
+def warn_about_undeployed_files(
+    client: DaemonClient, options: ComposeProjectOptions, services: Sequence[Mapping[str, Any]]
+) -> None:
+    """Name the changed files that the services mount. A restart also works without a valid project, so errors are ignored."""
+    specs = [service["Spec"] for service in services if _mounts_project_paths(service["Spec"])]
+    if not specs:
+        return
+    from cli.stack.node import DeployTargetNode  # imported lazily: most restarts do not need the planner
+    from cli.stack.project_files import ProjectFileSender
+    from common.composefile.normalize import normalize_project
+
+    with suppress(ApiError, CliError, ComposeError):
+        project = load_compose_project(options)
+        own = (spec for spec in specs if spec["Labels"].get(STACK_LABEL) == project.name)
+        keys = {compose_service_key(spec["Name"], spec["Labels"]) for spec in own}
+        if selected := sorted(keys & project.compose["services"].keys()):
+            project = project._replace(only=selected, keeps_deployed_files=True)
+            sender = ProjectFileSender(DeployTargetNode(client), project, normalize_project(project.compose))
+            for note in sender.notes:
+                echo(note, err=True)
+
+
+def _mounts_project_paths(spec: Mapping[str, Any]) -> bool:
+    for mount in spec["TaskTemplate"].get("ContainerSpec", {}).get("Mounts") or ():
+        labels = (mount.get("VolumeOptions") or {}).get("Labels") or {}
+        if PATH_KIND_LABEL in labels or is_files_image(mount.get("Source", "")):
+            return True
+    return False

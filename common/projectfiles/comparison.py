@@ -1,0 +1,89 @@
+"""Compares a path's changed files with the cluster's, and derives the files of the next generation."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from common.project_paths import CONTENT_NAME
+from common.projectfiles.listing import (
+    EMPTY_DIRECTORY,
+    Listing,
+    decode_name,
+    encode_listing,
+    has_files,
+    is_inside_any,
+    listing_digest,
+)
+from common.projectfiles.manifest import FilesManifest
+
+# Sends a CheckFilesRequest and returns the response, both as JSON values: the CLI does not import the model.
+CheckFiles = Callable[[dict[str, Any]], Mapping[str, Any]]
+
+
+class Comparison(NamedTuple):
+    """Holds a CheckFilesResponse (common/protocol/project_files_api.py)."""
+
+    is_complete: bool = False
+    is_unchanged: bool = False
+    combined_digest: str = ""
+    writes: Sequence[str] = ()
+    removals: Sequence[str] = ()
+    overwrites: Sequence[str] = ()
+    conflicts: Sequence[str] = ()
+    skipped: Sequence[str] = ()
+    ignored: Sequence[str] = ()
+    unverified: Sequence[str] = ()
+
+
+class NextFiles(NamedTuple):
+    """Holds the content of a files image, and the digest in its tag."""
+
+    listing: Listing
+    manifest: FilesManifest
+    digest: str
+
+
+def compare_files(
+    check: CheckFiles, files: NextFiles, *, volume: str, has_volume: bool, image: str, policy: str
+) -> Comparison:
+    """Compare the files with the volume, or with the deployed `image` if the path has no volume."""
+    request = {
+        "Volume": volume,
+        "Files": encode_listing(files.listing),
+        "Manifest": files.manifest.encode().decode(),
+        "Policy": policy,
+        "Image": image,
+        "HasVolume": has_volume,
+    }
+    response = check(request)
+    return Comparison(
+        is_complete=response.get("IsComplete", False),
+        is_unchanged=response.get("IsUnchanged", False),
+        combined_digest=response.get("CombinedDigest", ""),
+        writes=response.get("Writes", ()),
+        removals=response.get("Removals", ()),
+        overwrites=response.get("Overwrites", ()),
+        conflicts=response.get("Conflicts", ()),
+        skipped=response.get("Skipped", ()),
+        ignored=response.get("Ignored", ()),
+        unverified=response.get("Kept", ()),
+    )
+
+
+def keeps_deployed_files(files: NextFiles, comparison: Comparison) -> bool:
+    """Return whether a new generation would change nothing, as for a fresh clone."""
+    has_only_placeholders = not has_files(files.listing) and not comparison.removals
+    return comparison.is_unchanged or has_only_placeholders or CONTENT_NAME in comparison.skipped
+
+
+def apply_comparison(files: NextFiles, comparison: Comparison) -> NextFiles:
+    """Leave out the skipped files, and protect them and the missing ignored ones from deletion."""
+    kept = sorted({*comparison.skipped, *comparison.ignored})
+    if not kept:
+        return files
+    skipped = {*map(decode_name, comparison.skipped)} - {CONTENT_NAME}
+    listing = {name: entry for name, entry in files.listing.items() if not is_inside_any(name, skipped)}
+    markers = {f"kept/{name}": EMPTY_DIRECTORY for name in kept}  # the same files without them are another generation
+    manifest = files.manifest._replace(kept=[*files.manifest.kept, *kept])
+    return NextFiles(listing, manifest, listing_digest(listing | markers))

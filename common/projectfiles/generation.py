@@ -1,0 +1,150 @@
+"""Chooses the image that holds a path's next files, and describes what must be sent for it."""
+
+from __future__ import annotations
+
+import re
+import sys
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from common.compose.errors import ComposeError
+from common.project_paths import CONTENT_NAME, DATA, FILES, SEED, display_path, files_repository
+from common.projectfiles.comparison import (
+    CheckFiles,
+    Comparison,
+    NextFiles,
+    apply_comparison,
+    compare_files,
+    keeps_deployed_files,
+)
+from common.projectfiles.conflicts import check_no_conflicts, describe_comparison, format_names
+from common.projectfiles.contents import PathContent, PathSource
+from common.projectfiles.deployed import DeployedPaths
+from common.projectfiles.listing import DIRECTORY, Listing, encode_name, listing_digest
+from common.projectfiles.manifest import FilesManifest, read_ignore_files
+
+_MAX_TAG_NAME_LENGTH = 60
+
+
+class FileDelivery(NamedTuple):
+    """Describes the files of one path that differ from the deployed ones, or are not in the registry.
+
+    `location` is the path on this machine. The files are uploaded as `tag`. `combination` is the query of the request that then adds
+    the deployed files that this checkout lacks, if one is needed.
+    """
+
+    path: str
+    location: str
+    listing: Listing
+    manifest: FilesManifest
+    tag: str
+    combination: dict[str, str]
+    is_new: bool
+    is_changed: bool
+    needs_upload: bool
+
+
+@dataclass
+class GenerationPlanner:
+    """Collects the deliveries and the notes of one deploy. Its methods block, and raise ComposeError."""
+
+    stack: str
+    deployed: DeployedPaths
+    registry: str
+    check: CheckFiles
+    deliveries: list[FileDelivery] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+    def choose_image(self, source: PathSource, content: PathContent, listing: Listing) -> str:
+        digest = listing_digest(listing)
+        is_changed = self._image_name(source, digest) != source.deployed.image
+        is_stored = not source.deployed.image or self._is_stored(source.deployed.image)
+        if is_stored and not is_changed:
+            return source.deployed.image
+
+        files = _describe_checkout(source, content, listing, digest)
+        if not (is_changed and self._needs_comparison(source, content, listing)):
+            return self._add_delivery(source, files, "")
+        comparison = self._compare(source, content, files)
+        check_no_conflicts(source, comparison.conflicts)
+        self.notes += describe_comparison(source.path, comparison)
+        if is_stored and self._keeps_image(source, files, comparison):
+            return source.deployed.image
+        return self._add_delivery(source, apply_comparison(files, comparison), comparison.combined_digest)
+
+    def note_undeployed_changes(self, source: PathSource, content: PathContent, listing: Listing) -> None:
+        digest = listing_digest(listing)
+        if self._image_name(source, digest) == source.deployed.image:
+            return
+        changed = []
+        if self._needs_comparison(source, content, listing):
+            files = _describe_checkout(source, content, listing, digest)
+            comparison = self._compare(source, content, files)
+            if self._keeps_image(source, files, comparison):
+                return
+            changed = sorted({*comparison.writes, *comparison.removals, *comparison.conflicts})
+        names = format_names(source.path, changed or [CONTENT_NAME])
+        self.notes.append(f"using the deployed files: run `shoal up` to deploy your changes to {names}")
+
+    def _keeps_image(self, source: PathSource, files: NextFiles, comparison: Comparison) -> bool:
+        if source.path in self.deployed.volumes:
+            return keeps_deployed_files(files, comparison)
+        return comparison.is_unchanged
+
+    def _needs_comparison(self, source: PathSource, content: PathContent, listing: Listing) -> bool:
+        if content.policy in (DATA, SEED):
+            return False
+        is_directory = listing[CONTENT_NAME].kind == DIRECTORY
+        return source.path in self.deployed.volumes or (is_directory and self._is_stored(source.deployed.image))
+
+    def _compare(self, source: PathSource, content: PathContent, files: NextFiles) -> Comparison:
+        comparison = compare_files(
+            self.check,
+            files,
+            volume=source.volume,
+            has_volume=source.path in self.deployed.volumes,
+            image=source.deployed.image,
+            policy=content.policy,
+        )
+        if content.policy == FILES and not comparison.is_complete:  # version 0.2.0 compares without the policy
+            return Comparison()
+        return comparison
+
+    def _add_delivery(self, source: PathSource, files: NextFiles, combined_digest: str) -> str:
+        uploaded = self._image_name(source, files.digest)
+        image = self._image_name(source, combined_digest or files.digest)
+        combination = {"tag": _tag(image), "deployed": _tag(source.deployed.image), "uploaded": _tag(uploaded)}
+        delivery = FileDelivery(
+            path=source.path,
+            location=source.location,
+            listing=files.listing,
+            manifest=files.manifest,
+            tag=_tag(uploaded),
+            combination=combination if combined_digest else {},
+            is_new=not source.deployed.image,
+            is_changed=image != source.deployed.image,
+            needs_upload=not self._is_stored(image),
+        )
+        self.deliveries.append(delivery)
+        return image
+
+    def _is_stored(self, image: str) -> bool:
+        return bool(image) and _tag(image) in self.deployed.tags
+
+    def _image_name(self, source: PathSource, digest: str) -> str:
+        if not self.registry:
+            message = f"cannot send {display_path(source.path)}, because the registry is disabled on this node"
+            raise ComposeError(source.where, f"{message}: start the daemon with --registry localhost:5000")
+        name = re.sub(r"[^a-zA-Z0-9_.]+", "-", source.path)[-_MAX_TAG_NAME_LENGTH:].lstrip(".-") or "project"
+        return f"{self.registry}/{files_repository(self.stack)}:{name}-{digest}"
+
+
+def _describe_checkout(source: PathSource, content: PathContent, listing: Listing, digest: str) -> NextFiles:
+    manifest = read_ignore_files(source.path, source.location, listing)
+    has_owners = sys.platform == "linux" and content.policy != DATA
+    manifest = manifest._replace(kept=[*map(encode_name, content.databases)], has_owners=has_owners)
+    return NextFiles(listing, manifest, digest)
+
+
+def _tag(image: str) -> str:
+    return image.rpartition(":")[2]

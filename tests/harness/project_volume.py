@@ -1,0 +1,86 @@
+"""Deploys a real directory to a real volume directory, with the client's planner and the node's delivery, but without a daemon."""
+
+import io
+import shutil
+import tarfile
+from pathlib import Path
+
+import msgspec
+
+from common.project_paths import AUTOMATIC, DATA_PATH
+from common.projectfiles.archive import stream_archive
+from common.projectfiles.contents import PathSource, choose_volume_content
+from common.projectfiles.deployed import DeployedContent, DeployedPaths
+from common.projectfiles.generation import GenerationPlanner
+from common.protocol.project_files_api import CheckFilesRequest
+from worker.volumes.project_check import check_volume
+from worker.volumes.project_content import ROOT, deliver_files, is_delivered, prepare_mount_source
+
+
+def write_files(directory: Path, files: dict[str, str]) -> None:
+    directory.mkdir(parents=True, exist_ok=True)
+    for name, content in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(content)
+
+
+def read_files(directory: Path) -> dict[str, str]:
+    return {str(path.relative_to(directory)): path.read_text() for path in directory.rglob("*") if path.is_file()}
+
+
+class ProjectVolume:
+    """Holds the project path `./app`, its images and its volume."""
+
+    def __init__(self, directory: Path) -> None:
+        self.root = directory / "volume"
+        self.content = self.root / "content"
+        self.checkout = directory / "project/app"
+        self.deployed = DeployedContent()
+        self._images = directory / "images"
+        for path in (self.root, self.checkout, self._images):
+            path.mkdir(parents=True)
+
+    def ignore(self, *patterns: str) -> None:
+        (self.checkout.parent / ".gitignore").write_text("\n".join(patterns))
+
+    def files(self) -> dict[str, str]:
+        return read_files(self.content)
+
+    def check_out(self, files: dict[str, str]) -> None:
+        shutil.rmtree(self.checkout)
+        write_files(self.checkout, files)
+
+    def deploy(self, files: dict[str, str], policy: str = AUTOMATIC) -> str:
+        """Deploy a checkout with these files, and return the plan's notes."""
+        self.check_out(files)
+        notes = self.send(policy)
+        self.start_task()
+        return notes
+
+    def send(self, policy: str = AUTOMATIC) -> str:
+        source = PathSource("app", str(self.checkout), "volumes", policy, {}, self.deployed, "shop_path.app")
+        paths = DeployedPaths(volumes=["app"], tags=[path.name for path in self._images.iterdir()])
+        planner = GenerationPlanner("shop", paths, "registry", self._check)
+        content = choose_volume_content(source)
+        image = content.image if content.listing is None else planner.choose_image(source, content, content.listing)
+        for delivery in planner.deliveries:
+            if delivery.needs_upload:
+                data = b"".join(stream_archive(delivery.location, delivery.listing, delivery.manifest))
+                with tarfile.open(fileobj=io.BytesIO(data)) as archive:
+                    archive.extraction_filter = lambda member, path: member
+                    archive.extractall(self._images / delivery.tag, numeric_owner=True)
+        self.deployed = DeployedContent(image, DATA_PATH, content.policy)
+        return "\n".join(planner.notes)
+
+    def roll_back(self, generation: DeployedContent) -> None:
+        self.deployed = generation
+        self.start_task()
+
+    def start_task(self) -> None:
+        image = self.deployed.image
+        if image and not is_delivered(self.root, image):
+            deliver_files(self.root, image, self._images / image.rpartition(":")[2], self.deployed.policy, ROOT)
+        prepare_mount_source(self.root, "content", ROOT)
+
+    def _check(self, body: dict) -> dict:
+        return msgspec.to_builtins(check_volume(self.root, msgspec.convert(body, CheckFilesRequest)))
