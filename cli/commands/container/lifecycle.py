@@ -10,6 +10,7 @@ import click
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
+from cli.compose.find import ComposeProjectOptions
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import stop_timeout_option
@@ -19,6 +20,7 @@ from cli.names.containers import run_on_container_or_services, running_tasks, ta
 from cli.names.services import Service, ServiceOrStackMatch
 from cli.session import CliSession
 from cli.show.objects import for_each_name, remove_each
+from cli.stack.undeployed_files import warn_about_undeployed_files
 
 _signal_option = click.option("-s", "--signal", help="Signal to send, instead of the container's stop signal")
 
@@ -104,6 +106,7 @@ def restart(session: CliSession, signal: str | None, timeout: int | None, names:
 
     def restart_services(services: list[Service]) -> None:
         restart_services_in_order(client, services, timeout, signal)
+        warn_about_undeployed_files(client, ComposeProjectOptions(), services)
 
     if not names:
         apply_to_current_project(session, restart_services)

@@ -57,7 +57,9 @@ class Scenario:
         self.volume.check_out({name: text for name, text in files.items() if ".tmp" not in name})
 
     def deploy(self) -> None:
-        before = self.volume.files()
+        # An interrupted delivery may still delete what its own plan named.
+        is_settled = project_content.is_delivered(self.volume.root, self.volume.deployed.image)
+        before = self.volume.files() if is_settled else {}
         try:
             notes = self.volume.send()
         except ComposeError:
