@@ -61,8 +61,10 @@ def test_a_move_does_not_change_the_service(tmp_path):
 
 def test_files_of_a_moved_path_are_checked_against_its_volume(tmp_path):
     first = plan(checkout(tmp_path, DATABASE))
-    moved = plan(checkout(tmp_path, {"db": ["./pg:/data"]}, {"pg/server.conf": "port 1"}, MOVE), after(first))
-    assert moved.deliveries[0].checked_volume == "shop_path.postgres"
+    checkout(tmp_path, {"db": ["./pg:/data"]}, {"pg/server.conf": "port 1"}, MOVE)
+    responses = {"shop_path.postgres": {"Conflicts": ["content/server.conf"]}}
+    with pytest.raises(ComposeError, match=r"would overwrite ./pg/server.conf"):
+        plan(tmp_path, after(first), check=lambda request: responses[request["Volume"]])
 
 
 def test_a_move_has_no_effect_on_a_new_cluster(tmp_path):
