@@ -24,7 +24,7 @@ class BuildClients:
         self.project_dir = top / "project"
         self.project_dir.mkdir()
         (top / "cli-plugins").symlink_to(PLUGINS)
-        self._environment = {**USER_ENV, "DOCKER_CONFIG": str(top)}
+        self._environment = {**USER_ENV, "DOCKER_CONFIG": str(top), "XDG_CACHE_HOME": str(top / "cache")}
 
     def time_classic(self, url: str, *words: str) -> float:
         return self._time_command(["docker", *words], DOCKER_HOST=url, DOCKER_BUILDKIT="0")

@@ -55,6 +55,7 @@ BENCHMARKS = (
     "up",
     "deploy",
     "project_files",
+    "remote_up",
     "one_off",
     "web",
     "cp",

@@ -8,12 +8,9 @@ from __future__ import annotations
 
 import json
 import os
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -23,6 +20,7 @@ from bench.daemons import IMAGE, USER_ENV
 from bench.figure import BenchResult, interleaved_medians
 from examples.lab.host import Host
 from tests.harness.lab import lab
+from tests.harness.link import link_to
 
 ROUNDS = 11
 FILE_COUNTS = (5_000, 50_000)
@@ -30,7 +28,6 @@ SMALL_UPLOAD_MB = 20
 LARGE_UPLOAD_MB = 800
 _MOUNT_MODES = ("ro", "rw")
 _DISK_SIZE = 8 << 30  # bytes; only what is used takes memory
-_MAX_CONNECTIONS = 32
 # Runs a command and prints its peak memory in KiB. A direct child of the benchmark would inherit the benchmark's peak.
 _PEAK_SCRIPT = """
 import os, sys
@@ -44,12 +41,16 @@ def main() -> Iterator[BenchResult]:
     # Lab hosts have their own /dev/shm, which is where the clients keep their projects.
     with lab(1, 0, new=True, disk=_DISK_SIZE) as cluster_lab, build_clients() as baseline:
         host = cluster_lab.hosts[0]
-        _write_compose_file(baseline, "baseline", [])
-        baseline.time_shoal(host.url, "up", "--wait")
+        deploy_baseline(host, baseline)
         for mode in _MOUNT_MODES:
             for count in FILE_COUNTS:
-                yield from _measure_unchanged_up(host, baseline, count, mode)
+                yield from measure_unchanged_up(host, baseline, count, mode)
         yield from _measure_upload_memory(host)
+
+
+def deploy_baseline(host: Host, baseline: BuildClients) -> None:
+    _write_compose_file(baseline, "baseline", [])
+    baseline.time_shoal(host.url, "up", "--wait")
 
 
 def _write_compose_file(client: BuildClients, stack: str, volumes: list[str]) -> None:
@@ -58,7 +59,7 @@ def _write_compose_file(client: BuildClients, stack: str, volumes: list[str]) ->
     (client.project_dir / "compose.yaml").write_text(json.dumps(project))
 
 
-def _measure_unchanged_up(host: Host, baseline: BuildClients, count: int, mode: str) -> Iterator[BenchResult]:
+def measure_unchanged_up(host: Host, baseline: BuildClients, count: int, mode: str) -> Iterator[BenchResult]:
     name = f"up_{count}_files_{mode}"
     with build_clients() as client:
         generate_files(client.project_dir, count)
@@ -80,40 +81,9 @@ def _measure_unchanged_up(host: Host, baseline: BuildClients, count: int, mode: 
 
 def _count_sent_bytes(host: Host, client: BuildClients) -> int:
     """Run `up -d` through a relay, and return the size of all its requests, including headers and the compose file."""
-    path = client.project_dir.with_name("relay.sock")
-    uploads = []
-    with socket.socket(socket.AF_UNIX) as listener, ThreadPoolExecutor(2 * _MAX_CONNECTIONS) as pool:
-        listener.bind(str(path))
-        listener.listen()
-        up = pool.submit(client.time_shoal, f"unix://{path}", "up", "-d")
-        up.add_done_callback(lambda _: listener.shutdown(socket.SHUT_RDWR))
-        connections = []
-        with suppress(OSError):  # the listener is shut down
-            while True:
-                downstream, _ = listener.accept()
-                upstream = socket.socket(socket.AF_UNIX)
-                upstream.connect(host.url.removeprefix("unix://"))
-                connections += [downstream, upstream]
-                uploads.append(pool.submit(_relay, downstream, upstream))
-                pool.submit(_relay, upstream, downstream)
-        up.result()
-
-    path.unlink()
-    for connection in connections:
-        connection.close()
-    return sum(upload.result() for upload in uploads)
-
-
-def _relay(source: socket.socket, destination: socket.socket) -> int:
-    """Copy until `source` closes, and return the number of bytes."""
-    total = 0
-    with suppress(OSError):
-        while data := source.recv(1 << 16):
-            total += len(data)
-            destination.sendall(data)
-    with suppress(OSError):
-        destination.shutdown(socket.SHUT_RDWR)
-    return total
+    with link_to(host.url, client.project_dir.with_name("relay.sock")) as link:
+        client.time_shoal(link.url, "up", "-d")
+    return link.sent_bytes
 
 
 def _measure_upload_memory(host: Host) -> Iterator[BenchResult]:

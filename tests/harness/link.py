@@ -1,15 +1,19 @@
-"""Relays a client's connections to a daemon's UNIX socket over a simulated link, and counts its bytes and requests."""
+"""Relays a client's connections to a server over a simulated link, and counts its bytes and requests."""
 
 from __future__ import annotations
 
 import socket
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from queue import SimpleQueue
 from threading import Lock, Thread
 
+from cli.api.connection import connect_unix_socket
+
+Connector = Callable[[], AbstractContextManager[socket.socket]]
 _PACKET_SIZE = 1 << 14
 
 
@@ -19,9 +23,9 @@ class Link:
     `sequential_requests` is the longest chain of connections in which each one started after a response to the one before.
     """
 
-    def __init__(self, path: Path, target: str, round_trip: float, rate: float) -> None:
+    def __init__(self, path: Path, connect: Connector, round_trip: float, rate: float) -> None:
         self.url = f"unix://{path}"
-        self._target = target
+        self._connect = connect
         self._delay = round_trip / 2
         self._rate = rate
         self._lock = Lock()
@@ -40,8 +44,7 @@ class Link:
                 Thread(target=self._relay, args=(client, self.sequential_requests + 1), daemon=True).start()
 
     def _relay(self, client: socket.socket, position: int) -> None:
-        with client, socket.socket(socket.AF_UNIX) as server:
-            server.connect(self._target)
+        with client, self._connect() as server:
             head = client.recv(_PACKET_SIZE, socket.MSG_PEEK).decode(errors="replace")
             self.requests.append(head.partition(" HTTP/")[0].partition("?")[0])
             upload = Thread(target=self._forward, args=(client, server, None), daemon=True)
@@ -84,9 +87,10 @@ class Link:
 
 
 @contextmanager
-def link_to(url: str, path: Path, *, round_trip: float = 0, rate: float = 0) -> Iterator[Link]:
-    """Serve a link to the UNIX socket `url` at `path`."""
-    link = Link(path, url.removeprefix("unix://"), round_trip, rate)
+def link_to(target: str | Connector, path: Path, *, round_trip: float = 0, rate: float = 0) -> Iterator[Link]:
+    """Serve a link at `path`. `target` is a unix:// URL, or opens a connection."""
+    connect = partial(connect_unix_socket, target.removeprefix("unix://")) if isinstance(target, str) else target
+    link = Link(path, connect, round_trip, rate)
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(path))
         listener.listen()
