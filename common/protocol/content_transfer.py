@@ -29,7 +29,7 @@ TREE_CONTEXT_SCHEME = "tree:"  # precedes the directory of a named context
 WHOLE_CONTEXT_NEEDED = "the base image has ONBUILD triggers, which need the whole build context"
 
 DIGEST_SIZE = 16  # leading bytes of SHA-256
-PREFIX_SIZE = 8  # a collision only causes a 409 response
+PREFIX_SIZE = 6  # a collision only causes a 409 response
 CHUNK_SIZE = 1 << 18
 MAX_TREE_ENTRIES = 2_000_000
 MAX_RECORD_SIZE = 16 << 10

@@ -52,7 +52,7 @@ def test_only_new_content_of_used_files_is_sent(project: Project) -> None:
     build = "{context: ., additional_contexts: {extra: ./extra}}"
     project.write(
         {
-            "compose.yaml": f"services: {{web: {{{IDLE}, build: {build}, volumes: ['./site:/site:ro']}}}}",
+            "compose.yaml": f"services: {{web: {{{IDLE}, build: {build}, ports: ['8080:80'], volumes: ['./site:/site:ro']}}}}",
             "Dockerfile": "FROM busybox\nCOPY site /built\nCOPY --from=extra note /",
             "site/page": "1",
             "site/text": "compressible" * LARGE,
@@ -68,6 +68,10 @@ def test_only_new_content_of_used_files_is_sent(project: Project) -> None:
     clone.write({"site/page": "2"})
     assert up(clone).sent_bytes < LARGE / 10
     assert project.exec("web", "cmp /site/video /built/video && cat /site/page /built/page /note") == "22note"
+
+    # The first five requests overlap, as do two of the summary. That leaves seven in sequence; a context adds one.
+    requests = up(clone).requests
+    assert len(requests) <= 12, "\n".join(requests)
 
 
 def test_another_manager_keeps_the_image_and_reuses_its_valid_steps(project: Project) -> None:
