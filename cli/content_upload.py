@@ -11,12 +11,11 @@ from typing import Any
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.response import DaemonResponse
-from common.fs.file_tree import LocalTree
+from common.fs.file_tree import LocalTree, TreeEntry
 from common.protocol.content_transfer import (
     END_RECORD,
     MISSING_CONTENT_PATH,
     PREFIX_SIZE,
-    TreeEntry,
     compress_chunks,
     encode_tree_entry,
     is_bit_set,

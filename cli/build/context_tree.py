@@ -13,16 +13,10 @@ from typing import NamedTuple
 from cli.api.errors import CliError
 from cli.build.directory import BuildContextDirectory
 from cli.build.dockerfile_scan import WHOLE_CONTEXT
-from common.fs.file_tree import TREE_FILE_TYPES, LocalTree
+from common.fs.file_tree import CHUNK_SIZE, DIGEST_SIZE, TREE_FILE_TYPES, LocalTree, TreeEntry
 from common.fs.local_files import archive_permissions, open_scanned_file, to_posix_path
 from common.fs.scan_cache import ScanCache, user_scan_cache_directory
-from common.protocol.content_transfer import (
-    CHUNK_SIZE,
-    DIGEST_SIZE,
-    MAIN_CONTEXT_DIRECTORY,
-    TREE_CONTEXT_SCHEME,
-    TreeEntry,
-)
+from common.protocol.content_transfer import MAIN_CONTEXT_DIRECTORY, TREE_CONTEXT_SCHEME
 
 # Up to these limits, a plain archive is just as fast and leaves nothing cached on the daemon.
 _MAX_ARCHIVE_FILES = 200

@@ -23,7 +23,7 @@ from cli.compose.find import ComposeProject
 from cli.stack.build_config import ServiceImageBuild
 from cli.stack.checkout_digest import digest_build_inputs
 from common.compose.build_contexts import SERVICE_PREFIX, is_local_build_context
-from common.protocol.content_transfer import TreeEntry
+from common.fs.file_tree import TreeEntry
 
 _IMAGE_SETTINGS = ("target", "labels", "buildargs", "platform", "networkmode", "extrahosts", "t")
 _REMOTE_SOURCE = re.compile(r"\w+:/|git@")  # the scan collapses the two slashes of a URL

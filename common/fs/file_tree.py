@@ -1,4 +1,4 @@
-"""Reads the files of a tree (common/protocol/content_transfer.py) in constant memory, and verifies their digests."""
+"""Describes a file tree, reads its files in constant memory, and verifies their digests."""
 
 from __future__ import annotations
 
@@ -7,11 +7,14 @@ import stat
 import tarfile
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from common.errors import InvalidArgument
 from common.fs.local_files import open_scanned_file
-from common.protocol.content_transfer import CHUNK_SIZE, DIGEST_SIZE, TreeEntry
 
+DIGEST_SIZE = 16  # leading bytes of SHA-256
+NO_DIGEST = bytes(DIGEST_SIZE)
+CHUNK_SIZE = 1 << 18
 _TAR_TYPES = {
     stat.S_IFREG: tarfile.REGTYPE,
     stat.S_IFDIR: tarfile.DIRTYPE,
@@ -19,6 +22,22 @@ _TAR_TYPES = {
     stat.S_IFIFO: tarfile.FIFOTYPE,
 }
 TREE_FILE_TYPES = frozenset(_TAR_TYPES)
+
+
+class TreeEntry(NamedTuple):
+    """Describes one file. `mode` is an st_mode, and `mtime` is in seconds. A directory precedes its contents.
+
+    `link` is a symlink's target, or an earlier name of the same regular file. Only an entry with a `size` has content.
+    """
+
+    name: str
+    mode: int
+    size: int = 0
+    digest: bytes = NO_DIGEST
+    link: str = ""
+    mtime: int = 0
+    uid: int = 0
+    gid: int = 0
 
 
 class FileChanged(InvalidArgument):

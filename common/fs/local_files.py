@@ -5,6 +5,9 @@ from __future__ import annotations
 import os
 import sys
 
+_SECOND = 1_000_000_000
+_TICK, _COARSE_TICK = _SECOND // 50, 2 * _SECOND  # twice the kernel's timestamp granularity; FAT's granularity
+
 
 def to_posix_path(path: str) -> str:
     """Return a local path with forward slashes, which every platform accepts and which archives and containers require."""
@@ -23,3 +26,8 @@ def archive_permissions(mode: int) -> int:
     if sys.platform == "win32":
         return mode & ~0o022 | 0o111
     return mode
+
+
+def is_mtime_reliable(timestamp: int, now: int) -> bool:
+    """Return whether `timestamp` is more than one file system clock tick before `now`, so that any later write changes it."""
+    return timestamp < now - (_TICK if timestamp % _SECOND else _COARSE_TICK)

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Generic, TypeVar
 
-from common.protocol.context_transfer import is_mtime_reliable
+from common.fs.local_files import is_mtime_reliable
 
 T = TypeVar("T")
 MAX_CACHE_FILES = 64

@@ -7,10 +7,9 @@ import stat
 from collections.abc import Iterator
 
 from common.errors import InvalidArgument
-from common.fs.file_tree import LocalTree, stream_tar
+from common.fs.file_tree import LocalTree, TreeEntry, stream_tar
 from common.projectfiles.listing import DIRECTORY, SYMLINK, FileEntry, Listing, relative_name
 from common.projectfiles.manifest import MANIFEST_NAME, FilesManifest
-from common.protocol.content_transfer import TreeEntry
 
 _MAX_MAPPED_ID = 65535  # the highest ID that every user namespace maps
 

@@ -16,7 +16,8 @@ import gzip
 import struct
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
-from typing import NamedTuple
+
+from common.fs.file_tree import CHUNK_SIZE, TreeEntry
 
 MISSING_CONTENT_PATH = "/shoal/v1/content/missing"
 FILES_FROM_CONTENT_PATH = "/shoal/v1/content/files"  # stores the tree as the stack's files image `tag`
@@ -28,34 +29,15 @@ TREE_CONTEXT_SCHEME = "tree:"  # precedes the directory of a named context
 # Fails a build with `partial=1`. The client then sends the whole context.
 WHOLE_CONTEXT_NEEDED = "the base image has ONBUILD triggers, which need the whole build context"
 
-DIGEST_SIZE = 16  # leading bytes of SHA-256
 PREFIX_SIZE = 6  # a collision only causes a 409 response
-CHUNK_SIZE = 1 << 18
 MAX_TREE_ENTRIES = 2_000_000
 MAX_RECORD_SIZE = 16 << 10
 END_RECORD = bytes(4)
-NO_DIGEST = bytes(DIGEST_SIZE)
 
 _ENTRY_HEADER = struct.Struct(">16sQqHII")  # digest, size, mtime, mode, uid, gid; then name, NUL, link
 _COMPRESSION_LEVEL = 3
 _SAMPLE_SIZE = 1 << 10
 _SAMPLE_INTERVAL = 32 << 10
-
-
-class TreeEntry(NamedTuple):
-    """Describes one file. `mode` is an st_mode, and `mtime` is in seconds. A directory precedes its contents.
-
-    `link` is a symlink's target, or an earlier name of the same regular file. Only an entry with a `size` has content.
-    """
-
-    name: str
-    mode: int
-    size: int = 0
-    digest: bytes = NO_DIGEST
-    link: str = ""
-    mtime: int = 0
-    uid: int = 0
-    gid: int = 0
 
 
 def encode_tree_entry(entry: TreeEntry) -> bytes:

@@ -18,8 +18,6 @@ BUILD_PATH = "/shoal/v1/build"  # like POST /build; the body is record(Dockerfil
 MAX_LISTING = 256 << 20  # bytes
 CHUNK_HEADER = struct.Struct(">II")  # file index, data length
 ENTRY_HEADER = struct.Struct(">IQqQ16s")  # mode, size, mtime in seconds, device, stamp; then path, NUL, link
-_SECOND = 1_000_000_000
-_TICK, _COARSE_TICK = _SECOND // 50, 2 * _SECOND  # twice the kernel's timestamp granularity; FAT's granularity
 
 
 def encode_transfer_record(data: bytes) -> bytes:
@@ -44,8 +42,3 @@ def encode_transfer_header(listing: bytes, indexes: Collection[int]) -> bytes:
 
 def encode_transfer_chunk(index: int, data: bytes) -> bytes:
     return CHUNK_HEADER.pack(index, len(data)) + data
-
-
-def is_mtime_reliable(timestamp: int, now: int) -> bool:
-    """Return whether `timestamp` is more than one file system clock tick before `now`, so that any later write changes it."""
-    return timestamp < now - (_TICK if timestamp % _SECOND else _COARSE_TICK)

@@ -19,14 +19,13 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.response import DaemonResponse
 from cli.build.directory import BuildContextDirectory
-from common.fs.local_files import archive_permissions, open_scanned_file
+from common.fs.local_files import archive_permissions, is_mtime_reliable, open_scanned_file
 from common.protocol.context_transfer import (
     BUILD_PATH,
     ENTRY_HEADER,
     encode_transfer_chunk,
     encode_transfer_header,
     encode_transfer_record,
-    is_mtime_reliable,
 )
 
 _STAMP = struct.Struct(">qQ")

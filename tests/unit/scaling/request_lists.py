@@ -15,7 +15,7 @@ from common.model import ConfigSpec, SecretSpec
 from common.protocol import registry_api
 
 REPO = Path(__file__).parents[3]
-_READ_JSON_CALL = re.compile(r"\bread_json\(\s*request,\s*([\w.]+)")
+_READ_JSON_CALL = re.compile(r"\bread_(?:compressed_)?json\(\s*request,\s*([\w.]+)")
 # Handlers that receive their request type as a variable, and the types with lists or maps that it can hold.
 _VARIABLE_TYPES: dict[tuple[str, str], tuple[type, ...]] = {
     ("manager.api.secrets_configs", "self.spec"): (SecretSpec, ConfigSpec),
@@ -24,6 +24,7 @@ _VARIABLE_TYPES: dict[tuple[str, str], tuple[type, ...]] = {
         registry_api.StoredBlobsReport,
         registry_api.CheckBlobReplication,
     ),
+    ("worker.api.uploads", "kind"): (),  # found at the calls of read_compressed_json
     ("worker.api.system", "Credentials"): (),  # imported inside the handler
 }
 

@@ -22,13 +22,11 @@ from pathlib import Path
 from typing import Any
 
 from common.errors import Conflict, InvalidArgument, NoSpace, TooLarge
-from common.fs.file_tree import TREE_FILE_TYPES, FileChanged, read_verified
+from common.fs.file_tree import DIGEST_SIZE, TREE_FILE_TYPES, FileChanged, TreeEntry, read_verified
 from common.protocol.content_transfer import (
-    DIGEST_SIZE,
     MAX_RECORD_SIZE,
     MAX_TREE_ENTRIES,
     PREFIX_SIZE,
-    TreeEntry,
     decode_tree_entry,
     encode_bitmap,
 )

@@ -22,7 +22,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from common.errors import InvalidArgument, TooLarge
-from common.protocol.context_transfer import CHUNK_HEADER, MAX_LISTING, is_mtime_reliable
+from common.fs.local_files import is_mtime_reliable
+from common.protocol.context_transfer import CHUNK_HEADER, MAX_LISTING
 from worker.builder.files.file_metadata import FileMetadata, parse_context_file_listing
 from worker.builder.files.job_types import MeasureSizeJob, UpdateMirrorJob
 from worker.builder.files.mirror_writer import MirrorFileWriter, finalize_mirror_tree, update_mirror_tree

@@ -17,8 +17,8 @@ from cli.build.context_tree import scan_contexts
 from cli.build.directory import BuildContextDirectory
 from cli.content_upload import ContentUpload
 from common.errors import Conflict, InvalidArgument, NoSpace
-from common.fs.file_tree import FileChanged, LocalTree
-from common.protocol.content_transfer import END_RECORD, MISSING_CONTENT_PATH, NO_DIGEST, TreeEntry, encode_tree_entry
+from common.fs.file_tree import NO_DIGEST, FileChanged, LocalTree, TreeEntry
+from common.protocol.content_transfer import END_RECORD, MISSING_CONTENT_PATH, encode_tree_entry
 from common.protocol.context_transfer import encode_transfer_record as record
 from worker.builder.base import BuildContext
 from worker.builder.content import select_tree_context

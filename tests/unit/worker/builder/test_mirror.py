@@ -19,7 +19,8 @@ import pytest
 from cli.api.errors import ApiError
 from cli.build.directory import TAR_END, BuildContextDirectory
 from common.errors import InvalidArgument
-from common.protocol.context_transfer import encode_transfer_header, encode_transfer_record, is_mtime_reliable
+from common.fs.local_files import is_mtime_reliable
+from common.protocol.context_transfer import encode_transfer_header, encode_transfer_record
 from tests.harness.mirror_client import IncrementalBuildContext
 from tests.harness.wait import until
 from worker.builder.contexts import _drop_excluded
