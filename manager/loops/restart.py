@@ -166,8 +166,16 @@ def _serves_until_replaced(view: StoreView, service: Service, task: Task, slot_t
         others = [other for other in others if runs_fallback_version(service, other)]
     if any(other.replaces == task.id and other.status.state in EXITED_STATES for other in others):
         return False
+    if _was_replacement_refused(view, task, slot_tasks[-1]):
+        return False
     live = filter(should_task_run, others)
     return all(other.status.state.order < TaskState.RUNNING.order and not other.status.err for other in live)
+
+
+def _was_replacement_refused(view: StoreView, task: Task, newest: Task) -> bool:
+    """Return whether another loop has stopped the task's replacement, and would stop the next one too."""
+    is_stopped = newest.replaces == task.id and not should_task_run(newest)
+    return is_stopped and newest.spec_version == task.spec_version and can_keep_tasks(view.get(Node, newest.node_id))
 
 
 def _active_run(service: Service, task: Task) -> JobRun | None:

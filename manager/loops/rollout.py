@@ -262,7 +262,9 @@ class Rollout:
             if self._canary_state and len(slot.old) > 1 and not self._is_canary_slot(slot)
         )
         pairs = ((next(filter(self._serves_stable_version, old), None), old) for old in old_sets)
-        return [*unstarted, *(task for stable, old in pairs if stable for task in old if task is not stable)]
+        # A drain's replacement is no leftover.
+        extra = (task for stable, old in pairs if stable for task in old if stable.id not in (task.id, task.replaces))
+        return [*unstarted, *extra]
 
     def _serves_stable_version(self, task: Task) -> bool:
         return task.spec_version == stable_spec_version(self._service) and self._is_serving(task)

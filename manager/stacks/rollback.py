@@ -31,6 +31,8 @@ def find_migrations(revision: Revision, specs: Mapping[str, ServiceSpec]) -> set
         keys.update(dependency.service for dependency in spec.depends_on if dependency.condition == "completed")
         if spec.mode.replicated_job or spec.mode.global_job:
             keys.add(key)
+    for spec in specs.values():
+        keys.difference_update(each.service for each in spec.depends_on if each.condition == "healthy")  # a server
     return {key for key in keys if key in specs and not specs[key].schedule}
 
 

@@ -33,10 +33,10 @@ from common.text.update_failure import failed_task_id, summarize_update_failure
 from manager.state import health
 from manager.state.canary import awaits_approval
 from manager.state.dependencies import is_awaited_to_complete, is_replacing_tasks
-from manager.state.policy import service_policy
-from manager.state.slots import is_job, timedelta_from_ns
+from manager.state.policy import is_exposed, service_policy
+from manager.state.slots import is_job, task_uptime, timedelta_from_ns
 from manager.state.specs import is_same_task_template, without_placement
-from manager.state.task_counts import tasks_in_phase
+from manager.state.task_counts import permanently_finished_tasks, tasks_in_phase
 from manager.store.base import StoreView
 
 MAX_ERROR_LENGTH = 1000  # characters
@@ -81,6 +81,8 @@ def advance_progress(view: StoreView, progress: ServiceProgress, *, is_current: 
 
     if progress.state in (DEPLOYING, FAILED) and progress.spec_version != service.spec_version.index:
         progress = _follow_version_change(service, progress)
+    if progress.state == STABLE and _has_completed_late(view, service, progress):
+        return replace(progress, state=COMPLETED, stable_version=0)
     if not is_unfinished(service, progress) or service.stopped or is_replacing_tasks(service):
         return progress
 
@@ -90,6 +92,15 @@ def advance_progress(view: StoreView, progress: ServiceProgress, *, is_current: 
     if progress.state == DEPLOYING and (current.state in (health.FAILING, health.FAILED) or current.dependency_failed):
         return replace(progress, state=FAILED, error=current.reason[:MAX_ERROR_LENGTH])
     return progress
+
+
+def _has_completed_late(view: StoreView, service: Service, progress: ServiceProgress) -> bool:
+    """Return whether the service has turned out to be a migration that no other service waits for."""
+    task = next(permanently_finished_tasks(view, service, "complete"), None)
+    if task is None or task.spec_version.index != progress.spec_version or is_exposed(service.spec):
+        return False
+    is_prompt = task_uptime(service, task) <= timedelta_from_ns(service_policy(service).ready_timeout)
+    return is_prompt and not health.assess_health(view, service).running
 
 
 def is_unfinished(service: Service, progress: ServiceProgress) -> bool:

@@ -115,8 +115,8 @@ class Simulation:
         violations += find_invariant_violations(self.view)
         assert not violations, violations
 
-    def settle(self) -> None:
-        for _ in range(10_000):
+    def settle(self, max_batches: int = 10_000) -> None:
+        for _ in range(max_batches):
             batch = next_batch(self.queue, self.view)
             if batch is None:
                 return

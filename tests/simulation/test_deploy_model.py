@@ -196,3 +196,13 @@ def test_policy_is_resolved_again_after_an_older_manager_has_changed_the_spec() 
     updated = apply_service_spec(service, replace(service.spec, labels={}))
     assert updated.policy.update.failure_action == "rollback"
     assert service_policy(updated).update.failure_action == "pause"
+
+
+def test_rollback_skips_a_long_migration_that_no_service_waits_for() -> None:
+    site = Site()
+    for version in ("v1", "v2"):
+        site.deploy_services({"migrate": define_service(version, {}), "web": define_service(version, PORT)})
+        site.report(site.serving_tasks("migrate")[0], TaskState.COMPLETE)
+        site.run(1)
+    roll_back(site)
+    assert (site.serving(), site.serving("migrate")) == (["v1"], [])

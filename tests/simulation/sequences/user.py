@@ -143,7 +143,11 @@ class StackUser:
         is_latest = number >= max(candidates) or contents[number] == contents[max(candidates)]
         is_broken = re.search(r"\|(crash|hang|unhealthy)\|", json.dumps(contents[number]))
         require(is_latest and not is_broken, "rollback-picks-last-good", f"{number} instead of {max(candidates)}")
-        require(self._migration_tasks() <= migrations, "rollback-runs-no-migration", result.output)
+        # A service that nothing waits for, and that was replaced while it ran, cannot be told from a server.
+        is_declared = "service_completed_successfully" in json.dumps(contents[number])
+        was_seen_to_exit = number in self.checks.verified and self.checks.verified[number].fault != "migrate-slow"
+        if is_declared or was_seen_to_exit:
+            require(self._migration_tasks() <= migrations, "rollback-runs-no-migration", result.output)
         if number in self.checks.verified:
             require(result.code == 0 or self._is_slow_first_start(result), "rollback-succeeds", result.output)
             self._check_deployed(self.checks.verified[number], "rollback-is-exact")

@@ -8,6 +8,7 @@ from functools import lru_cache
 from common.model import Config, Secret, Task, TaskState, TaskStatus, VolumePlacement
 from common.model.task import UNHEALTHY_ERROR
 from manager.loops.invariants import find_transition_violations
+from manager.loops.workqueue import ControlLoopError
 from manager.stacks.volume_restore import find_restore_blockers, finish_restore
 from manager.state.slots import should_task_run
 from manager.state.specs import task_spec
@@ -17,6 +18,7 @@ from manager.store.base import CommitEvent, PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.sequences.checks import require
 from tests.simulation.sequences.project import STACKS, Container
+from tests.simulation.sequences.target import Violation
 from tests.simulation.volumes import NodeData, SimulatedVolume
 from tests.simulation.worker import Behavior, Fault, Transition, next_transition
 
@@ -24,6 +26,7 @@ VAULT = Vault(bytes(32))
 NODES = ["node0", "node1", "node2"]
 STARTED = (TaskState.STARTING, TaskState.RUNNING)
 SYNC_TIME = timedelta(seconds=6)
+MAX_BATCHES = 200  # without time passing
 NODE_DOWN_AFTER = 15  # seconds
 
 
@@ -123,6 +126,12 @@ class World(Simulation):
                     self._follow_task(id, change.after)
                 case VolumePlacement():
                     self._schedule_sync()
+
+    def settle(self) -> None:
+        try:
+            super().settle(MAX_BATCHES)
+        except (AssertionError, ControlLoopError) as error:
+            raise Violation("loops-converge", error) from error
 
     def _follow_task(self, id: str, task: Task | None) -> None:
         self._transitions.pop(id, None)
