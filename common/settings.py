@@ -66,7 +66,16 @@ class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", fo
     default_ipc_mode: str = "private"  # or shareable
     cdi_spec_dirs: list[str] = msgspec.field(default_factory=lambda: ["/etc/cdi", "/var/run/cdi"])
     bridge: str = ""  # name of the default bridge
-    address_pools: list[str] = msgspec.field(default_factory=lambda: ["172.16.0.0/12:16", "192.168.0.0/16:20"])
+    # Docker leaves 172.16.0.0/16 free, so compose files use it for fixed subnets.
+    address_pools: list[str] = msgspec.field(
+        default_factory=lambda: [
+            "172.17.0.0/16:16",
+            "172.18.0.0/15:16",
+            "172.20.0.0/14:16",
+            "172.24.0.0/13:16",
+            "192.168.0.0/16:20",
+        ]
+    )
     ipv6_pools: list[str] = msgspec.field(default_factory=lambda: ["fd5a:6f61:6c00::/48:64"])
     dns: list[str] = []
     host_gateway_ips: list[str] = []  # what "host-gateway" resolves to; empty: the network's gateway

@@ -10,6 +10,8 @@ from common.compose.errors import ComposeError
 from common.compose.values import as_str
 
 _MODES = {"ro", "rw", "nocopy", "z", "Z", "cached", "delegated", "consistent"}
+# Compose ignores unknown modes, so published files have these typos. Such a mount is writable there, too.
+_MODES_WITHOUT_COMMA = {"roz", "roZ", "rwz", "rwZ"}
 _PROPAGATIONS = {"private", "rprivate", "shared", "rshared", "slave", "rslave"}
 _DRIVE_SOURCE = re.compile(r"[a-zA-Z]:[\\/][^:]*:/")  # unlike "c:/data:ro", which mounts the volume c
 
@@ -32,7 +34,7 @@ def expand_short_mount_syntax(value: Any, where: str) -> dict[str, Any]:
     for mode in parts[2].split(",") if len(parts) == 3 else ():
         if mode in _PROPAGATIONS and is_path:
             mount["bind"] = {"propagation": mode}
-        elif mode not in _MODES:
+        elif mode not in _MODES and mode not in _MODES_WITHOUT_COMMA:
             raise ComposeError(where, f"unknown mode {mode!r} in {text!r}")
         elif mode == "ro":
             mount["read_only"] = True

@@ -32,6 +32,7 @@ _POOL_FIELDS: dict[str, tuple[str, ValueParser]] = {
     "ip_range": ("IPRange", as_str),
     "aux_addresses": ("AuxiliaryAddresses", as_labels),
 }
+_IPV6_OPTION = "com.docker.network.enable_ipv6"
 _FILE_KEYS = ("external", "name", "file", "environment", "content", "labels", "template_driver")
 
 
@@ -80,6 +81,8 @@ def translate_network(name: str, entry: dict[str, Any], names: StackContext) -> 
     options = as_labels(config.get("driver_opts"), f"{where}.driver_opts")
     if driver == "bridge":
         options.pop("com.docker.network.bridge.name", "")
+    if options.pop(_IPV6_OPTION, None) is not None:
+        names.notes.append(f"Ignoring {where}.driver_opts.{_IPV6_OPTION}: use enable_ipv6")
     if options:
         request["Options"] = options
     if config.get("ipam"):

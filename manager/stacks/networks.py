@@ -18,7 +18,7 @@ from manager.stacks.spec_diff import diff_structs
 from manager.state.network_defaults import INHERITED, cluster_settings, with_network_defaults
 from manager.store.base import PutObject, StoreView
 from manager.validation.confinement import check_stack_prefix
-from manager.validation.network import check_network, check_nodes_can_switch_encryption
+from manager.validation.network import check_network, check_nodes_can_switch_encryption, check_subnets_usable
 
 
 def plan_network(
@@ -40,6 +40,7 @@ def plan_network(
     if existing is None:
         spec = with_network_defaults(cluster_settings(view), spec)
         check_network(view, spec)
+        check_subnets_usable(view, spec)
         return ObjectDeployPlan(replace(step, action="create"), (PutObject(Network(id=id, spec=spec)),))
     stack, owner = (labels.get(STACK_LABEL, "") for labels in (spec.labels, existing.spec.labels))
     if owner not in ("", stack) and spec.name.startswith(f"{stack}_"):

@@ -46,6 +46,21 @@ def check_network(view: StoreView, spec: NetworkSpec) -> None:
     _check_pools(view, spec.name, pools)
 
 
+def check_subnets_usable(view: StoreView, spec: NetworkSpec) -> None:
+    """Raise Conflict if no node could attach a task to the network. The spec must have passed `check_network`."""
+    pools = spec.ipam.config if spec.ipam else ()
+    for subnet in (ip_network(pool.subnet) for pool in pools if pool.subnet):
+        overlaps = [_overlaps_local_network(subnet, node) for node in view.all(Node)]
+        if overlaps and all(overlaps):
+            raise Conflict(
+                f"subnet {subnet} overlaps a local network, such as bridge, on every node: choose another subnet or omit it"
+            )
+
+
+def _overlaps_local_network(subnet: Subnet, node: Node) -> bool:
+    return any(subnet.overlaps(ip_network(local)) for local in node.description.local_network_subnets)
+
+
 def _check_pools(view: StoreView, name: str, pools: Sequence[IPAMPool]) -> None:
     subnets = []
     for pool in pools:

@@ -53,7 +53,7 @@ async def test_restart_cleans_up_after_random_kills() -> None:
             assert node.rules() == before, f"seed {seed}"
             assert not _mounts(str(node.settings.state)), f"seed {seed}"
             sandbox = await node.open("one", ports=[tcp(80, 8000)])
-            assert address(sandbox) == "172.16.0.2", f"no address is leaked (seed {seed})"
+            assert address(sandbox) == "172.17.0.2", f"no address is leaked (seed {seed})"
             await node.networks.close_sandbox(sandbox.container_id)
             until(lambda: not node.leftovers(), f"nothing is left (seed {seed})")
 

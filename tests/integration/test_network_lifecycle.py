@@ -181,10 +181,10 @@ async def test_endpoint_options() -> None:
             "unknown driver options are ignored"
         )
         with pytest.raises(InvalidArgument, match="user defined networks only"):
-            await node.open("two", static_attachment("bridge", "172.16.0.9"))
+            await node.open("two", static_attachment("bridge", "172.17.0.9"))
         await node.networks.create(NetworkSpec(name="auto"))
         with pytest.raises(InvalidArgument, match="user configured subnets"):
-            await node.open("two", static_attachment("auto", "172.17.0.9"))
+            await node.open("two", static_attachment("auto", "172.18.0.9"))
 
 
 async def test_invalid_network_operations_are_rejected() -> None:
@@ -217,9 +217,9 @@ async def test_invalid_network_operations_are_rejected() -> None:
 
 async def test_automatic_subnets_avoid_the_hosts_routes() -> None:
     async with network_testbed() as node:
-        in_namespace(node.host.inside, "ip", "route", "add", "172.17.0.0/16", "via", node.host.outside_address)
+        in_namespace(node.host.inside, "ip", "route", "add", "172.18.0.0/16", "via", node.host.outside_address)
         first = node.networks.inspect(await node.networks.create(NetworkSpec(name="first")))
-        assert first.ipam.config[0].subnet not in ("172.17.0.0/16", "")
+        assert first.ipam.config[0].subnet not in ("172.18.0.0/16", "")
         await node.networks.remove("first")
 
 

@@ -102,6 +102,9 @@ class _OneOffFlags(NamedTuple):
 def run(session: CliSession, /, name: str, **params: Any) -> None:
     """The command gets the service's image, environment, secrets, networks and volumes, and runs on the node that has its data.
 
+    If the daemon cannot see the project, files written to the service's mounts stay on the cluster: download them with
+    `shoal compose cp`.
+
     Exits with the command's exit code.
     """
     flags = read_options(_OneOffFlags, params)

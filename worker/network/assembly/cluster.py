@@ -92,7 +92,7 @@ class ClusterNetworkManager:
             state = (
                 "being removed but still has running containers"
                 if other.cluster
-                else "local to this node and must be removed first"
+                else "local to this node, so choose another subnet"
             )
             message = f"subnet of swarm network {model.spec.name} is in use: network {other.name} is {state}"
             raise Conflict(message, ("network", model.id))

@@ -72,6 +72,15 @@ def test_valid_project_is_translated_without_errors() -> None:
     assert translated.secrets["key"]["Name"] == "shop_key"
 
 
+def test_a_mode_without_its_comma_and_the_ipv6_driver_option_have_no_effect() -> None:
+    services = {"web": {"image": "web", "volumes": ["/srv:/srv:roz"]}}
+    networks = {"default": {"driver_opts": {"com.docker.network.enable_ipv6": "false"}}}
+    translated = translate_project("shop", {"services": services, "networks": networks})
+    plain = translate_project("shop", {"services": {"web": {"image": "web", "volumes": ["/srv:/srv"]}}})
+    assert (translated.errors, translated.services, translated.networks) == ([], plain.services, plain.networks)
+    assert "use enable_ipv6" in translated.notes[0]
+
+
 def test_a_bridge_becomes_an_overlay() -> None:
     options = {"com.docker.network.bridge.name": "br-shop", "com.docker.network.driver.mtu": 1400}
     networks = {"default": {"driver": "bridge", "driver_opts": options}}

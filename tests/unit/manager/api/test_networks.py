@@ -254,6 +254,19 @@ async def test_subnet_allocation_avoids_node_local_networks(manager: Api) -> Non
     assert (await manager.get("/networks/one"))["IPAM"]["Config"][0]["Subnet"] == "10.0.2.0/24"
 
 
+async def test_stack_is_refused_if_its_subnet_overlaps_a_local_network_on_every_node(manager: Api) -> None:
+    (node,) = manager.store.view().all(Node)
+    description = replace(node.description, local_network_subnets=["fd00::/64", "172.16.0.0/16"])
+    await manager.store.commit([PutObject(replace(node, description=description))])
+    networks = {"default": {"ipam": {"config": [{"subnet": "172.16.238.0/24"}]}}}
+    body = {"Project": {"services": {"web": {"image": "busybox"}}, "networks": networks}}
+    _, message = await manager.expect_error("POST", "/shoal/v1/cluster/stacks/shop", body)
+    assert "subnet 172.16.238.0/24 overlaps a local network" in message
+
+    await manager.store.commit([PutObject(Node(id="other"))])
+    await manager.post("/shoal/v1/cluster/stacks/shop", body)
+
+
 async def test_concurrently_created_networks_get_distinct_subnets_and_vnis(
     manager: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
