@@ -28,6 +28,7 @@ from common.model import (
     Secret,
     Service,
     ServiceSpec,
+    SlotPin,
     Task,
     TaskSpec,
     User,
@@ -52,7 +53,7 @@ from manager.state.scoped_view import (
     view_for_caller,
 )
 from manager.state.specs import is_same_task_template, task_template_at_version
-from manager.store.base import Change, PutObject, StoredObject, StoreView
+from manager.store.base import Change, DeleteObject, PutObject, StoredObject, StoreView
 from manager.store.indices import object_name
 from manager.validation.hostname_grants import grant_command, is_hostname_granted, private_hostname_patterns
 from manager.validation.references import LOOPBACK_REGISTRY
@@ -92,13 +93,21 @@ def authorize_changes(view: StoreView, changes: Iterable[Change], identity: Call
     for change in changes:
         kind: type[Any] = type(change.object)
         before = view.get(kind, change.object.id)
-        if _records_own_former_mounts(before, change, identity):
+        if _records_own_former_mounts(before, change, identity) or _deletes_own_pin(change, identity):
             continue
         if before is not None:
             policy.check_owner(before)
         if isinstance(change, PutObject):
             policy.check_owner(change.object)
             policy.check_settings(change.object)
+
+
+def _deletes_own_pin(change: Change, identity: Caller) -> bool:
+    """Return whether the change deletes a pin that `down --volumes` of the caller's stack makes obsolete."""
+    match change:
+        case DeleteObject(object=SlotPin() as pin):
+            return pin.stack in identity.stacks and not pin.host_paths
+    return False
 
 
 def _records_own_former_mounts(before: StoredObject | None, change: Change, identity: Caller) -> bool:

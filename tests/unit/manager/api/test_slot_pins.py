@@ -255,3 +255,12 @@ async def test_mounts_of_a_project_volume_are_remembered_until_their_service_is_
 
     await deploy(manager, {"db": service()})
     assert (await manager.get(f"{SHOP}/paths"))["FormerMounts"] == []
+
+
+async def test_deploy_user_removes_a_pinned_stack_with_its_volumes(manager: Api) -> None:
+    await deploy(manager, {"db": service("/data", on="w1")})
+    await start_tasks(manager)
+    assert manager.store.view().find(SlotPin, "stack", "shop")
+    status, response = await manager.call("DELETE", SHOP, headers=forwarded_headers(ALICE), volumes="1")
+    assert status == 200, response
+    assert not manager.store.view().find(SlotPin, "stack", "shop")
