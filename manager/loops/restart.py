@@ -99,12 +99,9 @@ class TaskRestartLoop(TaskCreatingLoop):
             return
         to_replace = [task for task in tasks if should_task_run(task) and _needs_replacement(view, service, task)]
         alive = [task for task in tasks if should_task_run(task) and task not in to_replace]
-        if draining := next((each for each in to_replace if _serves_until_replaced(view, service, each, tasks)), None):
+        if draining := _find_draining_task(view, service, to_replace, tasks):
             to_replace.remove(draining)
-            yield Requeue(f"slot:{slot}", view.now + DRAIN_POLL_INTERVAL)
-            if not alive and not to_replace:
-                yield PutObject(draining)  # conflicts with another key of this batch that would create a successor too
-                yield PutObject(self._create_overlapping_successor(service, draining))
+            yield from self._keep_serving(view, service, draining, needs_successor=not alive and not to_replace)
         yield from map(shut_down_task, to_replace)
         is_vacated = to_replace and not alive and not draining
         if is_vacated and (successor := self._create_successor(view, service, to_replace[-1])):
@@ -112,6 +109,14 @@ class TaskRestartLoop(TaskCreatingLoop):
         # Only the oldest live task can start: a prepared replacement waits for the task that it replaces.
         if alive and not to_replace and is_task_start_held(alive[0]):
             yield from self._release_held_task(view, service, tasks, alive[0])
+
+    def _keep_serving(
+        self, view: StoreView, service: Service, task: Task, *, needs_successor: bool
+    ) -> Iterator[Change | Requeue]:
+        yield Requeue(f"slot:{slot_key(task)}", view.now + DRAIN_POLL_INTERVAL)
+        if needs_successor:
+            yield PutObject(task)  # conflicts with another key of this batch that would create a successor too
+            yield PutObject(self._create_overlapping_successor(service, task))
 
     def _release_held_task(
         self, view: StoreView, service: Service, tasks: list[Task], task: Task
@@ -148,6 +153,10 @@ class TaskRestartLoop(TaskCreatingLoop):
             service, self._new_id(), slot=task.slot, node_id=node_id, ready=True, version=version, run=run
         )
         return _inherit_restart_history(service, task, successor) if exited else successor
+
+
+def _find_draining_task(view: StoreView, service: Service, evicted: list[Task], slot_tasks: list[Task]) -> Task | None:
+    return next((task for task in evicted if _serves_until_replaced(view, service, task, slot_tasks)), None)
 
 
 def _serves_until_replaced(view: StoreView, service: Service, task: Task, slot_tasks: list[Task]) -> bool:
