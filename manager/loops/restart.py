@@ -183,8 +183,10 @@ def _serves_until_replaced(view: StoreView, service: Service, task: Task, slot_t
 
 def _was_replacement_refused(view: StoreView, task: Task, newest: Task) -> bool:
     """Return whether another loop has stopped the task's replacement, and would stop the next one too."""
-    is_stopped = newest.replaces == task.id and not should_task_run(newest)
-    return is_stopped and newest.spec_version == task.spec_version and can_keep_tasks(view.get(Node, newest.node_id))
+    if newest.replaces != task.id or should_task_run(newest) or newest.spec_version != task.spec_version:
+        return False
+    nodes = filter(None, (view.get(Node, each.node_id) for each in (task, newest)))
+    return all(node.updated_at <= newest.created_at for node in nodes)  # otherwise, another drain may be the cause
 
 
 def _active_run(service: Service, task: Task) -> JobRun | None:

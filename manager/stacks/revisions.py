@@ -7,10 +7,19 @@ from collections.abc import Iterable
 import msgspec
 from msgspec.structs import replace
 
+from common.compose.dependency_graph import DependencyGraph
 from common.compose.service_names import cluster_service_name
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.model import Deployment, PinnedImage, Revision, Service, Stack
-from common.model.stack import DEPLOYING, FAILED, MAX_REVISIONS, MAX_REVISIONS_SIZE, SUCCEEDED, SUPERSEDED
+from common.model.stack import (
+    DEPLOYING,
+    FAILED,
+    MAX_REVISIONS,
+    MAX_REVISIONS_SIZE,
+    REACHED_STATES,
+    SUCCEEDED,
+    SUPERSEDED,
+)
 from manager.state.revision_contents import content_hmac, stack_content_seal_id
 from manager.state.vault import Vault
 from manager.store.base import StoreView
@@ -80,11 +89,11 @@ def _trim_history(stack: Stack) -> Stack:
 def default_rollback_revision(stack: Stack) -> int:
     """Return the number of the newest earlier revision that differs from the current one and has not failed. Raises NotFound.
 
-    A revision that was replaced before it finished is chosen only if there is no other.
+    A revision that was replaced before it finished is chosen only if there is no other, and never if it still awaited a migration.
     """
     current = _without_metadata(stack.current_revision)
     earlier = [revision for revision in reversed(stack.revisions[:-1]) if _without_metadata(revision) != current]
-    usable = [revision for revision in earlier if revision.status != FAILED]
+    usable = [revision for revision in earlier if revision.status != FAILED and not _awaited_migration(revision)]
     if usable:
         return min(usable, key=lambda revision: revision.status in (SUPERSEDED, DEPLOYING)).number
 
@@ -92,6 +101,13 @@ def default_rollback_revision(stack: Stack) -> int:
     if len(stack.revisions) > 1:
         missing += " that succeeded and differs from the current one: choose one with --to"
     raise _revision_not_found(stack, missing)
+
+
+def _awaited_migration(revision: Revision) -> bool:
+    if revision.status not in (SUPERSEDED, DEPLOYING):
+        return False
+    unreached = {key for key, progress in revision.progress.items() if progress.state not in REACHED_STATES}
+    return not unreached.isdisjoint(DependencyGraph(revision.project["services"]).services_that_must_complete)
 
 
 def get_stack_revision(stack: Stack, number: int) -> Revision:
