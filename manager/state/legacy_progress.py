@@ -22,8 +22,12 @@ def convert_legacy_stack(view: StoreView, stack: Stack) -> Stack:
 
     progress = {}
     for key in current.project.get("services", {}):
-        for service in view.find(Service, "name", cluster_service_name(stack.spec.name, key)):
+        name = cluster_service_name(stack.spec.name, key)
+        service = next(iter(view.find(Service, "name", name)), None)
+        if service:
             progress[key] = _infer_progress(current, service)
+        elif error := _recorded_error(current, name):  # removing the failed service must not make the revision succeed
+            progress[key] = ServiceProgress(service_id="", state=FAILED, error=error)
     earlier = map(_without_unknown_result, stack.revisions[:-1])
     return replace(stack, revisions=[*earlier, with_progress(stack, current, progress)])
 
@@ -36,10 +40,15 @@ def _infer_progress(revision: Revision, service: Service) -> ServiceProgress:
     update = service.update_status
     if update and update.state.startswith("rollback") and (update.started_at or EPOCH) >= revision.at:
         return with_rollback(service, progress)
-    name, _, error = revision.error.partition(": ")
-    if revision.status == FAILED and name == service.spec.name:
+    if error := _recorded_error(revision, service.spec.name):
         return replace(progress, state=FAILED, error=error)
     return replace(progress, spec_version=service.spec_version.index)
+
+
+def _recorded_error(revision: Revision, service_name: str) -> str:
+    """Return the service's error if it failed the revision, or else ""."""
+    name, _, error = revision.error.partition(": ")
+    return error if revision.status == FAILED and name == service_name else ""
 
 
 def _without_unknown_result(revision: Revision) -> Revision:

@@ -14,7 +14,7 @@ from manager.stacks.revisions import default_rollback_revision, deployment_from_
 from manager.stacks.translate import prepare_deployment
 from manager.state.policy import service_policy
 from manager.state.specs import apply_service_spec, task_route_ports
-from manager.store.base import PutObject
+from manager.store.base import DeleteObject, PutObject
 from tests.simulation.test_bad_releases import PORT, SHAPES, Site, define_service, start_site
 from tests.simulation.test_stacks import VAULT, plan
 
@@ -160,6 +160,22 @@ def test_partial_revision_records_the_definitions_that_run(is_legacy: bool) -> N
     recorded = site.stack.current_revision.project["services"]
     assert {key: service["image"] for key, service in recorded.items()} == {"web": "v2", "worker": "v1"}
     assert site.outcomes() == ["succeeded", "failed", "succeeded"]
+
+
+def test_failed_legacy_revision_stays_failed_if_the_failed_service_was_removed() -> None:
+    site = Site()
+    for worker in ("v1", FAILS):
+        site.deploy_services({"web": define_service("v1", PORT), "worker": define_service(worker, ALWAYS)})
+    error = site.stack.current_revision.error
+
+    revisions = [replace(revision, progress={}) for revision in site.stack.revisions]
+    removed = site.named("worker")
+    site.commit(*map(DeleteObject, site.view.find(Task, "service", removed.id)), DeleteObject(removed))
+    site.commit(PutObject(replace(site.stack, revisions=revisions)))
+    site.run(10)
+
+    assert site.outcomes() == ["succeeded", "failed"]
+    assert site.stack.current_revision.error == error
 
 
 def test_restored_version_must_open_its_ports_before_the_rollback_completes() -> None:
