@@ -26,6 +26,7 @@ import threading
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
+from dataclasses import replace
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -40,6 +41,7 @@ from tests.harness.lab import call_host_api
 from tests.harness.machine import run_in_netns
 from tests.harness.pebble import EAB_CREDENTIALS, pebble
 from tests.harness.release import VersionedLab, booted_lab
+from tests.projects.project import Project, Target
 
 DATA = Path(__file__).resolve().parent
 ROOT = "/var/lib/shoal"
@@ -91,7 +93,7 @@ services:
   web:
     image: base
     restart: always
-    volumes: ["data:/data"]
+    volumes: ["data:/data", /pinned]
     secrets: [key]
     configs: [page]
     deploy: {placement: {constraints: [node.role == manager]}}
@@ -99,6 +101,16 @@ services:
 volumes: {data: {}}
 secrets: {key: {file: ./key}}
 configs: {page: {content: "page %(revision)d"}}
+"""
+
+SITE_COMPOSE = """
+services:
+  web:
+    image: base
+    restart: always
+    command: ${COMMAND:-/file_server}
+    volumes: ["./static:/static:ro", "./media:/media", "./settings.ini:/settings.ini", /pinned]
+    deploy: {placement: {constraints: [node.role == manager]}}
 """
 
 BLOG_COMPOSE = "services: {web: {image: base, environment: {COMMIT: '%d'}, deploy: {replicas: 0}}}"
@@ -111,7 +123,10 @@ CLUSTER_REQUESTS = [
     "/configs",
     "/networks/backend",
     "/networks/encrypted",
-    *(f"{CLUSTER_API}/{name}" for name in ("stacks/shop", "stacks/blog", "users", "receivers", "accounts")),
+    *(
+        f"{CLUSTER_API}/{name}"
+        for name in ("stacks/shop", "stacks/blog", "stacks/site", "users", "receivers", "accounts")
+    ),
     *(f"{CLUSTER_API}/{name}" for name in ("web/settings", "balance")),
     "/shoal/v1/registry/tags?repository=built",
 ]
@@ -233,6 +248,14 @@ def _publish_image(upstream: Path, repository: str, layers: list[bytes], config:
     return [f"/v2/{repository}/blobs/{blob['digest']}" for blob in layer_blobs]
 
 
+def write_site_checkout(manager: Host, directory: Path, revision: int) -> Project:
+    """Write the project `site` into a directory that the nodes cannot see."""
+    project = Project(Target([manager], is_local=False), "site", directory / "site", directory)
+    files = {"static/page": f"page {revision}", "media/logo": "logo", "settings.ini": "settings"}
+    project.write({"compose.yaml": SITE_COMPOSE, **files})
+    return project
+
+
 class FixtureWriter:
     """Uses each feature that stores data, on a manager and a worker that run the release."""
 
@@ -346,6 +369,19 @@ class FixtureWriter:
         self.cluster.until_ready()
         self.deploy_stack("shop", SHOP_COMPOSE, 2, after="1h")
 
+    def deploy_project_paths(self) -> None:
+        """Deploy two good revisions and one that is rolled back. The application writes to the project's volumes."""
+        for revision in (1, 2):
+            project = write_site_checkout(self.manager, self.scratch, revision)
+            project = replace(project, client_source=self.manager.release / "source")
+            project.shoal("up", "--wait")
+        self.shoal("exec site_web /file_server append /media/upload uploaded")
+        self.shoal("exec site_web /file_server append /settings.ini", ", edited")
+        self.shoal("exec site_web /file_server append /pinned/row pinned")
+
+        project.write({".env": "COMMAND=/missing"})
+        assert project.try_shoal("up", "--wait").returncode == 1
+
     def follow_repository(self) -> None:
         repository = GitRepository(self.upstream.directory / "blog")
         repository.commit({"deploy/compose.yaml": BLOG_COMPOSE % 1})
@@ -424,6 +460,8 @@ class FixtureWriter:
         self.shoal("push localhost:5000/built:2")
         for revision in (1, 2):
             self.deploy_stack("late", LATE_COMPOSE, revision)
+        self.shoal("exec late_web /file_server append /pinned/row pinned")
+        self.wait_for("the task is pinned", lambda: "late_web.1" in self.shoal("service pins"))
         self.wait_for_certificates()
 
     def record_responses(self, host: Host) -> None:
@@ -490,6 +528,7 @@ def main(commit: str) -> None:
         writer.create_containers()
         writer.create_services()
         writer.create_replicated_volume()
+        writer.deploy_project_paths()
         writer.follow_repository()
         writer.create_credentials()
         writer.wait_for_certificates()

@@ -4,6 +4,7 @@ import os
 import re
 from collections.abc import Iterator
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -13,6 +14,7 @@ from tests.harness.images import archive, busybox_archive, busybox_layer, layer
 from tests.harness.lab import call_host_api, service_containers, tasks_on
 from tests.harness.release import PREVIOUS_RELEASE, VersionedHost, VersionedLab, booted_lab
 from tests.harness.services import FAST_RESTART_FLAGS
+from tests.harness.sites import Site
 
 pytestmark = pytest.mark.slow
 
@@ -20,9 +22,9 @@ SERVE = ("sh", "-c", "echo started on $NODE; mkdir -p /www; echo $NODE >/www/ind
 VOLUMES = "/shoal/v1/cluster/volumes"
 
 
-def start_cluster(lab: VersionedLab, old_hosts: list[VersionedHost]) -> None:
+def start_cluster(lab: VersionedLab, old_hosts: list[VersionedHost], release: str = PREVIOUS_RELEASE) -> None:
     for host in old_hosts:
-        host.install(PREVIOUS_RELEASE)
+        host.install(release)
     for host in lab.hosts:
         host.start()  # one at a time, so that the release is compiled only once
     lab.load(busybox_archive())
@@ -197,6 +199,27 @@ def test_replicated_volume_moves_between_versions_in_both_directions(lab: Versio
             lambda replica=replica: service_containers(replica, "db"), f"db runs on {replica.name}", timeout=90
         )
         assert run_in_task(replica, "db", "cat", "/data/rows") == written
+
+
+def test_good_deploy_succeeds_and_bad_deploy_is_rolled_back(lab: VersionedLab, tmp_path: Path) -> None:
+    _, follower, _ = lab.hosts
+    site = Site(follower, "site", 8090, tmp_path)
+    one_per_node = {"mode": "global"}
+    site.write_release("v1", migration="true", deploy=one_per_node)
+    site.new_client.up()
+    site.wait_for_history("succeeded")
+
+    site.write_release("v2", script="echo ImportError; exit 3", migration="true", deploy=one_per_node)
+    result = site.new_client.try_shoal("up", "--wait")
+    assert result.returncode == 1
+    assert "ImportError" in result.stderr
+    site.wait_for_update("rollback_completed")
+    site.wait_for_history("succeeded", "failed")
+    assert site.fetch_page() == "v1"
+    for host in lab.hosts:
+        assert run_in_task(host, "site_web", "cat", "/www/index.html") == "v1"
+
+    site.new_client.shoal("down", "--yes")
 
 
 def test_in_place_upgrade_keeps_containers_running() -> None:

@@ -39,7 +39,8 @@ from tests.harness.services import SLEEP
 
 pytestmark = pytest.mark.slow
 
-RELEASES = ("de89a830", "796f150c")
+DEVELOPMENT_BUILDS = ("de89a830", "796f150c")  # of 0.2.0, without project volumes and stored pins
+RELEASES = (*DEVELOPMENT_BUILDS, "457761a4")
 RECORD_KINDS = {
     *("Cluster", "Node", "Service", "Task", "Network", "Volume", "Secret", "Config"),
     *("Stack", "User", "Receiver", "WebCertificate", "VolumeHome", "BackupTarget", "RegistryAccount"),
@@ -65,11 +66,12 @@ class Recording(NamedTuple):
 
     directory: Path
     recorded: dict[str, Any]
+    is_development_build: bool
 
 
 def read_recording(release: str) -> Recording:
     directory = make_cluster.DATA / f"cluster-{release}"
-    return Recording(directory, json.loads((directory / "recorded.json").read_text()))
+    return Recording(directory, json.loads((directory / "recorded.json").read_text()), release in DEVELOPMENT_BUILDS)
 
 
 @pytest.fixture(scope="module", params=RELEASES)
@@ -134,8 +136,11 @@ def records(recording: Recording, request: pytest.FixtureRequest, tmp_path: Path
     return [(kind, value, decoded) for (kind, value), (decoded, _) in pairs]
 
 
-def test_fixture_has_every_record_kind_of_the_release(records: list[tuple[str, Any, Any]]) -> None:
-    assert {kind for kind, _, _ in records} == RECORD_KINDS
+def test_fixture_has_every_record_kind_of_the_release(
+    recording: Recording, records: list[tuple[str, Any, Any]]
+) -> None:
+    expected = RECORD_KINDS if recording.is_development_build else {*RECORD_KINDS, "SlotPin"}
+    assert {kind for kind, _, _ in records} == expected
 
 
 def test_records_are_decoded_without_loss(records: list[tuple[str, Any, Any]]) -> None:
@@ -317,6 +322,30 @@ def test_stack_rolls_back_to_a_stored_revision(stored: StoredCluster) -> None:
     assert read_contents() == ["key 2", "page 2"]
     stored.manager.shoal("stack", "rollback", "--detach", "--to", "1", "late")
     stored.wait_for("the task has the first revision's files", lambda: read_contents() == ["key 1", "page 1"])
+
+
+def test_project_keeps_its_data_through_a_rollback_and_a_deploy(
+    recording: Recording, stored: StoredCluster, tmp_path: Path
+) -> None:
+    if recording.is_development_build:
+        pytest.skip("the release had no project volumes")
+
+    def assert_has_page_and_data(page: str) -> None:
+        stored.wait_for(
+            f"the task has {page}", lambda: read_task_file(stored.manager, "site_web", "/static/page") == page
+        )
+        paths = ("/media/logo", "/media/upload", "/settings.ini", "/pinned/row")
+        contents = [read_task_file(stored.manager, "site_web", path) for path in paths]
+        assert contents == ["logo", "uploaded", "settings, edited", "pinned"]
+
+    assert_has_page_and_data("page 2")
+    assert "site_web.1" in stored.manager.shoal("service", "pins")
+
+    stored.manager.shoal("stack", "rollback", "--detach", "--to", "1", "site")
+    assert_has_page_and_data("page 1")
+
+    make_cluster.write_site_checkout(stored.manager, tmp_path, revision=3).up()
+    assert_has_page_and_data("page 3")
 
 
 def test_followed_stack_deploys_a_new_commit(stored: StoredCluster) -> None:

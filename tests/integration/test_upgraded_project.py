@@ -1,8 +1,5 @@
-"""A project that the previous release deployed from a remote client keeps its data and its tasks after an upgrade."""
+"""A project that a version before 0.2.0 deployed from a remote client keeps its data and its tasks after an upgrade."""
 
-import os
-import subprocess
-import sys
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -10,34 +7,29 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from tests.harness.images import busybox_archive
-from tests.harness.release import PREVIOUS_RELEASE, booted_lab, install_release
+from tests.harness.release import booted_lab, install_release
 from tests.harness.wait import until
 from tests.projects.project import Project, Target
 
 pytestmark = pytest.mark.slow
 
+RELEASE = "796f150c"  # has neither project volumes nor stored pins
 IDLE = "image: busybox, pull_policy: never, command: sleep 9999, stop_signal: SIGKILL, restart: always"
 COMPOSE = f"services: {{db: {{{IDLE}, volumes: ['./postgres:/data']}}, web: {{{IDLE}}}}}"
-
-
-def up_with_previous_client(project: Project) -> None:
-    source = install_release(PREVIOUS_RELEASE) / "source"
-    environment = {**os.environ, "PYTHONPATH": str(source), "HOME": str(project.home)}
-    command = [sys.executable, "-m", "shoal", "-H", project.target.hosts[0].url, "up", "-d", "-p", project.name]
-    subprocess.run(command, cwd=project.directory, env=environment, check=True, timeout=300)
 
 
 def test_data_in_a_project_directory_survives_the_upgrade() -> None:
     with booted_lab(managers=1, workers=1) as lab, TemporaryDirectory(dir="/dev/shm") as home:
         for host in lab.hosts:
-            host.install(PREVIOUS_RELEASE)
+            host.install(RELEASE)
             host.start()
         lab.load(busybox_archive())
         lab.cluster.form()
         lab.cluster.ask("swarm", "update", "--dispatcher-heartbeat", "120s", timeout=60)  # tolerates a busy machine
         project = Project(Target(lab.hosts, is_local=False), "shop", Path(home, "checkout"), Path(home))
         project.write({"compose.yaml": COMPOSE})
-        up_with_previous_client(project)
+        old_client = replace(project, client_source=install_release(RELEASE) / "source")
+        old_client.shoal("up", "-d")
         project.exec("db", "echo precious >/data/row")
         tasks = [project.running_task(service)["ID"] for service in ("db", "web")]
         assert "run `shoal cluster upgrade` first" in project.try_shoal("up", "-d").stderr

@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from common.errors import Conflict, NoSpace, Unavailable
 from shoal import data_format
 from shoal.install.volume_pool import plan_volume_pool
 from tests.harness.filesystems import MIB, blank_disk, fill_filesystem, mounted_filesystem, require_filesystem
+from tests.harness.release import install_release
 from tests.harness.wait import until
 from tests.unit.worker.storage.replication.replica_pair import describe_tree
 from worker.api.diagnostics.checks import check_volume_pool
@@ -235,3 +237,20 @@ def test_disk_with_data_is_never_formatted(layout: VolumePoolLayout, tmp_path: P
         with pytest.raises(Conflict, match=rf"contains data \({content}\)"):
             plan.create()
         assert not layout.has_pool()
+
+
+def test_pool_that_release_0_2_0_created_is_mounted(layout: VolumePoolLayout) -> None:
+    before = describe_tree(data_dir(layout))
+    script = (
+        "import pathlib, sys; from shoal.install.volume_pool import plan_volume_pool;"
+        "plan_volume_pool(pathlib.Path(sys.argv[1]), 'file').create()"
+    )
+    subprocess.run([sys.executable, "-c", script, layout.root], cwd=install_release("457761a4") / "source", check=True)
+    stamp = layout.root / "format.json"
+    assert json.loads(stamp.read_text()) == {"format": 2, "shoal": "0.2.0"}
+
+    data_format.check_data_format(layout.root)
+    remount(layout)
+
+    assert describe_tree(data_dir(layout)) == before
+    assert json.loads(stamp.read_text())["format"] == 2

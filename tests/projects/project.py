@@ -35,6 +35,7 @@ class Project:
     name: str
     directory: Path
     home: Path
+    client_source: Path = REPO
 
     def write(self, files: Mapping[str, str]) -> None:
         """Write files by relative path. Those that start with #! are executable."""
@@ -46,7 +47,7 @@ class Project:
                 path.chmod(0o755)
 
     def try_shoal(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        settings = {"HOME": str(self.home), "PWD": str(self.directory), "PYTHONPATH": str(REPO)}
+        settings = {"HOME": str(self.home), "PWD": str(self.directory), "PYTHONPATH": str(self.client_source)}
         return subprocess.run(
             [sys.executable, "-m", "shoal", "-H", self.target.hosts[0].url, *arguments],
             cwd=self.directory,

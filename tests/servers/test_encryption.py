@@ -51,7 +51,7 @@ def test_upgrade_loses_no_packet_and_the_switch_no_request() -> None:
     with booted_lab(managers=1, workers=2) as hosts:
         manager, worker, translated = hosts.hosts
         translated.put_behind_nat("one-to-one")
-        start_cluster(hosts, hosts.hosts)
+        start_cluster(hosts, hosts.hosts, release="796f150c")  # cannot switch encryption or filter VXLAN
         manager.docker("network", "create", "-d", "overlay", "app")
         create_service(manager, "web", "--mode=global", "--network=app", "--publish=8080:80")
         for host in hosts.hosts:

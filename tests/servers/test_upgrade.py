@@ -112,13 +112,14 @@ def test_three_managers_of_the_previous_release_upgrade_under_load_without_a_fai
     with bare_servers(3) as servers:
         create = [*write_previous_client(servers.laptop), "cluster", "create", *map(servers.address, servers.hosts)]
         subprocess.run(create, stdin=subprocess.DEVNULL, check=True)
+        encryption = call_host_api(servers.hosts[0], "/swarm").get("DataPathEncryption")
         [previous] = {running_installation(host) for host in servers.hosts}
         with undisturbed_service(servers):
             code, output = run_upgrade(servers.laptop.shoal_command())
             assert (code, output.count("upgraded")) == (0, 3)
         [current] = {running_installation(host) for host in servers.hosts}
         assert current != previous
-        assert not call_host_api(servers.hosts[0], "/swarm").get("DataPathEncryption")
+        assert call_host_api(servers.hosts[0], "/swarm").get("DataPathEncryption") == encryption
 
 
 def test_lease_of_a_killed_client_expires() -> None:
