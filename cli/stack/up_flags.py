@@ -25,15 +25,19 @@ PULL_POLICIES = ("always", "missing", "never")
 
 
 def select_without_dependencies(client: DaemonClient, project: ComposeProject, names: Sequence[str]) -> ComposeProject:
-    """Select only `names`. Dependencies that are stopped or not deployed are dropped, because tasks would wait for them forever."""
+    """Select only `names`. Dependencies that are stopped, failed or not deployed are dropped, because tasks would wait for them forever."""
     jobs = [key for name in names for key in project.compose["services"] if is_pre_start_job(key, name)]
     names = [*names, *jobs]
     deployed = fetch_service_health(client, label=[f"{STACK_LABEL}={project.name}"])
-    available = {*names, *(compose_service_name(service) for service, health in deployed if health.desired)}
+    available = {*names, *(compose_service_name(service) for service, health in deployed if _can_be_awaited(health))}
     services = project.compose["services"]
     absent = [name for name in services if name not in available]
     selected = {name: drop_dependencies(services[name], absent) for name in names}
     return project._replace(compose=project.compose.with_services({**services, **selected}), only=sorted(selected))
+
+
+def _can_be_awaited(health: ServiceHealth) -> bool:
+    return bool(health.desired) and not (health.failure_reason or health.dependency_failed or health.dependency_stopped)
 
 
 def override_pull_policy(project: ComposeProject, policy: str) -> ComposeProject:

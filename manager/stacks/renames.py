@@ -63,13 +63,20 @@ def _find_renames(before: dict[str, Service], after: dict[str, Service]) -> list
     for removed_id in removed_ids:
         shared = {name for id, claims in old_claims.items() if id != removed_id for name in claims}
         own = {name: path for name, path in old_claims[removed_id].items() if name not in shared}
-        successors = [id for id, claims in new_claims.items() if claims.keys() & own.keys()]
+        successors = _find_successors(own, new_claims)
         if len(successors) != 1 or successors[0] in before:
             continue
         # A service that mounts the data at another path, such as a backup tool, does not replace its owner.
         if new_claims[successors[0]].items() & own.items():
             predecessors.setdefault(successors[0], []).append(before[removed_id])
     return [(removed[0], after[id]) for id, removed in predecessors.items() if len(removed) == 1]
+
+
+def _find_successors(own: Claims, new_claims: dict[str, Claims]) -> list[str]:
+    """Return the services that take over something. One that only shares what another takes over, such as its uploads, does not."""
+    taken = {id: names for id, claims in new_claims.items() if (names := claims.keys() & own.keys())}
+    largest = max(taken.values(), key=len, default=set())
+    return [id for id, names in taken.items() if not names < largest]
 
 
 def _claims(spec: ServiceSpec) -> Claims:

@@ -40,6 +40,8 @@ SEQUENCES = {
     "drain during a canary": f"edit replicas 2; edit canary yes; up; edit env next; detach; {DRAIN_ALL}",
     "repeated drain": "up; drain 2; drain 0; drain 2; drain 1; drain 2",
     "rollback to an unmigrated revision": f"edit fault migrate-crash; interrupt KILL 1 up; {NEXT}; up; rollback",
+    "no dependencies after a failed migration": f"up; {FAILED_MIGRATION}; edit fault none; partial web no-deps",
+    "rename with newly shared uploads": f"edit uploads web; up; edit uploads shared; edit web app; {FAILED_MIGRATION}",
     "moves": "up; interrupt KILL 1 move 1; crash db; drain 0; crash db; drain 1; crash db; move 0",
 }
 INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace

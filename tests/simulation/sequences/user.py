@@ -30,12 +30,30 @@ class StackUser:
                 (self._directory / name).write_text(text)
             self._saved = self.file
 
+        if (
+            arguments[0] == "up"
+            and self.checks.has_worked
+            and not self.file.is_good
+            and self._removes_working_service()
+        ):
+            self.checks.has_worked = False
         result = self._target.run_command(self._directory, arguments, disturbance)
         tail = result.output.strip().splitlines()[-8:] if result.code and "--json" not in arguments else []
         self._log("\n      | ".join([f"    shoal {' '.join(arguments)} -> {result.code}", *tail]))
         require(result.code is not None, "command-returns", result.output)
         require(not re.search("Traceback|internal error", result.output), "no-traceback", result.output)
         return result
+
+    def _removes_working_service(self) -> bool:
+        """Return whether the file replaces the site or the database with another service, which is not a rename that can be undone."""
+        file = self.file
+        identities = {"db": f'"{self._stack}_{file.volume}"', "web": file.hostnames[file.route]}
+        for role, service in self.deployed().items():
+            if role in identities and service["Spec"]["Name"] != f"{self._stack}_{file.names[role]}":
+                has_canary = role == "web" and file.canary == "yes"
+                if has_canary or service.get("Stopped") or identities[role] not in json.dumps(service["Spec"]):
+                    return True
+        return False
 
     def _interruptible(self, *arguments: str) -> Result:
         return self.shoal(*arguments, disturbance=self._interruption)
@@ -70,9 +88,16 @@ class StackUser:
             return
         if result.code and self._is_slow_first_start(result):
             return
-        require(result.code == 0, "good-up-succeeds", result.output)
+        require(result.code == 0 or self._is_canary_of_broken_site(result), "good-up-succeeds", result.output)
         self._last_good = self.file
         self._check_deployed(self.file, "up-is-exact")
+
+    def _is_acceptable(self, result: Result) -> bool:
+        return result.code == 0 or self._is_slow_first_start(result) or self._is_canary_of_broken_site(result)
+
+    def _is_canary_of_broken_site(self, result: Result) -> bool:
+        """Return whether the command reports that the replicas outside the canary, which never worked, still fail."""
+        return not self.checks.has_worked and "tasks of the previous version cannot run" in result.output
 
     def _is_slow_first_start(self, result: Result) -> bool:
         """Return whether a slow task turned unhealthy outside an update. `docker compose up --wait` fails then too."""
@@ -94,7 +119,7 @@ class StackUser:
 
     def _check_succeeds(self, result: Result, invariant: str) -> None:
         if self.file.is_good:
-            require(result.code == 0 or self._is_slow_first_start(result), invariant, result.output)
+            require(self._is_acceptable(result), invariant, result.output)
 
     def do_partial(self, role: str, dependencies: str) -> None:
         names = self.file.names
@@ -103,7 +128,10 @@ class StackUser:
             return  # as in Compose, the service would run under both names
         flags = ["--no-deps"] if dependencies == "no-deps" else []
         self.checks.migrates_separately |= role != "db"
-        self._check_succeeds(self.shoal("up", "--wait", *flags, names[role]), "partial-up-succeeds")
+        states = {service["Health"]["State"] for service in self._target.get("/services?status=true")}
+        result = self.shoal("up", "--wait", *flags, names[role])
+        if not (flags and states & {"changing", "troubled"}):  # a dependency from an earlier deploy can still fail
+            self._check_succeeds(result, "partial-up-succeeds")
 
     def do_twice(self, seconds: str) -> None:
         """Deploy the next release while the first command waits."""
@@ -149,7 +177,7 @@ class StackUser:
         if is_declared or was_seen_to_exit:
             require(self._migration_tasks() <= migrations, "rollback-runs-no-migration", result.output)
         if number in self.checks.verified:
-            require(result.code == 0 or self._is_slow_first_start(result), "rollback-succeeds", result.output)
+            require(self._is_acceptable(result), "rollback-succeeds", result.output)
             self._check_deployed(self.checks.verified[number], "rollback-is-exact")
 
     def _migration_tasks(self) -> set[str]:
