@@ -71,6 +71,9 @@ class HollowHost:
     async def list_tcp_sockets(self, task_id: str, *, listening: bool) -> list[TcpSocket]:
         return []
 
+    async def update_project_files(self, task: Task) -> None:
+        pass
+
     async def refresh_secrets_and_configs(self, task: Task, assignments: Assignments) -> ObservedContainer:
         return self._containers[task.id]
 

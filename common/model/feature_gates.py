@@ -63,6 +63,8 @@ IMAGE_COLLECTION = "image collection"  # an older manager would not record that 
 # An older manager would start a prepared task next to its predecessor, and an older node would give it empty anonymous volumes.
 PREPARED_UPDATES = "prepared updates"
 PROJECT_PATHS = "project paths"  # an older node would not copy a project's files into its volumes
+# An older node would drop `Task.project_files`, and its assignment digest would differ.
+FILE_GENERATIONS = "file generations"
 LITERAL_BRACES = "literal braces"  # an older node would parse an application's braces as a template
 DOCKER_SOCKET = "Docker's socket"  # an older node would not mount its own socket instead
 MANUAL_FAILOVER = (
@@ -107,6 +109,7 @@ SUPPORTED_FEATURES = [
     LOG_SEARCH,
     IMAGE_COLLECTION,
     PROJECT_PATHS,
+    FILE_GENERATIONS,
     PREPARED_UPDATES,
     LITERAL_BRACES,
     DOCKER_SOCKET,

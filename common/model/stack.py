@@ -142,12 +142,21 @@ class StackSpec(Spec, frozen=True, kw_only=True):
     labels: dict[str, str] = {}
 
 
+class FilesGeneration(Spec, frozen=True, kw_only=True):
+    """Names the files image of a project volume. Without an image, a deploy leaves the files, and a rollback removes the newer ones."""
+
+    image: str = ""
+    previous_image: str = ""
+    is_rollback: bool = False
+
+
 class Stack(Object, frozen=True, kw_only=True):
     """Stores a stack.
 
     - `revisions`: the most recent ones within MAX_REVISIONS and MAX_REVISIONS_SIZE, oldest first.
     - `contents`, `credentials`: their secret and config data, and registry credentials, encrypted by the Vault.
     - `follow`: the GitOps source, if any. `commit` is the last deployed commit, and `known_hosts` holds SSH host keys.
+    - `files`: the generation of each project volume, by name (manager/state/path_files.py).
     - `directories`: the project directory from which `shoal up` last deployed each service, by compose key.
     """
 
@@ -160,6 +169,7 @@ class Stack(Object, frozen=True, kw_only=True):
     known_hosts: str = msgspec.field(name="Hosts", default="")
     credentials: bytes = msgspec.field(name="Accounts", default=b"")
     directories: dict[str, str] = {}
+    files: dict[str, FilesGeneration] = {}
 
     @property
     def current_revision(self) -> Revision:

@@ -14,6 +14,7 @@ from common.model.base import EPOCH, Object, Spec, Version
 from common.model.network import Network
 from common.model.service import PortConfig, TaskSpec
 from common.model.shared import GenericResource
+from common.model.stack import FilesGeneration
 
 
 class TaskState(StrEnum):
@@ -113,6 +114,7 @@ class Task(Object, frozen=True, kw_only=True):
     - `foreign_images`: a confined task's images that are named after another stack, which may have built them on the node.
     - `fresh`: the container inherits nothing from its predecessor, as in scheduled runs.
     - `inherited_hostname`: the slot's entry in `Service.slot_hostnames`.
+    - `project_files`: the stack's generation of each project volume that it mounts.
     - `route_ports`: the ports on which the proxy sends it requests. 0 stands for the image's only exposed port.
 
     These fields are the managers' bookkeeping:
@@ -142,6 +144,7 @@ class Task(Object, frozen=True, kw_only=True):
     fresh: bool = False
     inherited_hostname: str = ""
     route_ports: tuple[int, ...] = ()
+    project_files: dict[str, FilesGeneration] | None = None
     job_iteration: Version | None = None
     restarts: tuple[datetime, ...] = ()
     consecutive_restarts: int = msgspec.field(name="Tries", default=0)

@@ -110,6 +110,14 @@ def data_mounts(project: Sections) -> Iterator[DataMount]:
             yield DataMount(service, posixpath.normpath(str(mount.get("target"))), mount[PATH_KEY], subpath)
 
 
+def find_mounted_image(project: Sections, service: str, path: str) -> str:
+    """Return the image with which a service mounts a read-only path, or ""."""
+    for mount in project.get("services", {}).get(service, {}).get("volumes") or ():
+        if isinstance(mount, dict) and mount.get(PATH_KEY) == path and mount["type"] == "image":
+            return str(mount["source"])
+    return ""
+
+
 def host_source(project: Sections, mount: Mount) -> str:
     """Return the host path of a bind mount, or of a volume that binds a directory. Return "" for any other mount."""
     source = str(mount.get("source") or "")

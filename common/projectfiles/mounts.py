@@ -37,7 +37,15 @@ from common.projectfiles.contents import (
     choose_volume_content,
     is_config_file,
 )
-from common.projectfiles.deployed import PATH_KEY, DeployedContent, DeployedPaths, Mount, host_source, service_mounts
+from common.projectfiles.deployed import (
+    PATH_KEY,
+    DeployedContent,
+    DeployedPaths,
+    Mount,
+    find_mounted_image,
+    host_source,
+    service_mounts,
+)
 from common.projectfiles.generation import FileDelivery, GenerationPlanner
 from common.projectfiles.host_data import find_host_data
 from common.projectfiles.layout import VolumeLayout, nearest_ancestor
@@ -134,6 +142,8 @@ class _MountPlanner:
             if service.get("volumes"):
                 mounts = self._rewrite_mounts(service["volumes"], f"services.{name}.volumes")
                 self._plan.project["services"][name] = {**service, "volumes": mounts}
+        if self._keeps_deployed_files:
+            self._keep_mounted_images()
         self._drop_replaced_volumes()
         self._note_unshared_volumes()
         return self._plan
@@ -142,6 +152,12 @@ class _MountPlanner:
         for path, content in DeployedPaths(self._plan.project).contents().items():
             if content.kind == DATA_PATH and self._moves.current_path(path) not in self._deployed.volumes:
                 self._plan.notes.extend(describe_unshared_volume(self._stack, path, self._paths.writable))
+
+    def _keep_mounted_images(self) -> None:
+        """Give each service the version of a read-only path that it runs. They differ after a partial deploy."""
+        for name, mount in service_mounts(self._plan.project):
+            if PATH_KEY in mount and mount["type"] == "image":
+                mount["source"] = find_mounted_image(self._deployed.project, name, mount[PATH_KEY]) or mount["source"]
 
     def _check_settings(self, path: str) -> None:
         where = f"{PATHS_KEY}.{display_path(path)}"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from common.model.service import TaskSpec
 from common.model.shared import Mount
 from common.project_paths import CONFIG_FILE, FILES_IMAGE_LABEL, PATH_KIND_LABEL
 
@@ -20,6 +21,16 @@ def mounted_image(mount: Mount) -> str:
 
 def mounted_images(mounts: Iterable[Mount]) -> list[str]:
     return [*dict.fromkeys(filter(None, map(mounted_image, mounts)))]
+
+
+def project_volume_mounts(spec: TaskSpec | None) -> dict[str, Mount]:
+    """Return a mount of each project volume, by the volume's name."""
+    mounts = spec.container_spec.mounts if spec and spec.container_spec else ()
+    return {mount.source: mount for mount in mounts if _label(mount, PATH_KIND_LABEL)}
+
+
+def project_volume_images(spec: TaskSpec | None) -> dict[str, str]:
+    return {volume: mounted_image(mount) for volume, mount in project_volume_mounts(spec).items()}
 
 
 def _label(mount: Mount, name: str) -> str:

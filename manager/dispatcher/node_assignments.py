@@ -31,6 +31,7 @@ from common.model import (
     WebCertificate,
 )
 from common.model.feature_gates import (
+    FILE_GENERATIONS,
     PEER_SOURCES,
     RETAINED_DATA,
     ROUTE_OPTIONS,
@@ -43,6 +44,7 @@ from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
 from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.state.foreign_images import find_foreign_images
+from manager.state.path_files import find_task_generations
 from manager.state.slots import is_job
 from manager.state.specs import with_spec_and_networks
 from manager.store.base import StoreView
@@ -93,6 +95,7 @@ class NodeAssignments:
         self._on_dirty = on_dirty
         self._supports_route_options = ROUTE_OPTIONS in features
         self._supports_route_ports = ROUTE_PORTS in features
+        self._supports_file_generations = FILE_GENERATIONS in features
         self._supports_peer_sources = PEER_SOURCES in features
         self._supports_retained_data = RETAINED_DATA in features
         self._supports_slot_hostnames = SLOT_HOSTNAMES in features
@@ -260,8 +263,10 @@ class NodeAssignments:
             service_annotations=labels or None,
         )
         if service is not None:
+            files = find_task_generations(view, service, resolved.spec) if self._supports_file_generations else None
             resolved = replace(
                 resolved,
+                project_files=files,
                 route_ports=self._route_ports(service, task),
                 has_credentials=registry_auth.has_registry_credentials(view, service),
                 inherited_hostname=self._inherited_hostname(service, task),

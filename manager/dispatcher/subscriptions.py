@@ -22,6 +22,7 @@ from common.model import (
     RegistryContent,
     Secret,
     Service,
+    Stack,
     Task,
     TaskState,
     Volume,
@@ -126,6 +127,8 @@ class SubscriptionIndex:
         match change.object:
             case Service():
                 self._mark_service(view, change)
+            case Stack():
+                self._mark_project_files(view, change)
             case Network(id=id):
                 self._mark_network(view, id, change)
             case Secret(id=id):
@@ -166,6 +169,15 @@ class SubscriptionIndex:
             self._mark_credentials(view, change.object.id)
         if len(services) > 1 and (_spec_changed_in_place(*services) or _route_ports_changed(*services)):
             for task in view.find(Task, "service", change.object.id):
+                if task.node_id in self._nodes:
+                    self._nodes[task.node_id].mark_dirty("tasks", task.id)
+
+    def _mark_project_files(self, view: StoreView, change: ObjectChange) -> None:
+        before = change.before.files if isinstance(change.before, Stack) else {}
+        after = change.after.files if isinstance(change.after, Stack) else {}
+        changed = (volume for volume in before | after if before.get(volume) != after.get(volume))
+        for service in (service for volume in changed for service in view.find(Service, "volume", volume)):
+            for task in view.find(Task, "service", service.id):
                 if task.node_id in self._nodes:
                     self._nodes[task.node_id].mark_dirty("tasks", task.id)
 

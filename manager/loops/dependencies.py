@@ -57,19 +57,25 @@ class ServiceDependencyLoop:
             service = view.get(Service, id)
             return [*_reconcile_service(view, service)] if service else []
         if kind == "name":
-            return [
-                change
-                for service in view.find(Service, "depends_on", id)
-                for change in _reconcile_service(view, service)
-            ]
+            return _reconcile_services(view, view.find(Service, "depends_on", id))
         dependency = view.get(Service, id)
         dependents = view.find(Service, "depends_on", dependency.spec.name.lower()) if dependency else ()
-        return [
-            change
-            for service in dependents
-            if awaits_dependencies(service)
-            for change in _reconcile_service(view, service)
-        ]
+        return _reconcile_services(view, filter(awaits_dependencies, dependents))
+
+
+def _reconcile_services(view: StoreView, services: Iterable[Service]) -> list[Change | Requeue]:
+    """Write each object once. A rollback also changes the stack, and the services that share its project files."""
+    results: list[Change | Requeue] = []
+    written: set[str] = set()
+    for service in services:
+        changes = [*_reconcile_service(view, service)]
+        ids = {change.object.id for change in changes}
+        if written.isdisjoint(ids):
+            written |= ids
+            results += changes
+        else:
+            results.append(Requeue(f"service:{service.id}", view.now))
+    return results
 
 
 def _reconcile_service(view: StoreView, service: Service) -> Iterator[Change]:

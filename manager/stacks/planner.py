@@ -42,6 +42,7 @@ from manager.stacks.services import DesiredService, MissingReference, plan_servi
 from manager.stacks.translate import PreparedDeployment
 from manager.stacks.volumes import plan_new_volumes
 from manager.state.legacy_progress import convert_legacy_stack
+from manager.state.path_files import with_deployed_files
 from manager.state.progress import advance_stack
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
@@ -92,6 +93,7 @@ def plan_deploy(
     before = close_replaced_progress(view, planner.planned_view, before)
     revised = _append_revision(view, before, prepared, vault, note)
     revised = start_progress(planner.planned_view, before, revised, planner.steps, skipped)
+    revised = with_deployed_files(planner.planned_view, revised, prepared.services.values(), is_rollback=bool(restored))
 
     notes = [*deployment.notes, *translated.notes, *volume_warnings.placement_warnings(view, prepared.services)]
     notes += volume_warnings.foreign_volume_warnings(view, name, prepared.services)

@@ -2,16 +2,36 @@
 
 from __future__ import annotations
 
+import copy
+
 from common.compose.errors import ComposeError
 from common.compose.names import Sections
-from common.model import Node, RegistryContent, RegistryManifest, RegistryTag, SlotPin, VolumePlacement
+from common.compose.service_names import cluster_service_name
+from common.model import Node, RegistryContent, RegistryManifest, RegistryTag, Service, SlotPin, Stack, VolumePlacement
 from common.model.feature_gates import PROJECT_PATHS
 from common.model.registry import repository_object_id
-from common.project_paths import DATA_PATH, display_path, files_repository, path_of_volume
-from common.projectfiles.deployed import MOVED_TO_KEY, PATH_KEY, DeployedPaths, host_source, service_mounts
+from common.project_paths import (
+    DATA_PATH,
+    DELIVERY_LABELS,
+    PATH_KIND_LABEL,
+    display_path,
+    files_repository,
+    path_of_volume,
+)
+from common.projectfiles.deployed import (
+    MOVED_TO_KEY,
+    PATH_KEY,
+    DeployedPaths,
+    Mount,
+    find_mounted_image,
+    host_source,
+    service_mounts,
+)
 from manager.stacks.former_mounts import find_former_mounts
 from manager.stacks.plan import DeployRejected
 from manager.stacks.revisions import find_stack
+from manager.state.path_files import find_current_mount
+from manager.state.progress_lookup import find_running_revision
 from manager.state.references import is_tag_needed
 from manager.store.base import StoreView
 from manager.store.resource_keys import UNPINNED_TAG_PREFIX
@@ -20,6 +40,8 @@ from manager.validation.version_skew import find_outdated_manager
 
 def describe_deployed_paths(view: StoreView, name: str) -> DeployedPaths:
     project = _mounts_and_volumes(_current_project(view, name))
+    if stack := find_stack(view, name):
+        project = _with_running_files(view, stack, project)
     kinds = {path: content.kind for path, content in DeployedPaths(project).contents().items() if content.kind}
     volumes = {path for path, kind in kinds.items() if kind == DATA_PATH} | _placed_paths(view, name)
     unplaced = {*kinds, *_reported_paths(view, name)} - volumes if volumes else set()
@@ -57,6 +79,31 @@ def check_project_volumes_kept(view: StoreView, name: str, project: Sections, se
                 "`shoal down` first"
             )
             raise DeployRejected([ComposeError(f"services.{service}.volumes", message)])
+
+
+def _with_running_files(view: StoreView, stack: Stack, project: Sections) -> Sections:
+    """Return the mounts with the files that are in effect, which differ after an automatic rollback or a partial deploy."""
+    project = copy.deepcopy(project)
+    for key, mount in service_mounts(project):
+        if PATH_KEY not in mount:
+            continue
+        if mount["type"] == "image":
+            mount["source"] = _find_running_image(view, stack, key, mount)
+            continue
+        current = find_current_mount(view, stack, f"{stack.spec.name}_{mount['source']}")
+        if current and current.volume_options:
+            labels = current.volume_options.labels
+            mount["volume"]["labels"] = {
+                name: labels[name] for name in (PATH_KIND_LABEL, *DELIVERY_LABELS) if name in labels
+            }
+    return project
+
+
+def _find_running_image(view: StoreView, stack: Stack, key: str, mount: Mount) -> str:
+    for service in view.find(Service, "name", cluster_service_name(stack.spec.name, key)):
+        if image := find_mounted_image(find_running_revision(stack, service).project, key, mount[PATH_KEY]):
+            return image
+    return str(mount["source"])
 
 
 def _current_project(view: StoreView, name: str) -> Sections:

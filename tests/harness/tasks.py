@@ -113,6 +113,9 @@ class FakeHost:
     async def list_tcp_sockets(self, task_id: str, *, listening: bool) -> list[TcpSocket]:
         return []
 
+    async def update_project_files(self, task: Task) -> None:
+        await self._record_call("deliver", task.id)
+
     async def refresh_secrets_and_configs(self, task: Task, assignments: Assignments) -> ObservedContainer:
         await self._record_call("renew", task.id)
         self.secrets.update(assignments.secrets)

@@ -196,3 +196,27 @@ def test_a_directory_that_an_earlier_release_left_on_a_node_stops_the_deploy(pro
     refused = project.try_shoal("up", "-d")
     assert refused.returncode == 15
     assert f"on node {hosts[0].name}, {hosts[1].name} has files" in refused.stderr
+
+
+def test_a_failed_migration_restores_the_files_under_the_running_service(project: Project):
+    mounts = "volumes: ['./app:/app', './conf.d:/conf.d']"
+    project.write(
+        {
+            "compose.yaml": f"""
+                services:
+                  migrate: {{image: busybox, pull_policy: never, command: grep good /app/code, {mounts}}}
+                  web: {{{IDLE}, {mounts}, depends_on: {{migrate: {{condition: service_completed_successfully}}}}}}
+            """,
+            "app/code": "good",
+        }
+    )
+    project.shoal("up", "--wait", "--yes")
+    task = project.running_task("web")["ID"]
+    project.exec("web", "echo upload >/app/upload")
+
+    project.write({"app/code": "broken", "conf.d/first": "broken"})
+    assert project.try_shoal("up", "--wait", "--yes").returncode == 1
+    script = "ls /conf.d; cat /app/upload /app/code"
+    until(lambda: project.exec("web", script) == "upload\ngood", "the files are restored", every=0.2)
+    assert project.running_task("web")["ID"] == task
+    assert project.compose("run", "--rm", "--no-deps", "migrate", "sh", "-c", script) == "upload\ngood"

@@ -16,13 +16,14 @@ class TaskActionKind(StrEnum):
     PREPARE = "prepare"
     START = "start"
     RENEW = "renew"
+    DELIVER = "deliver files"
     CHECK_PORTS = "check ports"
     STOP = "stop"
     REMOVE = "remove"
 
 
 class TaskAction(msgspec.Struct, frozen=True):
-    """Describes one operation on a task's container. `task` is set only for PREPARE and RENEW; the others need only the ID.
+    """Describes one operation on a task's container. `task` is set only for PREPARE, RENEW and DELIVER; the others need only the ID.
 
     STOP first waits for the requests on `ports`. CHECK_PORTS first waits `delay` seconds.
     """

@@ -51,6 +51,9 @@ class TaskContainerHost(Protocol):
 
     async def start(self, task_id: str) -> ObservedContainer: ...
 
+    async def update_project_files(self, task: Task) -> None:
+        """Adopt the task's generations of project files. If it is running, deliver those that it was deployed with."""
+
     async def refresh_secrets_and_configs(self, task: Task, assignments: Assignments) -> ObservedContainer:
         """Update the task's secret and config files, and signal its container if any changed."""
 

@@ -26,6 +26,7 @@ from worker.agent.draining import request_wait_limit, wait_for_requests
 from worker.agent.metrics import SessionMetrics
 
 STARTS_PER_CPU = 4
+DELIVERY_RETRY_DELAY = 5.0  # seconds
 RETRY_BACKOFF = (0.5, 30.0)  # initial and maximum seconds, for stop and remove
 
 log = structlog.get_logger()
@@ -63,6 +64,9 @@ class TaskActionExecutor:
         if action.kind in (TaskActionKind.STOP, TaskActionKind.REMOVE):
             self.report(TaskActionResult(action=action, observed=await self._retry_until_done(action)))
             return
+        if action.kind is TaskActionKind.DELIVER:
+            self.report(await self._deliver_files(action))
+            return
         if action.kind is TaskActionKind.CHECK_PORTS:
             await asyncio.sleep(action.delay)
             listeners = await self._list_sockets(action.task_id, listening=True)
@@ -77,6 +81,17 @@ class TaskActionExecutor:
             self.report(TaskActionResult(action=action, error=reason))
         else:
             self.report(TaskActionResult(action=action, observed=observed))
+
+    async def _deliver_files(self, action: TaskAction) -> TaskActionResult:
+        assert action.task is not None
+        try:
+            await self.host.update_project_files(action.task)
+        except Exception as error:  # noqa: BLE001 (one task's failure must not stop the daemon)
+            reason = describe_failure(error)
+            log.warning("failed to deliver project files, retrying", error=reason)
+            await asyncio.sleep(DELIVERY_RETRY_DELAY)
+            return TaskActionResult(action=action, error=reason)
+        return TaskActionResult(action=action)
 
     async def wait_for_requests(self, task_id: str, ports: Sequence[int], timeout: int | None = None) -> None:
         """Wait until the task has responded to the requests in progress on `ports`. See `request_wait_limit` for `timeout`."""

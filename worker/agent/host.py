@@ -98,6 +98,7 @@ class EngineTaskHost:
         return {task_id: self._inspect(id) for task_id, id in self._container_ids.items()}
 
     async def create_container(self, task: Task, assignments: Assignments) -> ObservedContainer:
+        self._project_mounts.adopt_generations(assignments.tasks.get(task.id, task))
         if task.id in self._container_ids:
             return self._inspect(self._container_ids[task.id])
         await ensure_task_images(self.images, self.distribution, task, assignments)
@@ -143,6 +144,10 @@ class EngineTaskHost:
             self.hooks.launch_post_start(container)
         await self.lease.kill_if_expired(container)
         return await self._with_exit_message(self._inspect(id))
+
+    async def update_project_files(self, task: Task) -> None:
+        self._project_mounts.adopt_generations(task)
+        await self._project_mounts.update_running(self.containers.get(self._container_id(task.id)))
 
     async def refresh_secrets_and_configs(self, task: Task, assignments: Assignments) -> ObservedContainer:
         id = self._container_id(task.id)

@@ -1,6 +1,7 @@
 """Prepares the mounts that stand in for a project's paths (common/projectfiles) before a task's container starts.
 
-Files are delivered at the start, not when the container is created, because the task that it replaces is still running then.
+Files are delivered at the start, not when the container is created, because the task that it replaces is still running then. A task
+delivers only the stack's current generation (manager/state/path_files.py). A running task does so when a rollback returns to its files.
 """
 
 from __future__ import annotations
@@ -15,20 +16,31 @@ from pathlib import Path
 import structlog
 
 from common.errors import Unavailable
+from common.model import Task
+from common.model.stack import FilesGeneration
 from common.project_paths import (
+    CONFIG_FILE,
     CONTENT_NAME,
     CONTENT_POLICY_LABEL,
     FILES_IMAGE_LABEL,
     PATH_KIND_LABEL,
     is_files_image,
 )
+from common.specs.project_mounts import project_volume_mounts
 from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint
 from worker.images.layout import translate_disk_full
 from worker.images.store import LocalImageStore
 from worker.runtime.users import resolve_user
 from worker.volumes.local import LocalVolumeStore
-from worker.volumes.project_content import ROOT, Owner, deliver_files, is_delivered, prepare_mount_source
+from worker.volumes.project_content import (
+    ROOT,
+    Owner,
+    deliver_files,
+    deliver_no_files,
+    is_delivered,
+    prepare_mount_source,
+)
 
 log = structlog.get_logger()
 
@@ -37,6 +49,21 @@ class ProjectMountPreparer:
     def __init__(self, images: LocalImageStore, volumes: LocalVolumeStore) -> None:
         self._images = images
         self._volumes = volumes
+        self._generations: dict[str, FilesGeneration] = {}  # by volume. Managers of version 0.2.0 send none
+
+    def adopt_generations(self, task: Task) -> None:
+        for volume in project_volume_mounts(task.spec):
+            self._generations.pop(volume, None)
+        self._generations.update(task.project_files or {})
+
+    async def update_running(self, container: Container) -> None:
+        """Deliver the current generations that a started container was deployed with. Raises NoSpace and Unavailable."""
+        if container.state.status not in ("running", "paused"):
+            return
+        for point in container.record.mounts:
+            generation = self._generations.get(point.name)
+            if generation and generation.image == point.labels.get(FILES_IMAGE_LABEL, ""):
+                await self._prepare_volume(container, point, ROOT)
 
     async def prepare(self, container: Container) -> None:
         """Prepare a container that has not started yet. Raises InvalidArgument (unknown user), NoSpace and Unavailable."""
@@ -63,8 +90,11 @@ class ProjectMountPreparer:
             async with self._volumes.lock_volume(point.name):
                 volume = Path(self._volumes.get(point.name).mountpoint)
                 with translate_disk_full("the project's files"):
-                    if image and not await asyncio.to_thread(is_delivered, volume, image):
+                    generation = self._generations.get(point.name)
+                    if await asyncio.to_thread(_needs_delivery, volume, point, generation):
                         await self._deliver(container, point, volume, image, writer)
+                    elif generation and not generation.image:
+                        await asyncio.to_thread(deliver_no_files, volume, is_rollback=generation.is_rollback)
                     await asyncio.to_thread(prepare_mount_source, volume, point.subpath, writer)
         except OSError as error:
             raise Unavailable(f"failed to copy the project's files to volume {point.name}: {error}") from None
@@ -89,6 +119,18 @@ class ProjectMountPreparer:
             yield directory
         finally:
             await asyncio.shield(self._images.unmount_rootfs(root))
+
+
+def _needs_delivery(volume: Path, point: MountPoint, generation: FilesGeneration | None) -> bool:
+    image = point.labels.get(FILES_IMAGE_LABEL, "")
+    if not image or is_delivered(volume, image):
+        return False
+    if generation is None or generation.image == image:
+        return True
+    # The task has other files than the stack. They only fill a new volume, or a node's outdated copy of a config file.
+    if point.labels[PATH_KIND_LABEL] == CONFIG_FILE:
+        return not is_delivered(volume, generation.image)
+    return not os.path.lexists(volume / CONTENT_NAME)
 
 
 def _give_private_files(image_root: Path, user: Owner) -> None:

@@ -93,6 +93,7 @@ class TaskReconciler:
         if tracked.pending_action is None or tracked.pending_action.kind in (
             TaskActionKind.START,
             TaskActionKind.RENEW,
+            TaskActionKind.DELIVER,
             TaskActionKind.CHECK_PORTS,
             TaskActionKind.STOP,
         ):
@@ -110,7 +111,10 @@ class TaskReconciler:
         tracked = self._tasks[task_id]
         assert tracked.pending_action is result.action
         tracked.pending_action = None
-        if result.error:
+        if result.action.kind is TaskActionKind.DELIVER:
+            if result.action.task and not result.error:  # otherwise it is retried, and the task keeps running
+                tracked.project_files = result.action.task.project_files
+        elif result.error:
             self._fail_task(tracked, result, now)
         elif result.action.kind is TaskActionKind.CHECK_PORTS:
             if ports := tracked.checked_ports:

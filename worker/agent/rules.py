@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from common.compose.runtime_policy import ready_timeout, runtime_policy
 from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import ContainerStatus, NetworkAttachment, Task, TaskState, TaskStatus
+from common.model.stack import FilesGeneration
 from common.model.task import LISTENING_UNHEALTHY_MESSAGE, RESTARTING_MESSAGE, UNHEALTHY_ERROR, PortStatus
 from common.protocol.wire import Assignments
 from worker.agent.actions import TaskAction, TaskActionKind
@@ -36,6 +37,7 @@ class TrackedTask:
     was_ready: bool = False
     networks: tuple[str, ...] = ()
     files: tuple[str, ...] | None = None  # IDs of the container's secrets and configs; None if unknown
+    project_files: dict[str, FilesGeneration] | None = None  # the generations that the host has adopted
     readiness: PortReadiness = field(default_factory=PortReadiness)
 
     @property
@@ -111,6 +113,10 @@ class TrackedTask:
     def tolerates_unhealthy(self) -> bool:
         """Return whether the container keeps running when its health check fails."""
         return self.task is not None and keeps_running_unhealthy(self.task.service_annotations, self.task.spec)
+
+    @property
+    def has_stale_project_files(self) -> bool:
+        return self.task is not None and self.task.project_files != self.project_files
 
     @property
     def has_stale_secrets_or_configs(self) -> bool:
@@ -249,24 +255,31 @@ def next_action(tracked: TrackedTask) -> TaskActionKind | None:
     """Return the action that moves the container toward its desired state, or None if there is nothing to do now."""
     phase = tracked.observed.phase if tracked.observed is not None else None
     if phase is ContainerPhase.RUNNING:
-        stop = tracked.should_stop or tracked.unhealthy or tracked.status.state.terminal
-        if stop:
-            return TaskActionKind.STOP
-        if tracked.has_stale_secrets_or_configs:
-            return TaskActionKind.RENEW
-        return TaskActionKind.CHECK_PORTS if tracked.checked_ports else None
+        return _next_action_while_running(tracked)
     if tracked.task is None:
         return TaskActionKind.REMOVE
     if phase is None and tracked.status.state is TaskState.PREPARING and tracked.dependencies_ready:
         return TaskActionKind.PREPARE
     if phase is ContainerPhase.CREATED and tracked.status.state is TaskState.STARTING:
+        if tracked.has_stale_project_files:
+            return TaskActionKind.DELIVER
         return TaskActionKind.RENEW if tracked.has_stale_secrets_or_configs else TaskActionKind.START
     return None
 
 
+def _next_action_while_running(tracked: TrackedTask) -> TaskActionKind | None:
+    if tracked.should_stop or tracked.unhealthy or tracked.status.state.terminal:
+        return TaskActionKind.STOP
+    if tracked.has_stale_secrets_or_configs:
+        return TaskActionKind.RENEW
+    if tracked.has_stale_project_files:
+        return TaskActionKind.DELIVER
+    return TaskActionKind.CHECK_PORTS if tracked.checked_ports else None
+
+
 def build_action(kind: TaskActionKind, task_id: str, tracked: TrackedTask) -> TaskAction:
     match kind:
-        case TaskActionKind.PREPARE | TaskActionKind.RENEW:
+        case TaskActionKind.PREPARE | TaskActionKind.RENEW | TaskActionKind.DELIVER:
             return TaskAction(kind, task_id, tracked.task)
         case TaskActionKind.CHECK_PORTS:
             return TaskAction(kind, task_id, delay=tracked.readiness.next_check_delay)

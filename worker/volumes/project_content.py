@@ -19,6 +19,7 @@ from common.projectfiles.listing import (
     FileEntry,
     Listing,
     decode_name,
+    encode_name,
     has_files,
     is_inside_any,
     parent_name,
@@ -77,6 +78,25 @@ def deliver_files(volume: Path, image: str, image_root: Path, policy: str, write
             write_record(root, record._replace(image=image, is_complete=True))
             return MergePlan()
         return _Delivery(root, source, project, read_manifest(image_root), policy, writer).run(image, record)
+
+
+def deliver_no_files(volume: Path, *, is_rollback: bool) -> None:
+    """Apply a generation without an image. A deploy leaves all files, and a rollback removes those that were delivered since."""
+    if is_delivered(volume, ""):
+        return
+    with open_directory(volume) as root:
+        _clear_staging(root)
+        record = read_record(root)
+        written = record.files.written
+        if is_rollback and ProjectTree(root).is_directory(CONTENT_NAME):
+            # An unchanged entry is not written, so nothing is read from the source.
+            project = {
+                name: entry for name, entry in written.items() if name == CONTENT_NAME and entry.kind == DIRECTORY
+            }
+            _Delivery(root, root, project, FilesManifest(kept=record.retained), "", ROOT).run("", record)
+        else:
+            retained = [encode_name(name) for name, entry in written.items() if entry.kind != DIRECTORY]
+            write_record(root, record._replace(image="", is_complete=True, retained=retained))
 
 
 class _Delivery:

@@ -47,6 +47,7 @@ class StoredDeliveryRecord(msgspec.Struct, frozen=True):
     unverified: list[str] | None = None
     is_complete: bool = True
     checkout_uid: int = 0
+    retained: list[str] = []
 
 
 class DeliveryJournal(msgspec.Struct, frozen=True):
@@ -64,6 +65,7 @@ class DeliveryRecord(NamedTuple):
     files: DeliveredFiles = DeliveredFiles()
     is_complete: bool = True
     checkout_uid: int = 0
+    retained: Sequence[str] = ()  # the encoded names of the files that the last generation without an image kept
 
 
 def read_record(root: int) -> DeliveryRecord:
@@ -75,7 +77,7 @@ def read_record(root: int) -> DeliveryRecord:
         files = DeliveredFiles(
             decode_listing(stored.files), decode_listing(stored.offered), {*map(decode_name, unverified)}
         )
-        record = DeliveryRecord(stored.image, files, stored.is_complete, stored.checkout_uid)
+        record = DeliveryRecord(stored.image, files, stored.is_complete, stored.checkout_uid, stored.retained)
         return _apply_journal(root, record, journal) if journal else record
     except ValueError:
         return DeliveryRecord()
@@ -107,6 +109,7 @@ def write_record(root: int, record: DeliveryRecord) -> None:
         unverified=sorted(encode_name(name) for name in record.files.unverified if name in record.files.written),
         is_complete=record.is_complete,
         checkout_uid=record.checkout_uid,
+        retained=list(record.retained),
     )
     write_json(root, RECORD_NAME, stored)
 

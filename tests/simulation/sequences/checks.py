@@ -6,7 +6,7 @@ from collections.abc import Callable
 from urllib.parse import quote
 
 from common.compose.names import STACK_LABEL
-from tests.simulation.sequences.project import Container, Project
+from tests.simulation.sequences.project import PATH_VOLUME, Container, Project
 from tests.simulation.sequences.target import Target, Violation
 
 RECOVERY_TIME = 150  # seconds in which a site must return without a command
@@ -70,10 +70,17 @@ class StackChecks:
             self.eventually(self._is_status_true, "status-is-true")
         self._check_migration_order()
         self._check_rows()
+        if self.must_serve and not self.migrates_separately:
+            self.eventually(self._has_files_of_running_release, "files-match-release", RECOVERY_TIME)
 
     def _check_migration_order(self) -> None:
         early = [each for each in self._target.take_started(self._stack) if each.schema]
         require(not early or self.migrates_separately, "migration-comes-first", early)
+
+    def _has_files_of_running_release(self) -> bool:
+        release = self._target.read_project_file(self._stack)
+        sites = [each for each in self.servers() if each.role == "web" and each.volume == PATH_VOLUME]
+        return release is None or not sites or any(each.release.startswith(f"{release}.") for each in sites)
 
     def is_serving(self) -> bool:
         working = {each.role for each in self.servers() if not each.is_broken}

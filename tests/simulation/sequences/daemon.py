@@ -1,6 +1,8 @@
 """Serves the real manager API from a simulated world, with stand-ins for the few routes of `shoald` that the commands use."""
 
 import asyncio
+import io
+import tarfile
 
 from aiohttp import web
 
@@ -17,7 +19,7 @@ from tests.simulation.sequences.world import NODES, VAULT, World
 INFO = {
     "Name": NODES[0],
     "Swarm": {"NodeID": NODES[0], "Nodes": len(NODES), "ControlAvailable": True},
-    "RegistryConfig": {"Asks": True},
+    "RegistryConfig": {"Asks": True, "Own": "localhost:5000"},
 }
 
 
@@ -94,6 +96,8 @@ class SimulatedDaemon:
             web.get("/tasks/{id}/logs", self._return_no_logs),
             web.post("/containers/{id}/restart", _respond_with({})),
             web.get("/containers/{id}/json", _respond_with({"State": {}})),
+            web.post("/shoal/v1/stacks/{name}/files", self._store_files),
+            web.post("/shoal/v1/stacks/{name}/files/check", _respond_with({})),
             web.post("/shoal/v1/volumes/backup", self._back_up),
             web.post("/shoal/v1/volumes/restore/in-place", self._restore),
         ]
@@ -102,6 +106,11 @@ class SimulatedDaemon:
 
     async def _return_no_logs(self, request: web.Request) -> web.Response:
         return web.Response()
+
+    async def _store_files(self, request: web.Request) -> web.Response:
+        with tarfile.open(fileobj=io.BytesIO(await request.read())) as archive:
+            self._world.uploaded_files[request.query["tag"]] = archive.extractfile("content/release").read().decode()
+        return web.Response(status=201)
 
     async def _back_up(self, request: web.Request) -> web.Response:
         volume = self._world.volumes[(await request.json())["Volume"]]

@@ -18,7 +18,7 @@ EDITS = {  # each field's weight and values
     "port": (1, "none 80 81"),
     "route": (1, "www app"),
     "volume": (1, "data data2"),
-    "uploads": (1, "none web shared"),
+    "uploads": (1, "none web shared path"),
     "network": (0.5, "default back"),
     "depends": (0.5, "yes yes no restart"),
 }

@@ -8,6 +8,7 @@ from typing import NamedTuple
 STACKS = ("shop", "blog")
 ROLES = ("db", "migrate", "web", "worker")
 REPOSITORY = "localhost:5000/app"
+PATH_VOLUME = "path.site"  # holds ./site, whose only file names the release
 IMAGE_COUNT = 3
 READY_TIMEOUT = 30  # seconds
 
@@ -54,7 +55,7 @@ class Project:
     port: str = "none"
     route: str = "www"
     volume: str = "data"
-    uploads: str = "none"  # a volume of "web", or one "shared" with the worker
+    uploads: str = "none"  # a volume of "web", one "shared" with the worker, or a project "path" of all but db
     network: str = "default"
     depends: str = "yes"
     fault: str = "none"  # ROLE-crash, ROLE-unhealthy (it listens), ROLE-hang (it does not) or ROLE-slow
@@ -105,6 +106,8 @@ class Project:
     def _volume_of(self, role: str) -> str:
         if role == "db":
             return self.volume
+        if self.uploads == "path":
+            return PATH_VOLUME
         users = {"none": (), "web": ("web",), "shared": ("web", "worker")}[self.uploads]
         return "uploads" if role in users else ""
 
@@ -122,7 +125,13 @@ class Project:
             "volumes": dict.fromkeys(filter(None, map(self._volume_of, self.names)), volume),
             "networks": {self.network: {}},
         }
-        return {"compose.yaml": json.dumps(document), "key.txt": self.secret, "app.conf": self.config}
+        document["volumes"].pop(PATH_VOLUME, None)
+        return {
+            "site/release": self.release,
+            "compose.yaml": json.dumps(document),
+            "key.txt": self.secret,
+            "app.conf": self.config,
+        }
 
     def _service(self, role: str) -> dict:
         container = self.container(role)
@@ -138,7 +147,8 @@ class Project:
         if role in ("web", "db"):
             service["healthcheck"] = {"test": "test -e /tmp/healthy", "interval": "3s", "retries": 2}
         if container.volume:
-            service["volumes"] = [f"{container.volume}:/data"]
+            source = "./site" if container.volume == PATH_VOLUME else container.volume
+            service["volumes"] = [f"{source}:/data"]
         if container.secret:
             service["secrets"] = ["key"]
         if role == "web":

@@ -131,6 +131,9 @@ class LabCluster:
             return "|web|" in self._lab.outside("curl", "-sm", "4", "--noproxy", "*", *request)
         return False
 
+    def read_project_file(self, stack: str) -> None:
+        return None
+
     def downtime(self, stack: str) -> None:
         return None
 

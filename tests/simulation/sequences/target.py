@@ -55,6 +55,9 @@ class Target(Protocol):
     def insert_row(self, stack: str, row: str) -> tuple[str, set[str]] | None:
         """Return the running database's volume and rows, after adding one. Raises Violation if the volume has had two writers."""
 
+    def read_project_file(self, stack: str) -> str | None:
+        """Return the text of ./site/release on the cluster, or None if that is not observed."""
+
     def crash(self, stack: str, role: str) -> None: ...
 
     def kill_leader(self) -> None: ...

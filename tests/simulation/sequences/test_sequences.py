@@ -6,7 +6,7 @@ from cli.stack.progress import RevisionConvergence
 from manager.loops import rollout, updater
 from manager.scheduling.scheduler import filters
 from manager.stacks import partial_deploy, planner
-from manager.state import dependencies
+from manager.state import dependencies, path_files
 from tests.simulation.sequences.generate import generate_steps
 from tests.simulation.sequences.runner import run_steps
 from tests.simulation.sequences.target import Violation
@@ -42,6 +42,9 @@ SEQUENCES = {
     "rollback to an unmigrated revision": f"edit fault migrate-crash; interrupt KILL 1 up; {NEXT}; up; rollback",
     "no dependencies after a failed migration": f"up; {FAILED_MIGRATION}; edit fault none; partial web no-deps",
     "rename with newly shared uploads": f"edit uploads web; up; edit uploads shared; edit web app; {FAILED_MIGRATION}",
+    "project files after a failed migration": f"edit uploads path; up; {FAILED_MIGRATION}; crash worker; heal; rollback",
+    "project files after a failed site": f"edit uploads path; up; {NEXT}; edit fault web-hang; up; crash worker; heal",
+    "project files after a failed worker": f"edit uploads path; up; {NEXT}; edit fault worker-crash; up; wait 35; heal",
     "moves": "up; interrupt KILL 1 move 1; crash db; drain 0; crash db; drain 1; crash db; move 0",
 }
 INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
@@ -59,6 +62,11 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         "rollback-picks-last-good",
         "rollback to a partial revision",
         (partial_deploy, "find_running_revision", lambda stack, service: stack.current_revision),
+    ),
+    "each task delivers its own project files": (
+        "files-match-release",
+        "project files after a failed migration",
+        (path_files, "find_task_generations", lambda *_: None),
     ),
     "update stops first": (
         "no-downtime",

@@ -22,7 +22,7 @@ class StackUser:
         self._backups: dict[str, set[str]] = {}  # the rows of each volume's latest one
         self.file = Project(stack)
         self.checks = StackChecks(target, stack)
-        directory.mkdir()
+        (directory / "site").mkdir(parents=True)
 
     def shoal(self, *arguments: str, disturbance: Disturbance | None = None) -> Result:
         if self._saved != self.file:

@@ -155,6 +155,9 @@ class VirtualCluster:
                 return self._world.volume_of(task).name, set(self._world.insert_row(task, row))
         return None
 
+    def read_project_file(self, stack: str) -> str | None:
+        return self._world.project_files.get(stack)
+
     def crash(self, stack: str, role: str) -> None:
         self._world.kill(*self._world.find_running(stack, role)[:1])
 

@@ -5,11 +5,13 @@ from collections.abc import Callable
 from datetime import datetime, timedelta
 from functools import lru_cache
 
-from common.model import Config, Secret, Task, TaskState, TaskStatus, VolumePlacement
+from common.model import Config, Secret, Service, Stack, Task, TaskState, TaskStatus, VolumePlacement
 from common.model.task import UNHEALTHY_ERROR
+from common.specs.project_mounts import project_volume_images
 from manager.loops.invariants import find_transition_violations
 from manager.loops.workqueue import ControlLoopError
 from manager.stacks.volume_restore import find_restore_blockers, finish_restore
+from manager.state import path_files
 from manager.state.slots import should_task_run
 from manager.state.specs import task_spec
 from manager.state.vault import Vault
@@ -81,6 +83,8 @@ class World(Simulation):
         self.started: list[Container] = []
         self.downtime: Counter[str] = Counter()
         self.volumes: dict[str, RowVolume] = {}
+        self.uploaded_files: dict[str, str] = {}  # the text of ./site/release, by tag
+        self.project_files: dict[str, str] = {}  # the same in the volume, by stack
         self._containers: dict[str, Container] = {}
         self._transitions: dict[str, tuple[Task, Transition]] = {}
         self._sync_at: datetime | None = None
@@ -124,6 +128,9 @@ class World(Simulation):
             match change.object:
                 case Task(id=id):
                     self._follow_task(id, change.after)
+                case Stack():
+                    for task in self.running_tasks.values():
+                        self._deliver_files(task, is_starting=False)
                 case VolumePlacement():
                     self._schedule_sync()
 
@@ -150,11 +157,24 @@ class World(Simulation):
         self.started.append(container)
         if not container.volume:
             return
+        self._deliver_files(task, is_starting=True)
         databases = map(self.container, self.find_running(container.stack, "db"))
         require(all(other.volume != container.volume for other in databases), "one-writer", container)
         volume = self.volume_of(task)
         volume.write_rows(task.node_id, volume.read_rows(task.node_id))
         self._schedule_sync()
+
+    def _deliver_files(self, task: Task, *, is_starting: bool) -> None:
+        """Stand in for worker/agent/project_mounts.py."""
+        service = self.view.get(Service, task.service_id)
+        if service is None or not should_task_run(task):
+            return
+        spec = task_spec(self.view, task)
+        generations = path_files.find_task_generations(self.view, service, spec) or {}
+        for volume, image in project_volume_images(spec).items():
+            is_current = generations[volume].image == image if volume in generations else is_starting
+            if is_current:
+                self.project_files[self.container(task).stack] = self.uploaded_files[image.rpartition(":")[2]]
 
     def volume_of(self, task: Task) -> RowVolume:
         container = self.container(task)

@@ -101,6 +101,6 @@ def find_breaking_changes(
             yield f"missing: {'(root)' if line.startswith(':') else ''}{line}"
     for line in sorted(current - recorded):
         if line.endswith(_REQUIRED) and not external:
-            parent = re.sub(r"(\[\d+\]|\.[^.]+)$", "", line.removesuffix(_REQUIRED))
+            parent = re.sub(r"(\[\d+\]|\.[^.\[]+)$", "", line.removesuffix(_REQUIRED))
             if {f"{parent}: object", f"{parent}: array"} & recorded:
                 yield f"needs a default: {line}"

@@ -110,6 +110,16 @@ def test_ignore_rules_follow_git(rules, root):
     assert IgnoreRules(FilesManifest("web/app", rules)).find_root("content/logs/a.log") == root
 
 
+@pytest.mark.parametrize("earlier", [{}, {"logo": "deployed before the path became data"}])
+def test_a_rollback_to_a_generation_without_files_removes_only_those_delivered_since(volume, earlier):
+    volume.deploy(earlier)
+    project_content.deliver_no_files(volume.root, is_rollback=False)
+    volume.deploy({**earlier, "broken.conf": "1"})
+    write_files(volume.content, {"upload": "real"})
+    project_content.deliver_no_files(volume.root, is_rollback=True)
+    assert volume.files() == {**earlier, "upload": "real"}
+
+
 def test_a_record_of_0_2_0_allows_updates_but_no_deletions(volume):
     volume.deploy({"code": "1", "photo": "real"})
     path = volume.root / "delivered.json"

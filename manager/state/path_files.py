@@ -1,0 +1,67 @@
+"""Tracks the generation of files that each project volume of a stack holds (`Stack.files`). Only deploys and rollbacks change it.
+
+A service's mount names the image that the service was deployed with. Nodes deliver that image only while it is the stack's generation, so
+a task of an older or failed version never brings its files back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from common.compose.names import STACK_LABEL
+from common.model import Service, ServiceSpec, Stack, TaskSpec
+from common.model.shared import Mount
+from common.model.stack import FilesGeneration
+from common.one_off import ONE_OFF_LABEL
+from common.specs.project_mounts import mounted_image, project_volume_images, project_volume_mounts
+from manager.state.progress_lookup import find_service_stack
+from manager.store.base import StoreView
+
+
+def with_deployed_files(planned: StoreView, stack: Stack, specs: Iterable[ServiceSpec], *, is_rollback: bool) -> Stack:
+    """Return the stack with the generations of the deployed services, and without those of volumes that nothing mounts."""
+    files = {
+        volume: generation
+        for volume, generation in stack.files.items()
+        if find_sharing_services(planned, stack, volume)
+    }
+    for spec in specs:
+        for volume, image in project_volume_images(spec.task_template).items():
+            current = stack.files.get(volume)
+            if current is None or current.image != image:
+                previous = current.image if current else ""
+                files[volume] = FilesGeneration(image=image, previous_image=previous, is_rollback=is_rollback)
+    return replace(stack, files=files)
+
+
+def find_sharing_services(view: StoreView, stack: Stack, volume: str) -> list[Service]:
+    services = view.find(Service, "volume", volume)
+    own = (service for service in services if service.spec.labels.get(STACK_LABEL) == stack.spec.name)
+    return [service for service in own if not service.pending_delete and ONE_OFF_LABEL not in service.spec.labels]
+
+
+def find_mount_of_image(view: StoreView, stack: Stack, volume: str, image: str) -> Mount | None:
+    for service in find_sharing_services(view, stack, volume):
+        mount = project_volume_mounts(service.spec.task_template).get(volume)
+        if mount and mounted_image(mount) == image:
+            return mount
+    return None
+
+
+def find_current_mount(view: StoreView, stack: Stack, volume: str) -> Mount | None:
+    """Return a mount with the volume's generation. `service rollback` and managers of version 0.2.0 can leave none."""
+    generation = stack.files.get(volume)
+    return find_mount_of_image(view, stack, volume, generation.image) if generation else None
+
+
+def find_task_generations(
+    view: StoreView, service: Service, spec: TaskSpec | None
+) -> dict[str, FilesGeneration] | None:
+    """Return `Task.project_files`."""
+    volumes = project_volume_mounts(spec)
+    stack = find_service_stack(view, service) if volumes else None
+    if stack is None:
+        return None
+    return {volume: stack.files[volume] for volume in volumes if find_current_mount(view, stack, volume)} or None
