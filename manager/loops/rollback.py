@@ -39,11 +39,9 @@ def roll_back_update(view: StoreView, service: Service, message: str) -> list[Ch
         failed = pending.pop()
         for volume, image in _find_restored_images(view, stack, failed, restored[failed.id]):
             files[volume] = FilesGeneration(image=image, is_rollback=True)
-            for other in find_sharing_services(view, stack, volume):
-                if other.id not in restored and _returns_to_image(view, other, volume, image):
-                    with suppress(ShoalError):  # it keeps its version, and sees the restored files
-                        restored[other.id] = admit_automatic_rollback(view, other, shared_message)
-                        pending.append(other)
+            others = [other for other in find_sharing_services(view, stack, volume) if other.id not in restored]
+            restored |= _roll_back_to_image(view, others, volume, image, shared_message)
+            pending += [other for other in others if other.id in restored]
 
     changes: list[Change] = [PutObject(each) for each in restored.values()]
     if files != stack.files:
@@ -64,6 +62,17 @@ def _find_restored_images(
         previous = generation.previous_image
         is_in_use = previous and find_mount_of_image(view, stack, volume, previous)  # after a partial deploy
         yield volume, previous if is_in_use else stable
+
+
+def _roll_back_to_image(
+    view: StoreView, services: list[Service], volume: str, image: str, message: str
+) -> dict[str, Service]:
+    restored = {}
+    for service in services:
+        if _returns_to_image(view, service, volume, image):
+            with suppress(ShoalError):  # it keeps its version, and sees the restored files
+                restored[service.id] = admit_automatic_rollback(view, service, message)
+    return restored
 
 
 def _returns_to_image(view: StoreView, service: Service, volume: str, image: str) -> bool:

@@ -118,7 +118,7 @@ def test_deploy_user_sends_project_files_that_other_users_cannot_read(site: Buil
     assert deploy("eva").returncode == 0
     assert shoal("eva", "exec", "shop-eu_web", "sh", "-c", "echo row >/conf/data; cat /key").stdout == "secret"
     (project / "conf/data").write_text("development")
-    assert "would add or overwrite data" in deploy("eva").stderr
+    assert "would overwrite ./conf/data" in deploy("eva").stderr
 
     image = site.host.call_api("/services/shop-eu_web")["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["Source"]
     labeled = f"{{type: volume, source: v, target: /v, volume: {{labels: {{shoal.project-files: '{image}'}}}}}}"

@@ -119,15 +119,10 @@ def test_example_keeps_rows_and_uploads() -> None:
         gallery.assert_intact()
         gallery.upload("second checkout")
 
-        # Another development upload is ambiguous. The deploy stops, and names the setting that decides it.
-        tasks = running_task_ids(servers)
+        # Git ignores another development upload, so it does not join the application's files.
         checkout.add_development_upload("private.jpg")
-        refused = checkout.try_compose("up", "--wait")
-        assert refused.returncode != 0
-        assert "content: data" in refused.stdout
-        assert running_task_ids(servers) == tasks
-
-        (checkout.directory / "compose.override.yaml").write_text("x-shoal: {paths: {./media: {content: data}}}\n")
-        checkout.compose("up", "--wait")
+        result = checkout.try_compose("up", "--wait")
+        assert result.returncode == 0
+        assert "skipping files that Git ignores" in result.stdout
         gallery.assert_intact()
         assert "private.jpg" not in checkout.compose("exec", "-T", "web", "ls", "/srv/media/photos")
