@@ -142,8 +142,7 @@ class SubscriptionIndex:
             case RegistryContent(id=id):
                 self._mark_content(id, change)
             case Volume(id=id):
-                for subscriber in self._nodes.values():
-                    subscriber.mark_dirty("volumes", id)
+                self._mark_volume(id)
             case VolumePlacement():
                 self._mark_placement(change)
             case ClusterCredentials():
@@ -171,6 +170,10 @@ class SubscriptionIndex:
             for task in view.find(Task, "service", change.object.id):
                 if task.node_id in self._nodes:
                     self._nodes[task.node_id].mark_dirty("tasks", task.id)
+
+    def _mark_volume(self, id: str) -> None:
+        for subscriber in self._nodes.values():
+            subscriber.mark_dirty("volumes", id)
 
     def _mark_project_files(self, view: StoreView, change: ObjectChange) -> None:
         before = change.before.files if isinstance(change.before, Stack) else {}
