@@ -45,6 +45,7 @@ from manager.state.slots import (
     task_lifecycle_changed,
     task_waits_for_down_node,
 )
+from manager.state.task_failure import slow_start_deadline
 from manager.state.update_order import starts_replacement_first
 from manager.state.volumes import awaits_volume_move
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
@@ -178,7 +179,12 @@ def _serves_until_replaced(view: StoreView, service: Service, task: Task, slot_t
     if _was_replacement_refused(view, task, slot_tasks[-1]):
         return False
     live = filter(should_task_run, others)
-    return all(other.status.state.order < TaskState.RUNNING.order and not other.status.err for other in live)
+    return all(_is_still_starting(view, service, other) for other in live)
+
+
+def _is_still_starting(view: StoreView, service: Service, task: Task) -> bool:
+    is_progressing = task.status.state.order < TaskState.RUNNING.order and not task.status.err
+    return is_progressing or slow_start_deadline(view, service, task) is not None
 
 
 def _was_replacement_refused(view: StoreView, task: Task, newest: Task) -> bool:

@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from common.model import Service, ServiceSpec, Task, UpdateStatus
 from common.model.service import CanaryState
-from manager.state.slots import desired_replicas, group_by_slot, is_job, should_task_run
+from manager.state.progress_lookup import is_marked_stable
+from manager.state.slots import awaits_dependencies, desired_replicas, group_by_slot, is_job, should_task_run
 from manager.state.specs import is_version_outdated
 from manager.store.base import StoreView
 
@@ -40,11 +41,12 @@ def rollback_spec(service: Service) -> ServiceSpec | None:
 
 def _start_canary(view: StoreView, before: Service, after: Service) -> CanaryState | None:
     """Create the canary state, or return None if no running task needs to be replaced."""
-    old_version = before.canary_state.previous_spec_version if before.canary_state else before.spec_version.index
+    old_version = _find_approved_version(view, before)
     slots = group_by_slot(filter(should_task_run, view.find(Task, "service", before.id)))
     if (
         is_job(after)
         or not slots
+        or old_version is None
         or old_version == after.spec_version.index
         or not is_version_outdated(after, old_version)
     ):
@@ -53,9 +55,23 @@ def _start_canary(view: StoreView, before: Service, after: Service) -> CanarySta
     replicas = desired_replicas(after.spec.mode)
     if after.spec.canary and 0 < (len(slots) if replicas is None else replicas) <= after.spec.canary.tasks:
         return None
-    unapproved = {before.spec_version.index, *before.canary_state.superseded_versions} if before.canary_state else set()
+    unapproved = {before.spec_version.index} - {old_version}
+    if before.canary_state:
+        unapproved.update(before.canary_state.superseded_versions)
     live = {task.spec_version.index for tasks in slots.values() for task in tasks}
     return CanaryState(previous_spec_version=old_version, since=view.now, superseded_versions=sorted(unapproved & live))
+
+
+def _find_approved_version(view: StoreView, service: Service) -> int | None:
+    """Return the version for the tasks outside a new canary. It is never one that still waits for its dependencies."""
+    if service.canary_state:
+        return service.canary_state.previous_spec_version
+    if service.fallback and (awaits_dependencies(service) or service.spec.canary is None):
+        return service.fallback.spec_version
+    if awaits_dependencies(service) and not is_marked_stable(view, service):
+        released = service.unblocked_generation[0]
+        return released if released in service.past_templates else None
+    return service.spec_version.index
 
 
 def requires_approval(service: Service) -> bool:

@@ -112,13 +112,11 @@ def is_unfinished(service: Service, progress: ServiceProgress) -> bool:
 
 
 def close_progress(view: StoreView, progress: ServiceProgress, successor: int) -> ServiceProgress:
-    """Return the result of a service that revision `successor` is about to replace. One that works so far counts as stable."""
+    """Return the result of a service that revision `successor` is about to replace."""
     service = view.get(Service, progress.service_id)
     if service is None or progress.state != DEPLOYING:
         return progress
     current = health.assess_health(view, service)
-    if is_ready(view, service, current):
-        return _reached(service, progress, current)
     if current.state in (health.HEALTHY, health.CONVERGING):
         return _superseded(progress, f"revision {successor} replaced it before it was ready")
     return replace(progress, state=FAILED, error=current.reason[:MAX_ERROR_LENGTH])

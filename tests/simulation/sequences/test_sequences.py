@@ -45,6 +45,9 @@ SEQUENCES = {
     "project files after a failed migration": f"edit uploads path; up; {FAILED_MIGRATION}; crash worker; heal; rollback",
     "project files after a failed site": f"edit uploads path; up; {NEXT}; edit fault web-hang; up; crash worker; heal",
     "project files after a failed worker": f"edit uploads path; up; {NEXT}; edit fault worker-crash; up; wait 35; heal",
+    "replaced before its failure": "edit depends no; up; edit fault migrate-crash; twice 1",
+    "canary of an unmigrated release": f"edit canary yes; edit replicas 2; {FAILED_MIGRATION}; {FAILED_MIGRATION}",
+    "drain of a slow starter": f"up; edit fault web-slow; up; {DRAIN_ALL}",
     "moves": "up; interrupt KILL 1 move 1; crash db; drain 0; crash db; drain 1; crash db; move 0",
 }
 INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace

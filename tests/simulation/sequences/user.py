@@ -30,12 +30,7 @@ class StackUser:
                 (self._directory / name).write_text(text)
             self._saved = self.file
 
-        if (
-            arguments[0] == "up"
-            and self.checks.has_worked
-            and not self.file.is_good
-            and self._removes_working_service()
-        ):
+        if arguments[0] == "up" and self.checks.has_worked and self._removes_working_service():
             self.checks.has_worked = False
         result = self._target.run_command(self._directory, arguments, disturbance)
         tail = result.output.strip().splitlines()[-8:] if result.code and "--json" not in arguments else []
