@@ -319,16 +319,20 @@ class Rollout:
         alive = [task for task in tasks if should_task_run(task)]
         old = [task for task in alive if self._is_old(task)]
         old.sort(key=lambda task: runs_fallback_version(self._service, task))
-        recent = [task for task in tasks if self._is_recent(task)]
-        counted = (task for task in recent if self._has_trial or task.created_at >= self._started_at)
-        counted = (task for task in counted if not self._was_evicted(task, recent))
-        unsuccessful = [task for task in counted if self._has_task_failed(task)]
+        # An unhealthy task that an earlier update left behind must reach a verdict too, or its slot would never finish.
+        adopted = [task for task in alive if task not in old and is_unhealthy(task)] if old else []
+        recent = [task for task in tasks if self._is_recent(task) or task in adopted]
+        unsuccessful = self._select_unsuccessful(recent, adopted)
         retried = self._select_retried(unsuccessful)
         failures = [task for task in unsuccessful if task not in retried]
 
         recent = [task for task in recent if task not in retried]
         new = [task for task in alive if task not in old]
         return SlotUpdateProgress(tasks[0].slot, old, new, recent, failures, retried, self._unschedulable_since(new))
+
+    def _select_unsuccessful(self, recent: list[Task], adopted: list[Task]) -> list[Task]:
+        counted = (task for task in recent if self._has_trial or task.created_at >= self._started_at or task in adopted)
+        return [task for task in counted if not self._was_evicted(task, recent) and self._has_task_failed(task)]
 
     def _select_retried(self, unsuccessful: list[Task]) -> list[Task]:
         exited = (task for task in unsuccessful if task.status.state in EXITED_STATES)

@@ -30,6 +30,7 @@ class StackChecks:
         self._stack = stack
         self._filters = quote(json.dumps({"label": [f"{STACK_LABEL}={stack}"]}))
         self._row_count = 0
+        self._released_early: set[Container] = set()  # on request, so a rollback is allowed to restore them
         self.has_worked = False  # a working site was deployed, and has not been removed
         self.stopped: set[str] = set()  # the roles that the user has stopped
         self.migrates_separately = False  # a partial deploy can run one release's migration for another's services
@@ -75,7 +76,9 @@ class StackChecks:
 
     def _check_migration_order(self) -> None:
         early = [each for each in self._target.take_started(self._stack) if each.schema]
-        require(not early or self.migrates_separately, "migration-comes-first", early)
+        if self.migrates_separately:
+            self._released_early.update(early)
+        require(self._released_early.issuperset(early), "migration-comes-first", early)
 
     def _has_files_of_running_release(self) -> bool:
         release = self._target.read_project_file(self._stack)

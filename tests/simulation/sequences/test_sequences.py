@@ -48,6 +48,7 @@ SEQUENCES = {
     "replaced before its failure": "edit depends no; up; edit fault migrate-crash; twice 1",
     "canary of an unmigrated release": f"edit canary yes; edit replicas 2; {FAILED_MIGRATION}; {FAILED_MIGRATION}",
     "drain of a slow starter": f"up; edit fault web-slow; up; {DRAIN_ALL}",
+    "rollback to an unhealthy task": "edit canary yes; edit fault web-unhealthy; detach; edit env next; up",
     "moves": "up; interrupt KILL 1 move 1; crash db; drain 0; crash db; drain 1; crash db; move 0",
 }
 INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
