@@ -23,6 +23,7 @@ from manager.state.slots import (
     is_task_stopped,
     new_task,
     remove_task,
+    reported_task_status,
     service_mode_name,
     should_task_run,
     stable_spec_version,
@@ -156,7 +157,9 @@ def _rank_slots(service: Service, slots: Slots) -> list[int]:
 
 def _assess_slot_risk(service: Service, tasks: list[Task]) -> tuple[bool, bool, bool]:
     """Return a sort key that is lowest for a slot that serves the stable version, which a rollback to fewer replicas must keep."""
-    running = [task for task in tasks if should_task_run(task) and task.status.state is TaskState.RUNNING]
+    running = [
+        task for task in tasks if should_task_run(task) and reported_task_status(task).state is TaskState.RUNNING
+    ]
     healthy = {task.spec_version.index for task in running if task.status.healthy}
     stable = service.fallback.spec_version if service.fallback else service.spec_version.index
     is_unproven = stable not in healthy and not service.canary_state and service_policy(service).tracks_stable_version

@@ -49,6 +49,7 @@ from manager.state.specs import task_spec
 from manager.store.base import Change, PutObject
 from manager.validation import admission
 from tests.simulation.cluster import Simulation, template
+from tests.simulation.worker import Behavior, Fault
 
 NODES = ("node0", "node1", "node2")
 # Each service may depend on those before it, under the condition given here.
@@ -116,12 +117,11 @@ class CombinedWorld(Simulation):
             first = self._started_runs.setdefault((task.job_iteration.index, task.slot or task.node_id), task.id)
             assert first == task.id, f"run {task.job_iteration.index} has started twice"
 
-    def _next_state(self, task: Task) -> TaskState | None:
-        state = super()._next_state(task)
-        exits = task.service_id in ("migrate", "cron") and task.status.state is TaskState.RUNNING
-        if exits and state in (None, TaskState.COMPLETE):
-            return TaskState.COMPLETE if self.now - (task.status.up_since or self.now) >= RUN_DURATION else None
-        return state
+    def behavior(self, task: Task) -> Behavior:
+        behavior = super().behavior(task)
+        if behavior.fault or task.service_id not in ("migrate", "cron"):
+            return behavior
+        return behavior._replace(fault=Fault(TaskState.RUNNING, RUN_DURATION.total_seconds(), TaskState.COMPLETE))
 
     def wait(self, seconds: int) -> None:
         """Let time pass, with the autoscaler polling the nodes."""

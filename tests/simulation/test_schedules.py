@@ -35,9 +35,8 @@ class JobSimulation(Simulation):
         self.commit(PutObject(admit_new_service(self.view, "job", spec)))
         self.settle()
 
-    def _next_state(self, task):  # type: ignore[no-untyped-def]
-        state = super()._next_state(task)
-        return None if self.busy and state is TaskState.COMPLETE else state
+    def behavior(self, task):
+        return super().behavior(task)._replace(is_busy=self.busy)
 
     def runs(self) -> list[JobRun]:
         status = self.service("job").job_status

@@ -26,6 +26,7 @@ class Behavior(NamedTuple):
 
     fault: Fault | None = None
     is_stateless: bool = True
+    is_busy: bool = False  # a job does not complete
     reported_states: tuple[TaskState, ...] = STARTUP_STATES  # a real worker omits those that pass quickly
     prepare_time: float = 0
     start_time: float = 0  # until its health check passes
@@ -73,7 +74,9 @@ def next_transition(task: Task, behavior_of: Callable[[Task], Behavior]) -> Tran
         fields = {"err": task.status.err, "healthy": False, "message": LISTENING_UNHEALTHY_MESSAGE}
         return after(behavior.listening_time, state, **fields)
     if state is TaskState.RUNNING:
-        return after(0, TaskState.COMPLETE) if task.desired_state is TaskState.COMPLETE else None
+        return (
+            after(0, TaskState.COMPLETE) if task.desired_state is TaskState.COMPLETE and not behavior.is_busy else None
+        )
 
     target = next(step for step in behavior.reported_states if step.order > state.order)
     if task.desired_state is TaskState.READY and target.order > TaskState.READY.order:

@@ -4,12 +4,13 @@ import pytest
 
 from cli.stack.progress import RevisionConvergence
 from manager.loops import rollout, updater
-from manager.scheduling.scheduler import filters
-from manager.stacks import partial_deploy, planner
+from manager.stacks import partial_deploy, planner, volume_restore
 from manager.state import dependencies, path_files
+from tests.simulation import volumes
 from tests.simulation.sequences.generate import generate_steps
 from tests.simulation.sequences.runner import run_steps
 from tests.simulation.sequences.target import Violation
+from tests.simulation.volumes import NodeData
 
 NEXT = "edit release next"
 FAILED_MIGRATION = f"{NEXT}; edit fault migrate-crash; up"
@@ -49,6 +50,7 @@ SEQUENCES = {
     "canary of an unmigrated release": f"edit canary yes; edit replicas 2; {FAILED_MIGRATION}; {FAILED_MIGRATION}",
     "drain of a slow starter": f"up; edit fault web-slow; up; {DRAIN_ALL}",
     "rollback to an unhealthy task": "edit canary yes; edit fault web-unhealthy; detach; edit env next; up",
+    "restore": "up; backup; wait 5; interrupt KILL 0.2 restore",
     "moves": "up; interrupt KILL 1 move 1; crash db; drain 0; crash db; drain 1; crash db; move 0",
 }
 INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
@@ -83,10 +85,19 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         "start after a failed migration",
         (dependencies, "is_marked_stable", lambda *_: False),
     ),
-    "task ignores the node of its volume": (
+    "restore leaves the database running": (
+        "one-writer",
+        "restore",
+        (volume_restore, "mark_stopped_in_order", lambda *_: []),
+    ),
+    "replication sends no data": (
         "data-is-kept",
         "moves",
-        (filters.VolumeLocalityFilter, "accepts_node", lambda *_: True),
+        (
+            volumes,
+            "NodeData",
+            lambda epoch, version, taken_at=None: NodeData(epoch, 0 if taken_at else version, taken_at),
+        ),
     ),
 }
 
