@@ -1,4 +1,4 @@
-"""Measures how long `shoal up --wait` takes to roll out a good new version, compared with release 796f150c.
+"""Measures how long `shoal up --wait` takes to roll out a good new version, compared with release 457761a4.
 
 Each side is one lab host that runs its own daemon and command line. Their deploys alternate, so that both see the same load.
 """
@@ -18,7 +18,7 @@ from bench.figure import BenchResult, interleaved_medians
 from tests.harness.images import busybox_archive
 from tests.harness.release import VersionedHost, booted_lab
 
-RELEASE = "796f150c"
+RELEASE = "457761a4"
 ROUNDS = 5
 _COMPOSE_FILE = "tmp/compose.yaml"  # in the host
 _SERVER = {

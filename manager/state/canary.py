@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from common.model import Service, ServiceSpec, Task, UpdateStatus
 from common.model.service import CanaryState
+from manager.state.policy import service_policy
 from manager.state.progress_lookup import is_marked_stable
 from manager.state.slots import awaits_dependencies, desired_replicas, group_by_slot, is_job, should_task_run
 from manager.state.specs import is_version_outdated
@@ -63,12 +64,13 @@ def _start_canary(view: StoreView, before: Service, after: Service) -> CanarySta
 
 
 def _find_approved_version(view: StoreView, service: Service) -> int | None:
-    """Return the version for the tasks outside a new canary. It is never one that still waits for its dependencies."""
+    """Return the version for the tasks outside a new canary. With `shoal up`, it is never one that still waits for its dependencies."""
     if service.canary_state:
         return service.canary_state.previous_spec_version
     if service.fallback and (awaits_dependencies(service) or service.spec.canary is None):
         return service.fallback.spec_version
-    if awaits_dependencies(service) and not is_marked_stable(view, service):
+    is_unproven = service_policy(service).tracks_stable_version and not is_marked_stable(view, service)
+    if is_unproven and awaits_dependencies(service):
         released = service.unblocked_generation[0]
         return released if released in service.past_templates else None
     return service.spec_version.index
