@@ -13,7 +13,7 @@ from manager.store.base import Change, PutObject, StoreView
 
 def check_operations_undisturbed(view: StoreView, changes: Sequence[Change]) -> None:
     """Raise Conflict if the changes start a service that is being removed, or use a volume that is being restored."""
-    restores = active_restores(view)
+    restores = active_restores(view) if changes else []
     for subject in (change.object for change in changes if isinstance(change, PutObject)):
         if isinstance(subject, Service) and not subject.stopped:
             _check_not_being_removed(view.get(Service, subject.id))

@@ -47,8 +47,10 @@ class FakeDaemon:
         )
         self.requests.append((line, body))
         response = self.responses.get(line.partition("?")[0], error_response(404, "page not found"))
-        connection.sendall(response)
-        with suppress(OSError):  # the client already disconnected
+        with suppress(
+            OSError
+        ):  # the client already disconnected, as it does if it has no use for a prefetched response
+            connection.sendall(response)
             connection.shutdown(socket.SHUT_WR)
 
     def close(self) -> None:

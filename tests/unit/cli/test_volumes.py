@@ -1,5 +1,6 @@
 """Tests the columns of the cluster volume list, and the outcome of a move."""
 
+import time
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 from typing import Any
@@ -27,7 +28,9 @@ def test_backup_column_shows_last_backup_and_current_progress() -> None:
 
 def wait_for_move_to_b(outcome: dict[str, Any], known_losses: list[dict[str, Any]]) -> str:
     polls = iter([{"Home": "a", "Moving": "b", "Closed": False, "Trouble": ""}, outcome])
-    session: Any = SimpleNamespace(client=SimpleNamespace(get=lambda path: [{"Name": "data", **next(polls)}]))
+    session: Any = SimpleNamespace(
+        client=SimpleNamespace(clock=time, get=lambda path: [{"Name": "data", **next(polls)}])
+    )
     return move.wait_for_move(session, "data", known_losses)
 
 

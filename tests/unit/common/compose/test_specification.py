@@ -129,7 +129,10 @@ def test_manual_lists_exactly_the_known_keys() -> None:
     own = {("services.NAME.ports.[]", key) for key in ("health_port", "policy", "proxy_protocol")}
     own |= {("services.NAME.deploy.update_config", key) for key in ("canary", "promote_after")}
     own |= {("x-shoal", "paths")}
-    own |= {("services.NAME.x-shoal", key) for key in ("on_change", "on_unhealthy", "ordered_start", "schedule", "web")}
+    own |= {
+        ("services.NAME.x-shoal", key)
+        for key in ("on_change", "on_unhealthy", "ordered_start", "ready_timeout", "schedule", "web")
+    }
     own |= {("services.NAME.deploy", "autoscale")}
     own |= {
         ("volumes.NAME.x-shoal", key)
