@@ -38,7 +38,7 @@ def test_old_deploys_are_collected_and_users_images_are_kept(cluster_lab: Cluste
         project.deploy_next_version()
 
     def count_copies() -> tuple[int, int, int, int]:
-        cached_layers = [row for row in call_host_api(manager, "/system/df")["BuildCache"] if row["Size"] >= IMAGE_SIZE]
+        cached_layers = [row for row in call_host_api(manager, "/system/df")["BuildCache"] if row["Type"] == "regular"]
         manifests = int(manager.shoal("registry", "ls", "--format", "{{.Manifests}}"))
         return len(built_image_ids(manager)), len(built_image_ids(worker)) - 1, manifests, len(cached_layers)
 

@@ -12,6 +12,7 @@ from tests.simulation.sequences.target import Target, Violation
 RECOVERY_TIME = 150  # seconds in which a site must return without a command
 SETTLE_TIME = 60  # seconds for old tasks to stop, and for reports to follow
 MAX_REPLICATION_LAG = 20  # seconds of writes that a failover is allowed to lose
+CRASH_LOOP_KILLS = 3  # after this many, `status` is right to fail although the site responds
 CLUSTER = "/shoal/v1/cluster"
 
 
@@ -31,6 +32,7 @@ class StackChecks:
         self._filters = quote(json.dumps({"label": [f"{STACK_LABEL}={stack}"]}))
         self._row_count = 0
         self._released_early: set[Container] = set()  # on request, so a rollback is allowed to restore them
+        self.web_kills = 0  # by crashes and power cuts
         self.has_worked = False  # a working site was deployed, and has not been removed
         self.stopped: set[str] = set()  # the roles that the user has stopped
         self.migrates_separately = False  # a partial deploy can run one release's migration for another's services
@@ -97,6 +99,8 @@ class StackChecks:
             return True  # it may respond between its failures
         states = {each["State"] for each in self.status()["Services"] if each["Name"].endswith(("_web", "_app"))}
         untrue = {"failing", "stopped"} if self._responds() else {"running"}
+        if self.web_kills >= CRASH_LOOP_KILLS:
+            untrue.discard("failing")
         return not states & untrue
 
     def _check_rows(self) -> None:

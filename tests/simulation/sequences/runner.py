@@ -70,8 +70,9 @@ class SequenceRunner:
         require(result.code == 0, "drain-is-accepted", result.output)
 
     def do_reboot(self, number: str, seconds: str) -> None:
-        if float(seconds) > FAILOVER_RISK_TIME:
-            for user in self._users:
+        for user in self._users:
+            user.checks.web_kills += 1
+            if float(seconds) > FAILOVER_RISK_TIME:
                 user.checks.allow_replication_lag()
         self._target.reboot(self._target.nodes[int(number)], float(seconds))
 

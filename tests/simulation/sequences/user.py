@@ -219,6 +219,7 @@ class StackUser:
             self.shoal("compose", "scale", f"{name}={count}")
 
     def do_crash(self, role: str) -> None:
+        self.checks.web_kills += role == "web"
         self._target.crash(self._stack, role)
         self._target.wait(2)
 
