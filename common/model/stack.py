@@ -90,11 +90,13 @@ class ServiceProgress(Spec, frozen=True, kw_only=True):
     """Records how far a revision has come with one service.
 
     `spec_version` is the version that the revision deploys. `stable_version` is the last one that has worked for its monitor period, or 0.
+    `has_completed` means that this version has run to completion before, whatever becomes of a rerun.
     """
 
     service_id: str
     spec_version: int = 0
     stable_version: int = 0
+    has_completed: bool = False
     state: str = DEPLOYING
     error: str = ""
     failed_task: str = ""

@@ -89,7 +89,7 @@ def _describe_progress(view: StoreView, restore: VolumeRestore) -> str:
     if restore.canceled:
         return "waiting for the node to abandon the restore"
     if blockers := find_restore_blockers(view, restore):
-        return f"waiting for {summarize_names(sorted(service.spec.name for service in blockers))} to stop"
+        return f"waiting for {summarize_names(sorted(blockers))} to stop"
     if restore.error:
         return f"retrying: {restore.error}"
     return f"reading the backup ({restore.percent}%)" if restore.percent else "reading the backup"

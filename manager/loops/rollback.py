@@ -13,7 +13,7 @@ from common.model import Service, Stack, Task
 from common.model.stack import STABLE, FilesGeneration
 from common.specs.project_mounts import project_volume_images
 from manager.state.dependencies import is_awaited_to_complete
-from manager.state.path_files import find_mount_of_image, find_sharing_services
+from manager.state.path_files import find_mount_of_image, find_sharing_services, is_stable_image_of_update
 from manager.state.progress import with_progress, with_rollback
 from manager.state.progress_lookup import find_service_stack
 from manager.state.slots import is_job, should_task_run
@@ -61,7 +61,8 @@ def _find_restored_images(
             continue
         previous = generation.previous_image
         is_in_use = previous and find_mount_of_image(view, stack, volume, previous)  # after a partial deploy
-        yield volume, previous if is_in_use else stable
+        is_stable = previous and is_stable_image_of_update(view, stack, volume, previous)
+        yield volume, previous if is_in_use or is_stable else stable
 
 
 def _roll_back_to_image(

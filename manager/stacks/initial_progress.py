@@ -11,7 +11,7 @@ from common.model import Service, Stack
 from common.model.stack import REACHED_STATES, SKIPPED, ServiceProgress
 from manager.stacks.plan import DeployPlanStep
 from manager.state.progress import close_progress, with_progress
-from manager.state.progress_lookup import find_running_revision, progress_in_revision
+from manager.state.progress_lookup import find_running_revision, is_migration, progress_in_revision
 from manager.store.base import StoreView
 
 
@@ -55,6 +55,8 @@ def _initial_record(before: Stack, service: Service, step: DeployPlanStep | None
         stable_version = service.fallback.spec_version
     new = ServiceProgress(service_id=service.id, spec_version=version, stable_version=stable_version)
     running = progress_in_revision(find_running_revision(before, service), service)
+    if running and running.spec_version == version:
+        new = replace(new, has_completed=is_migration(running))
     if step is None:
         return replace(running, stable_version=stable_version) if running else new
 

@@ -11,12 +11,12 @@ from msgspec.structs import replace
 
 from common.model import Revision, Service, ServiceSpec
 from common.model.feature_gates import DEPLOY_PROGRESS
-from common.model.stack import COMPLETED, SKIPPED
 from manager.stacks.object_plan import ObjectDeployPlan
 from manager.stacks.plan import DeployPlanStep
 from manager.stacks.spec_diff import FieldChange
 from manager.state.dependencies import resolve_dependency
 from manager.state.health import HEALTHY, assess_health
+from manager.state.progress_lookup import is_migration
 from manager.state.slots import without_dependency_wait
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import find_outdated_manager
@@ -26,7 +26,7 @@ _NOT_RUN = FieldChange(name="state", old="", new="stopped, because a rollback ru
 
 def find_migrations(revision: Revision, specs: Mapping[str, ServiceSpec]) -> set[str]:
     """Return the keys of the revision's services that run once per deploy."""
-    keys = {key for key, progress in revision.progress.items() if progress.state in (COMPLETED, SKIPPED)}
+    keys = {key for key, progress in revision.progress.items() if is_migration(progress)}
     for key, spec in specs.items():
         keys.update(dependency.service for dependency in spec.depends_on if dependency.condition == "completed")
         if spec.mode.replicated_job or spec.mode.global_job:

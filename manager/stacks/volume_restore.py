@@ -19,9 +19,10 @@ from manager.state.dependencies import resolve_dependency
 from manager.state.health import FAILED, assess_health
 from manager.state.progress_lookup import is_skipped_migration
 from manager.state.references import ReferenceReason, find_references, referencing_services
+from manager.state.slots import is_task_stopped
 from manager.state.stop_order import is_stopping, mark_stopped_in_order
 from manager.state.volume_restores import active_restores
-from manager.state.volumes import find_volume_placement
+from manager.state.volumes import find_volume_placement, task_mounts_volume
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.slot_pins import check_host_paths_located
 
@@ -67,9 +68,14 @@ def _has_finished(view: StoreView, service: Service) -> bool:
     return health.state == FAILED or 0 < health.desired <= health.done
 
 
-def find_restore_blockers(view: StoreView, restore: VolumeRestore) -> list[Service]:
-    """Return the services that have yet to stop."""
-    return [service for service in _existing_services(view, restore) if is_stopping(service)]
+def find_restore_blockers(view: StoreView, restore: VolumeRestore) -> list[str]:
+    """Return the names of the services that have yet to stop, and of the tasks that a removed service has left on the volume."""
+    names = [service.spec.name for service in _existing_services(view, restore) if is_stopping(service)]
+    for task in view.find(Task, "node", restore.node_id):
+        is_leftover = view.get(Service, task.service_id) is None and not is_task_stopped(view, task)
+        if is_leftover and task_mounts_volume(view, task, restore.volume):
+            names.append(task.name)
+    return names
 
 
 def finish_restore(view: StoreView, restore: VolumeRestore, error: str = "") -> list[Change]:

@@ -20,7 +20,9 @@ from manager.state.progress_lookup import find_service_stack
 from manager.store.base import StoreView
 
 
-def with_deployed_files(planned: StoreView, stack: Stack, specs: Iterable[ServiceSpec], *, is_rollback: bool) -> Stack:
+def with_deployed_files(
+    view: StoreView, planned: StoreView, stack: Stack, specs: Iterable[ServiceSpec], *, is_rollback: bool
+) -> Stack:
     """Return the stack with the generations of the deployed services, and without those of volumes that nothing mounts."""
     files = {
         volume: generation
@@ -31,9 +33,21 @@ def with_deployed_files(planned: StoreView, stack: Stack, specs: Iterable[Servic
         for volume, image in project_volume_images(spec.task_template).items():
             current = stack.files.get(volume)
             if current is None or current.image != image:
-                previous = current.image if current else ""
+                previous = _find_proven_image(view, stack, volume, current) if current else ""
                 files[volume] = FilesGeneration(image=image, previous_image=previous, is_rollback=is_rollback)
     return replace(stack, files=files)
+
+
+def _find_proven_image(view: StoreView, stack: Stack, volume: str, current: FilesGeneration) -> str:
+    """Return the image that a failure of the next generation restores. It is not one that a service is still trying."""
+    is_on_trial = current.previous_image and is_stable_image_of_update(view, stack, volume, current.previous_image)
+    return current.previous_image if is_on_trial else current.image
+
+
+def is_stable_image_of_update(view: StoreView, stack: Stack, volume: str, image: str) -> bool:
+    """Return whether the rollback of an unfinished update would mount `image`."""
+    specs = (service.previous_spec for service in find_sharing_services(view, stack, volume) if service.fallback)
+    return any(project_volume_images(spec.task_template).get(volume) == image for spec in specs if spec)
 
 
 def find_sharing_services(view: StoreView, stack: Stack, volume: str) -> list[Service]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import compose_service_key
 from common.model import Revision, Service, Stack
-from common.model.stack import REACHED_STATES, ROLLED_BACK, SKIPPED, SUCCEEDED, ServiceProgress
+from common.model.stack import COMPLETED, REACHED_STATES, ROLLED_BACK, SKIPPED, SUCCEEDED, ServiceProgress
 from manager.store.base import StoreView
 
 
@@ -28,6 +28,10 @@ def is_marked_stable(view: StoreView, service: Service) -> bool:
     """Return whether the service's current version has worked for its monitor period, whatever its state now."""
     progress = current_progress(view, service)
     return progress is not None and progress.stable_version == service.spec_version.index
+
+
+def is_migration(progress: ServiceProgress) -> bool:
+    return progress.has_completed or progress.state in (COMPLETED, SKIPPED)
 
 
 def is_skipped_migration(view: StoreView, service: Service) -> bool:

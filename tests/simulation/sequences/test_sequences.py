@@ -51,6 +51,11 @@ SEQUENCES = {
     "drain of a slow starter": f"up; edit fault web-slow; up; {DRAIN_ALL}",
     "rollback to an unhealthy task": "edit canary yes; edit fault web-unhealthy; detach; edit env next; up",
     "restore": "up; backup; wait 5; interrupt KILL 0.2 restore",
+    "rollback after an interrupted rerun": "edit depends no; up; twice 0.2; rollback",
+    "restore during a rename": "up; edit db store; up; interrupt INT 0.2 rollback; interrupt KILL 1 restore",
+    "shared files after an unapproved canary": (
+        f"edit canary yes; edit uploads path; edit replicas 3; up; {NEXT}; detach; {NEXT}; edit fault worker-crash; up"
+    ),
     "moves": "up; interrupt KILL 1 move 1; crash db; drain 0; crash db; drain 1; crash db; move 0",
 }
 INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
