@@ -80,7 +80,8 @@ def check_recovery(site: Site, cause: str, migration: str = "") -> None:
     assert site.fetch_page() == "v1"
 
     site.new_client.compose("stop")
-    site.new_client.compose("start")
+    site.new_client.try_shoal("compose", "start")  # a broken migration runs again, and can fail the command
+    site.new_client.compose("start", "web")
     assert site.fetch_page() == "v1"
 
     site.new_client.shoal("rollback")
