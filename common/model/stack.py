@@ -121,6 +121,9 @@ class Revision(Spec, frozen=True, kw_only=True):
     note: str = ""
     status: str = ""
     error: str = ""
+    files: dict[
+        str, str
+    ] = {}  # the image in each project volume, on which services can disagree after a partial deploy
     progress: dict[str, ServiceProgress] = {}
     hostnames: list[str] = []
     origin: ProjectOrigin | None = None

@@ -27,6 +27,7 @@ from manager.state.dependencies import (
 )
 from manager.state.policy import service_policy
 from manager.state.slots import awaits_dependencies, current_generation, is_job
+from manager.state.task_counts import tasks_in_phase
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 from manager.validation.admission import admit_forced_restart
 
@@ -93,7 +94,7 @@ def _reconcile_service(view: StoreView, service: Service) -> Iterator[Change]:
     elif rollback := _roll_back_with_dependency(view, service):
         yield from rollback
     elif first_unmet_dependency(view, service) is None:
-        if status is not None and status.completed_at is None:
+        if status is not None and status.completed_at is None and not _has_held_trial_task(view, service):
             status = replace(status, started_at=view.now)
         yield PutObject(
             replace(
@@ -103,6 +104,11 @@ def _reconcile_service(view: StoreView, service: Service) -> Iterator[Change]:
                 update_status=status,
             )
         )
+
+
+def _has_held_trial_task(view: StoreView, service: Service) -> bool:
+    """Return whether the update has already created a task, which would not count toward it if its start time moved."""
+    return service.fallback is not None and next(tasks_in_phase(view, service, "pending"), None) is not None
 
 
 def _roll_back_with_dependency(view: StoreView, service: Service) -> list[Change]:

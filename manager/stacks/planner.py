@@ -93,9 +93,7 @@ def plan_deploy(
     before = close_replaced_progress(view, planner.planned_view, before)
     revised = _append_revision(view, before, prepared, vault, note)
     revised = start_progress(planner.planned_view, before, revised, planner.steps, skipped)
-    revised = with_deployed_files(
-        view, planner.planned_view, revised, prepared.services.values(), is_rollback=bool(restored)
-    )
+    revised = with_deployed_files(view, planner.planned_view, revised, prepared.services.values(), restored)
 
     notes = [*deployment.notes, *translated.notes, *volume_warnings.placement_warnings(view, prepared.services)]
     notes += volume_warnings.foreign_volume_warnings(view, name, prepared.services)

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from common.compose.names import STACK_LABEL
-from common.model import Service, ServiceSpec, Stack, TaskSpec
+from common.model import Revision, Service, ServiceSpec, Stack, TaskSpec
 from common.model.shared import Mount
 from common.model.stack import FilesGeneration
 from common.one_off import ONE_OFF_LABEL
@@ -21,21 +21,28 @@ from manager.store.base import StoreView
 
 
 def with_deployed_files(
-    view: StoreView, planned: StoreView, stack: Stack, specs: Iterable[ServiceSpec], *, is_rollback: bool
+    view: StoreView, planned: StoreView, stack: Stack, specs: Iterable[ServiceSpec], restored: Revision | None
 ) -> Stack:
-    """Return the stack with the generations of the deployed services, and without those of volumes that nothing mounts."""
+    """Return the stack with the generations of the deployed services, and without those of volumes that nothing mounts.
+
+    `restored` is the target of a rollback.
+    """
     files = {
         volume: generation
         for volume, generation in stack.files.items()
         if find_sharing_services(planned, stack, volume)
     }
+    recorded = restored.files if restored else {}
     for spec in specs:
-        for volume, image in project_volume_images(spec.task_template).items():
+        for volume, mounted in project_volume_images(spec.task_template).items():
+            image = recorded.get(volume, mounted)
             current = stack.files.get(volume)
             if current is None or current.image != image:
                 previous = _find_proven_image(view, stack, volume, current) if current else ""
-                files[volume] = FilesGeneration(image=image, previous_image=previous, is_rollback=is_rollback)
-    return replace(stack, files=files)
+                files[volume] = FilesGeneration(image=image, previous_image=previous, is_rollback=restored is not None)
+
+    revision = replace(stack.current_revision, files={volume: each.image for volume, each in files.items()})
+    return replace(stack, files=files, revisions=[*stack.revisions[:-1], revision])
 
 
 def _find_proven_image(view: StoreView, stack: Stack, volume: str, current: FilesGeneration) -> str:

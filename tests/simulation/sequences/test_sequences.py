@@ -56,6 +56,8 @@ SEQUENCES = {
     "shared files after an unapproved canary": (
         f"edit canary yes; edit uploads path; edit replicas 3; up; {NEXT}; detach; {NEXT}; edit fault worker-crash; up"
     ),
+    "rollback to a partial deploy's files": f"edit uploads path; up; {NEXT}; partial web no-deps; up; rollback",
+    "configured rollback after a stop": "edit canary yes; up; stop all; edit fault web-crash; up; start all",
     "moves": "up; interrupt KILL 1 move 1; crash db; drain 0; crash db; drain 1; crash db; move 0",
 }
 INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
