@@ -83,7 +83,7 @@ class RollingUpdateLoop(TaskCreatingLoop):
         if not is_update_in_progress(service) and not awaits_approval(service):
             if rollout.has_old_tasks:
                 return [_start_update(view, service)]
-            return [PutObject(replace(service, fallback=None))] if service.fallback else []
+            return [PutObject(replace(service, fallback=None))] if service.fallback and not service.canary_state else []
         return [*self._advance(view, service, rollout)]
 
     def _advance(self, view: StoreView, service: Service, rollout: Rollout) -> Iterator[Change | Requeue]:
@@ -229,8 +229,9 @@ def _complete_or_wait(view: StoreView, service: Service, rollout: Rollout) -> Ch
     status = replace(
         service.update_status, state=state, message=message + rollout.failure_summary, completed_at=view.now
     )
-    # A service without tasks keeps its canary state.
-    return PutObject(replace(service, update_status=status, fallback=None))
+    # A service without tasks keeps its canary state, and so its stable version.
+    fallback = service.fallback if service.canary_state else None
+    return PutObject(replace(service, update_status=status, fallback=fallback))
 
 
 def _apply_failure_action(view: StoreView, service: Service, config: UpdatePolicy, task: Task) -> list[Change]:

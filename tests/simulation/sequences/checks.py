@@ -31,6 +31,7 @@ class StackChecks:
         self._stack = stack
         self._filters = quote(json.dumps({"label": [f"{STACK_LABEL}={stack}"]}))
         self._row_count = 0
+        self._partial_files: set[tuple[str | None, str]] = set()  # the releases of files and site after partial deploys
         self._released_early: set[Container] = set()  # on request, so a rollback is allowed to restore them
         self.web_kills = 0  # by crashes and power cuts
         self.has_worked = False  # a working site was deployed, and has not been removed
@@ -73,7 +74,7 @@ class StackChecks:
             self.eventually(self._is_status_true, "status-is-true")
         self._check_migration_order()
         self._check_rows()
-        if self.must_serve and not self.migrates_separately:
+        if self.must_serve or self.migrates_separately:
             self.eventually(self._has_files_of_running_release, "files-match-release", RECOVERY_TIME)
 
     def _check_migration_order(self) -> None:
@@ -85,6 +86,11 @@ class StackChecks:
     def _has_files_of_running_release(self) -> bool:
         release = self._target.read_project_file(self._stack)
         sites = [each for each in self.servers() if each.role == "web" and each.volume == PATH_VOLUME]
+        pairs = {(release, each.release) for each in sites}
+        if self.migrates_separately:
+            self._partial_files |= pairs
+        if pairs & self._partial_files:
+            return True  # an exact rollback restores this too
         return release is None or not sites or any(each.release.startswith(f"{release}.") for each in sites)
 
     def is_serving(self) -> bool:

@@ -58,6 +58,9 @@ SEQUENCES = {
     ),
     "rollback to a partial deploy's files": f"edit uploads path; up; {NEXT}; partial web no-deps; up; rollback",
     "configured rollback after a stop": "edit canary yes; up; stop all; edit fault web-crash; up; start all",
+    "broken release after a stopped canary": (
+        f"edit replicas 3; edit canary yes; up; {NEXT}; detach; stop all; edit fault web-crash; up; start all"
+    ),
     "moves": "up; interrupt KILL 1 move 1; crash db; drain 0; crash db; drain 1; crash db; move 0",
 }
 INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
