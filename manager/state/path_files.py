@@ -33,16 +33,27 @@ def with_deployed_files(
         if find_sharing_services(planned, stack, volume)
     }
     recorded = restored.files if restored else {}
-    for spec in specs:
+    stopped = {service.spec.name for service in planned.find(Service, "stack", stack.spec.name) if service.stopped}
+    for spec in sorted(specs, key=lambda spec: spec.name not in stopped):  # a service that runs has the last word
         for volume, mounted in project_volume_images(spec.task_template).items():
             image = recorded.get(volume, mounted)
+            if image != mounted and not _will_be_delivered(planned, stack, volume, image):
+                image = mounted
             current = stack.files.get(volume)
             if current is None or current.image != image:
                 previous = _find_proven_image(view, stack, volume, current) if current else ""
                 files[volume] = FilesGeneration(image=image, previous_image=previous, is_rollback=restored is not None)
+            else:
+                files[volume] = current
 
     revision = replace(stack.current_revision, files={volume: each.image for volume, each in files.items()})
     return replace(stack, files=files, revisions=[*stack.revisions[:-1], revision])
+
+
+def _will_be_delivered(planned: StoreView, stack: Stack, volume: str, image: str) -> bool:
+    """Return whether a task will bring the image to the volume. A migration that a rollback skips does not."""
+    running = (service for service in find_sharing_services(planned, stack, volume) if not service.stopped)
+    return any(project_volume_images(service.spec.task_template).get(volume) == image for service in running)
 
 
 def _find_proven_image(view: StoreView, stack: Stack, volume: str, current: FilesGeneration) -> str:

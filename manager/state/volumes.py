@@ -442,8 +442,11 @@ def _may_have_volume(node: Node, name: str) -> bool:
 def _has_task_using_volume(view: StoreView, node: Node, name: str) -> bool:
     """Return whether the volume is mounted by a task on the node that should run or was last reported as running."""
     tasks = view.find(Task, "node", node.id)
-    for task in (task for task in tasks if should_task_run(task) or task.status.state is TaskState.RUNNING):
+    started = (TaskState.STARTING, TaskState.RUNNING)
+    for task in (task for task in tasks if should_task_run(task) or task.status.state in started):
         service, spec = view.get(Service, task.service_id), task_spec(view, task)
+        if service is None and task_mounts_volume(view, task, name):
+            return True  # its service was renamed before the node had reported the volume
         matching = _matching_mounts(spec, name) if spec else ()
         if service and name in _resolve_names(
             task, (mount for mount in matching if _is_pinned(view, service.spec, mount))

@@ -61,6 +61,8 @@ SEQUENCES = {
     "broken release after a stopped canary": (
         f"edit replicas 3; edit canary yes; up; {NEXT}; detach; stop all; edit fault web-crash; up; start all"
     ),
+    "rollback to a migration's files": f"edit uploads path; up; {NEXT}; partial migrate no-deps; {NEXT}; up; rollback",
+    "rename before the volume is reported": "up; drain 2; move 1; scale 1; switch; interrupt INT 4 up; edit db store; up",
     "moves": "up; interrupt KILL 1 move 1; crash db; drain 0; crash db; drain 1; crash db; move 0",
 }
 INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
