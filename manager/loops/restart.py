@@ -184,7 +184,8 @@ def _serves_until_replaced(view: StoreView, service: Service, task: Task, slot_t
 
 def _is_still_starting(view: StoreView, service: Service, task: Task) -> bool:
     is_progressing = task.status.state.order < TaskState.RUNNING.order and not task.status.err
-    return is_progressing or slow_start_deadline(view, service, task) is not None
+    unsettled = replace(task, settled_at=None)  # a rollback settles for a task that is still unhealthy
+    return is_progressing or slow_start_deadline(view, service, unsettled) is not None
 
 
 def _was_replacement_refused(view: StoreView, task: Task, newest: Task) -> bool:

@@ -63,6 +63,10 @@ SEQUENCES = {
     ),
     "rollback to a migration's files": f"edit uploads path; up; {NEXT}; partial migrate no-deps; {NEXT}; up; rollback",
     "rename before the volume is reported": "up; drain 2; move 1; scale 1; switch; interrupt INT 4 up; edit db store; up",
+    "drain of a slow starter during a rollback": (
+        "up; edit replicas 2; edit fault web-slow; up; drain 2; edit config next; edit fault db-crash; detach; rollback; "
+        "drain 1; interrupt KILL 2 rollback; recreate"
+    ),
     "moves": "up; interrupt KILL 1 move 1; crash db; drain 0; crash db; drain 1; crash db; move 0",
 }
 INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
