@@ -23,12 +23,19 @@ class Convergence:
     """
 
     def __init__(
-        self, clock: Clock, *, changed: bool, rollback_requested: bool = False, max_monitor_period: float = math.inf
+        self,
+        clock: Clock,
+        *,
+        changed: bool,
+        rollback_requested: bool = False,
+        max_monitor_period: float = math.inf,
+        has_new_tasks: bool = True,
     ) -> None:
         self._clock = clock
         self._changed = changed
         self._rollback_requested = rollback_requested
         self._max_monitor_period = max_monitor_period
+        self._has_new_tasks = has_new_tasks
         self._update_state = ""
         self.stable_at = math.inf  # when the tasks will have been healthy for long enough, on the monotonic clock
         self.has_update_failed = False
@@ -61,7 +68,7 @@ class Convergence:
             self.stable_at = math.inf
             return health
         period = min(update_monitor_period(service, health), self._max_monitor_period)
-        return self._await_monitor_period(health, period)
+        return self._await_monitor_period(health, period if self._has_new_tasks else 0)
 
     def _await_monitor_period(self, health: ServiceHealth, period: float) -> ServiceHealth:
         now = self._clock.monotonic()

@@ -232,8 +232,8 @@ def _warn_about_failures(states: dict[str, ServiceHealth]) -> None:
 
 
 def _follow_step(clock: Clock, step: Step, max_monitor_period: float) -> Convergence:
-    """Return the decision for a plan's service. Tasks that the deployment leaves alone need not prove that they are stable."""
+    """Return the decision for a plan's service. Without a recorded progress, unchanged tasks need not prove that they are stable."""
     changed = step["Action"] != "keep"
     has_new_tasks = changed or step.get("Restarts")
     follower = RevisionConvergence if "Key" in step else Convergence  # --no-recreate adds steps that were not deployed
-    return follower(clock, changed=changed, max_monitor_period=max_monitor_period if has_new_tasks else 0)
+    return follower(clock, changed=changed, max_monitor_period=max_monitor_period, has_new_tasks=bool(has_new_tasks))
