@@ -29,19 +29,28 @@ class DeploymentLoop:
     serial = False
     kinds = (Stack, Service, TaskEvent.LIFECYCLE, TaskEvent.PROGRESS)
 
+    def __init__(self) -> None:
+        self._stack_service_ids: set[str] = set()  # so that other tasks cost no key
+
     def keys(self, change: ObjectChange) -> Iterable[str]:
-        match change.object:
-            case Stack(spec=spec):
-                return (f"stack:{spec.name}",)
-            case Service(spec=spec) if change.after is None:
-                return (f"stack:{spec.labels.get(STACK_LABEL, '')}",)
-            case Task() if classify_task_change(change) is TaskEvent.SCHEDULING:
-                return ()
-            case Service(id=id) | Task(service_id=id):
-                return (f"service:{id}",)
-        return ()
+        subject = change.object
+        if isinstance(subject, Task):
+            is_in_stack = subject.service_id in self._stack_service_ids
+            is_relevant = is_in_stack and classify_task_change(change) is not TaskEvent.SCHEDULING
+            return (f"service:{subject.service_id}",) if is_relevant else ()
+        if isinstance(subject, Stack):
+            return (f"stack:{subject.spec.name}",)
+
+        self._stack_service_ids.discard(subject.id)
+        if not isinstance(subject, Service) or STACK_LABEL not in subject.spec.labels:
+            return ()
+        if change.after is None:
+            return (f"stack:{subject.spec.labels[STACK_LABEL]}",)
+        self._stack_service_ids.add(subject.id)
+        return (f"service:{subject.id}",)
 
     def start(self, view: StoreView) -> Iterable[str]:
+        self._stack_service_ids = {service.id for service in view.all(Service) if STACK_LABEL in service.spec.labels}
         return [f"stack:{stack.spec.name}" for stack in view.all(Stack)]
 
     def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
