@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from cli.escape import escape_control_chars
+from cli.show.revision_source import describe_source
 from cli.show.status_area import truncate_to_width
 from cli.show.style import colorize
 from cli.show.units import ellipsize, format_timestamp_age, humanize_duration
@@ -78,10 +79,10 @@ class StatusReport:
         author = f" by {deploy['By']}" if deploy["By"] else ""
         outcome = f", {deploy['Status']}" if deploy["Status"] else ""
         age = format_timestamp_age(deploy["At"]).lower()
-        return [
-            title,
-            escape_control_chars(f"Last deploy: {stack}revision {deploy['Revision']}{outcome}, {age}{author}"),
-        ]
+        lines = [f"Last deploy: {stack}revision {deploy['Revision']}{outcome}, {age}{author}"]
+        if source := describe_source(deploy):
+            lines.append(f"Commit: {source}")
+        return [title, *map(escape_control_chars, lines)]
 
     def _service_section(self, height: int) -> list[str]:
         services = sorted(self._status["Services"], key=lambda service: _LEVELS.index(service["Level"]))

@@ -22,6 +22,7 @@ from cli.stack.node import DeployTargetNode
 from cli.stack.plan import Plan
 from cli.stack.project_files import ProjectFileSender
 from cli.stack.shared_images import find_image_building_services, with_built_image_mounts
+from cli.stack.source import read_checkout_source
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL, Sections
 from common.composefile.contents import Contents, read_secrets_and_configs
@@ -135,6 +136,9 @@ def send_deployment(
 
     With `one_off`, the options of a one-off command, the selected service runs once as a temporary job instead.
     """
+    if not dry_run and one_off is None and "Source" not in body:
+        body = {**body, "Source": read_checkout_source(project.compose.directory)}
+
     post = partial(_post_deployment, node, project, exit_code=exit_code, one_off=one_off)
     with reporting_compose_errors(exit_code, project.compose):
         sends_paths = node.receives_project_paths(project.name, project.compose)

@@ -41,6 +41,14 @@ class ProjectOrigin(Spec, frozen=True, kw_only=True):
     files: list[str] = []
 
 
+class RevisionSource(Spec, omit_defaults=False, frozen=True, kw_only=True):
+    """Names the Git commit that was deployed. With `uncommitted`, the checkout differed from it."""
+
+    commit: str
+    subject: str = ""
+    uncommitted: bool = False
+
+
 class Deployment(Spec, frozen=True, kw_only=True):
     """Holds the body of POST /shoal/v1/cluster/stacks/{name}.
 
@@ -60,6 +68,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `directory`: the project directory on the client.
     - `keep_orphans`: keep services that were deployed from another directory, because they may belong to another project.
     - `origin`: the files that the project was read from, which clients compare before the next deploy.
+    - `source`: the commit of the project's checkout, if it has one.
     - `no_start`: services that are not running are stored as stopped.
     - `recreate`: the services whose tasks are replaced even if nothing has changed.
     """
@@ -82,6 +91,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     directory: str = ""
     keep_orphans: bool = False
     origin: ProjectOrigin | None = None
+    source: RevisionSource | None = None
     no_start: bool = False
     recreate: list[str] = []
 
@@ -119,6 +129,7 @@ class Revision(Spec, frozen=True, kw_only=True):
     author: str = msgspec.field(name="By", default="")
     at: datetime = EPOCH
     note: str = ""
+    source: RevisionSource | None = None
     status: str = ""
     error: str = ""
     files: dict[

@@ -223,7 +223,14 @@ def _revision_author(claimed: str) -> str:
 
 def _stack_json(stack: Stack | None, name: str, services: int) -> dict[str, Any]:
     current = stack.current_revision if stack else Revision(number=0)
-    return {"Name": name, "Services": services, "Revision": current.number, "By": current.author, "At": current.at}
+    return {
+        "Name": name,
+        "Services": services,
+        "Revision": current.number,
+        "By": current.author,
+        "At": current.at,
+        "Source": current.source,
+    }
 
 
 def _gitops_json(stack: Stack | None) -> dict[str, Any]:

@@ -192,6 +192,7 @@ def _deploy_json(view: StoreView, stack: Stack) -> Json:
         "Revision": revision.number,
         "At": revision.at,
         "By": revision.author,
+        "Source": revision.source,
         "Status": revision.status,
         "Message": describe_revision(view, revision),
         "RolledBack": sorted(key for key, progress in revision.progress.items() if progress.state == ROLLED_BACK),

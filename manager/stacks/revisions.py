@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 
 import msgspec
@@ -19,7 +20,9 @@ from common.model.stack import (
     REACHED_STATES,
     SUCCEEDED,
     SUPERSEDED,
+    RevisionSource,
 )
+from common.text.commits import MAX_SUBJECT_LENGTH
 from manager.state.revision_contents import content_hmac, stack_content_seal_id
 from manager.state.vault import Vault
 from manager.store.base import StoreView
@@ -51,6 +54,7 @@ def append_stack_revision(
         author=deployment.author,
         at=view.now,
         note=note,
+        source=_validate_source(deployment.source),
         status=DEPLOYING,
         hostnames=sorted({*hostnames}),
     )
@@ -60,13 +64,31 @@ def append_stack_revision(
             stack = replace(
                 stack, revisions=[*stack.revisions[:-1], replace(current, build_inputs=revision.build_inputs)]
             )
-        return stack
+        is_whole_project = not deployment.only or {*deployment.only} == {*images}
+        return _with_committed_source(stack, revision.source) if is_whole_project else stack
     new = {key: deployment.contents[path] for path, key in keys.items() if key not in stack.contents}
     contents = {
         **stack.contents,
         **{key: vault.seal(stack_content_seal_id(stack, key), data) for key, data in new.items()},
     }
     return _trim_history(replace(stack, revisions=[*stack.revisions, revision], contents=contents))
+
+
+def _validate_source(source: RevisionSource | None) -> RevisionSource | None:
+    if source is None:
+        return None
+    if not re.fullmatch("[0-9a-f]{7,64}", source.commit):
+        raise InvalidArgument("invalid Source.Commit: specify a hexadecimal commit hash")
+    return replace(source, subject=source.subject[:MAX_SUBJECT_LENGTH])
+
+
+def _with_committed_source(stack: Stack, source: RevisionSource | None) -> Stack:
+    """Record the first commit that reproduces the current revision, if that was deployed without one or before committing."""
+    current = stack.current_revision
+    is_known = current.source is not None and not current.source.uncommitted
+    if is_known or source is None or source.uncommitted:
+        return stack
+    return replace(stack, revisions=[*stack.revisions[:-1], replace(current, source=source)])
 
 
 def _trim_history(stack: Stack) -> Stack:
@@ -130,6 +152,7 @@ def deployment_from_revision(stack: Stack, revision: Revision, vault: Vault, by:
         build_inputs=revision.build_inputs,
         contents=contents,
         author=by,
+        source=revision.source,
         keep_networks=True,
         origin=revision.origin,
     )

@@ -16,12 +16,15 @@ class GitRepository:
     def git(self, *args: str) -> str:
         return run("git", "-C", str(self.directory), "-c", "user.name=n", "-c", "user.email=e@x", *args).strip()
 
-    def commit(self, files: dict[str, str]) -> str:
-        """Commit the files and return the commit hash."""
+    def write(self, files: dict[str, str]) -> None:
         for name, text in files.items():
-            (self.directory / name).parent.mkdir(exist_ok=True)
+            (self.directory / name).parent.mkdir(parents=True, exist_ok=True)
             (self.directory / name).write_text(text)
+
+    def commit(self, files: dict[str, str], subject: str = "change") -> str:
+        """Commit the files and return the commit hash."""
+        self.write(files)
         self.git("add", "-A")
-        self.git("commit", "-qm", "change")
+        self.git("commit", "--allow-empty", "-qm", subject)
         self.git("update-server-info")
         return self.git("rev-parse", "HEAD")

@@ -17,6 +17,7 @@ from cli.flags.shared import list_format_option, no_trunc_option
 from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
+from cli.show.revision_source import abbreviate_source
 from cli.show.status_area import StatusLines
 from cli.show.style import colorize, should_use_color
 from cli.show.units import format_timestamp_age
@@ -36,11 +37,14 @@ _COLUMNS: Columns = {
     "By": ("BY", lambda r: r.get("By", "")),
     "Services": ("SERVICES", lambda r: str(len(r["Project"]["services"]))),
     "Note": ("NOTE", lambda r: r.get("Note", "")),
+    "Commit": ("COMMIT", abbreviate_source),
+    "Subject": ("SUBJECT", lambda r: r.get("Source", {}).get("Subject", "")),
     "Status": ("STATUS", lambda r: r.get("Status") or "unknown"),
     "Changes": ("CHANGES", lambda r: "; ".join(r.get("Changes") or ())),
     "Message": ("MESSAGE", lambda r: r.get("Message", "")),
 }
 _DEFAULT_COLUMNS = ["Number", "At", "By", "Services", "Status", "Note", "Changes"]
+_COLUMNS_WITH_SOURCE = ["Number", "At", "By", "Services", "Status", "Commit", "Subject", "Note", "Changes"]
 _DIFF_COLORS = {"+": "green", "-": "red", "@": "cyan"}
 
 
@@ -50,7 +54,7 @@ _DIFF_COLORS = {"+": "green", "-": "red", "@": "cyan"}
 @name_argument("STACK", required=False, default=None)
 @click.pass_obj
 def history(session: CliSession, form: str, no_trunc: bool, name: str | None) -> None:
-    """Shows the last 10 revisions, newest first, with their status and what they changed.
+    """Shows the last 10 revisions, newest first, with their status, their commit and what they changed.
 
     For a stack that follows a git repository, also shows why a commit failed to deploy.
     """
@@ -59,10 +63,10 @@ def history(session: CliSession, form: str, no_trunc: bool, name: str | None) ->
     print_list(
         [*reversed(revisions)],
         _COLUMNS,
-        _DEFAULT_COLUMNS,
+        _COLUMNS_WITH_SOURCE if any("Source" in revision for revision in revisions) else _DEFAULT_COLUMNS,
         form=form,
         trunc=not no_trunc,
-        minor=("Services", "By", "Note"),
+        minor=("Services", "By", "Note", "Subject"),
         raw=_raw_revision,
     )
     for revision in reversed(revisions):

@@ -36,6 +36,7 @@ from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
 from cli.stack.plan_masking import mask_plan_values, show_values_option
 from cli.stack.prefetch import prefetch_deploy_state
 from cli.stack.request import build_deployment
+from cli.stack.source import read_checkout_source
 from cli.stack.status import warn_about_unreachable_services, warn_once_started
 from cli.stack.target import confirm_project_origin, load_and_announce_project
 from cli.stack.teardown import remove_stack
@@ -172,10 +173,12 @@ def _build_and_deploy(node: DeployTargetNode, project: ComposeProject, options: 
     services = _selected_services(project)
     lines = StatusLines(services, quiet=options.as_json)
     started_at = time.time()
+    source = read_checkout_source(project.compose.directory)  # the user may commit during the build
     built, build_inputs = _prepare_images(node, project, lines, options.build_flags)
 
     body = {
         **build_deployment(node, project, built),
+        "Source": source,
         "BuildInputs": build_inputs,
         "RenewVolumes": options.renew_anon_volumes,
     }

@@ -6,9 +6,10 @@ from collections.abc import Collection, Iterable, Iterator
 
 from msgspec.structs import replace
 
-from common.model import Alert, Node, Service, VolumePlacement
-from common.model.stack import REACHED_STATES, ROLLED_BACK
+from common.model import Alert, Node, Service, Stack, VolumePlacement
+from common.model.stack import DEPLOYING, FAILED, REACHED_STATES, ROLLED_BACK
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding, sort_findings
+from common.text.commits import format_commit
 from manager.api.cluster_checks import (
     ClusterCheckInput,
     check_accounts,
@@ -89,14 +90,27 @@ def _volume_alerts(view: StoreView, placement: VolumePlacement) -> Iterator[Aler
 
 
 def service_alerts(view: StoreView, service: Service, hostnames: HostnameChecker | None = None) -> Iterator[Alert]:
-    for finding in service_findings(view, service, hostnames):
-        yield _alert_from_finding(finding, service.spec.name, stack_name_of(service))
-
     progress = current_progress(view, service)
+    is_unfinished = progress is not None and progress.state in (DEPLOYING, FAILED)
+    deploy = _describe_deploy(view, service) if is_unfinished else ""
+    for finding in service_findings(view, service, hostnames):
+        text = f"{finding.text}; deployed{deploy}" if deploy else finding.text
+        yield _alert_from_finding(replace(finding, text=text), service.spec.name, stack_name_of(service))
+
     if progress and progress.state == ROLLED_BACK:
-        text = f"the deploy of service {service.spec.name} failed: {progress.error}"
+        text = f"the deploy of service {service.spec.name}{_describe_deploy(view, service)} failed: {progress.error}"
         finding = DoctorFinding(level=WARNING, topic=DEPLOYS, text=text, next="fix the cause, then deploy again")
         yield _alert_from_finding(finding, service.spec.name, stack_name_of(service))
+
+
+def _describe_deploy(view: StoreView, service: Service) -> str:
+    """Return " from commit … by …" for the current revision of the service's stack, or "" if it has no commit."""
+    for stack in view.find(Stack, "name", stack_name_of(service)):
+        revision = stack.current_revision
+        if source := revision.source:
+            commit = format_commit(source.commit, source.subject, uncommitted=source.uncommitted)
+            return f" from commit {commit} by {revision.author}"
+    return ""
 
 
 def expiry_alerts(expiring: Iterable[ExpiryFinding]) -> list[Alert]:

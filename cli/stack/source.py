@@ -1,0 +1,37 @@
+"""Reads the Git commit of a project's checkout, which the revision records."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+from typing import Any
+
+from common.text.commits import MAX_SUBJECT_LENGTH
+
+_GIT_TIMEOUT = 20  # seconds
+
+
+def read_checkout_source(directory: str) -> dict[str, Any] | None:
+    """Return the JSON form of a RevisionSource, or None if the directory is in no commit that git can read.
+
+    Changes anywhere in the repository count as uncommitted, because builds and mounts can refer to parent directories.
+    """
+    try:
+        path = Path(directory).resolve()
+        if not any((parent / ".git").exists() for parent in (path, *path.parents)):
+            return None
+        if not _run_git(path, "ls-tree", "--name-only", "HEAD"):
+            return None  # an unrelated repository, such as a home directory, surrounds the project
+        head = _run_git(path, "log", "-1", "--no-show-signature", "--encoding=UTF-8", "--format=%H %s")
+        changes = _run_git(path, "status", "--porcelain", "--untracked-files=normal")
+    except (OSError, subprocess.SubprocessError):
+        return None
+
+    commit, _, subject = head.partition(" ")
+    return {"Commit": commit, "Subject": subject[:MAX_SUBJECT_LENGTH], "Uncommitted": bool(changes)}
+
+
+def _run_git(directory: Path, *arguments: str) -> str:
+    command = ["git", "-C", str(directory), "--no-optional-locks", "-c", "core.fsmonitor=false", *arguments]
+    result = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=_GIT_TIMEOUT, check=True)
+    return result.stdout.decode(errors="replace").strip()

@@ -1,0 +1,79 @@
+"""Tests that revisions name the commit that they were deployed from, with real checkouts and the real CLI."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from common.model import Service
+from manager.controllers.notifications.alert_rules import DEPLOYS, service_alerts
+from tests.harness.git_repository import GitRepository
+from tests.simulation.sequences.project import STACKS, Project
+from tests.simulation.sequences.virtual import VirtualCluster, virtual_cluster
+
+STACK = STACKS[0]
+FIRST = Project(STACK)
+SECOND = FIRST.edit("release", "next")
+
+
+@pytest.fixture
+def cluster() -> Iterator[VirtualCluster]:
+    with virtual_cluster() as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def checkout(tmp_path: Path) -> GitRepository:
+    return GitRepository(tmp_path / STACK)
+
+
+def shoal(cluster: VirtualCluster, directory: Path, *arguments: str) -> str:
+    return cluster.run_command(directory, arguments, None).output
+
+
+def deploy(cluster: VirtualCluster, directory: Path) -> list[str]:
+    """Deploy, and return the commits of the history."""
+    shoal(cluster, directory, "up", "--wait")
+    return shoal(cluster, directory, "stack", "history", "--format", "{{.Commit}}", STACK).splitlines()
+
+
+def test_status_and_history_name_the_commit_through_a_rollback(
+    cluster: VirtualCluster, checkout: GitRepository
+) -> None:
+    directory = checkout.directory
+    first = checkout.commit(FIRST.files(), "Öffnen \x1b[2J")[:12]
+    assert deploy(cluster, directory) == [first]
+
+    checkout.write(SECOND.files())
+    assert deploy(cluster, directory) == [f"{first}-dirty", first]
+    status = shoal(cluster, directory, "status")
+    assert "with uncommitted changes" in status
+    assert "\x1b" not in status + shoal(cluster, directory, "stack", "history")
+
+    second = checkout.commit({})[:12]
+    assert deploy(cluster, directory) == [second, first], "the commit reproduces the revision"
+    checkout.commit({"README": "text"})
+    assert deploy(cluster, directory) == [second, first], "a revision keeps the commit that introduced it"
+
+    shoal(cluster, directory, "rollback")
+    assert f"Commit: {first} (Öffnen" in shoal(cluster, directory, "status")
+
+
+def test_notification_names_the_commit_that_was_rolled_back(cluster: VirtualCluster, checkout: GitRepository) -> None:
+    checkout.commit(FIRST.files())
+    deploy(cluster, checkout.directory)
+    commit = checkout.commit(FIRST.edit("fault", "web-crash").files(), "Break the site")
+    deploy(cluster, checkout.directory)
+
+    view = cluster._world.view
+    (alert,) = [
+        each for service in view.all(Service) for each in service_alerts(view, service) if each.topic == DEPLOYS
+    ]
+    assert f"from commit {commit[:12]} (Break the site) by " in alert.text
+
+
+def test_project_outside_every_commit_has_no_source(cluster: VirtualCluster, checkout: GitRepository) -> None:
+    checkout.write({f"{STACK}/{name}": text for name, text in FIRST.files().items()})
+    assert deploy(cluster, checkout.directory / STACK) == [""]
+    checkout.commit({".gitignore": STACK})
+    assert deploy(cluster, checkout.directory / STACK) == [""]
