@@ -37,7 +37,12 @@ from manager.state.disruption import find_unhealthy_sibling_task
 from manager.state.lookup import node_name
 from manager.state.slots import should_task_run
 from manager.state.volume_losses import SetAsideVolume, find_abandoned_data
-from manager.state.volumes import is_primary_available, services_pinned_to_volume, task_mounts_volume
+from manager.state.volumes import (
+    find_stable_version_volumes,
+    is_primary_available,
+    services_pinned_to_volume,
+    task_mounts_volume,
+)
 from manager.store.base import StoreView
 
 MAX_REPLICA_AGE = timedelta(minutes=3)  # a replica this recent catches up quickly
@@ -256,12 +261,11 @@ def next_volume_move_check(view: StoreView, placement: VolumePlacement) -> datet
 def must_evacuate_volume(view: StoreView, placement: VolumePlacement) -> bool:
     """Return whether the volume must move because its services cannot run on the primary. False if the primary is down."""
     node = view.get(Node, placement.primary)
-    if (
-        node is None
-        or not _primary_supports_moves(view, placement)
-        or next(services_pinned_to_volume(view, placement.spec.name), None) is None
-    ):
+    if node is None or not _primary_supports_moves(view, placement):
         return False
+    if not any(services_pinned_to_volume(view, placement.spec.name)):
+        return node.spec.availability == "drain" and bool(find_stable_version_volumes(view, placement))
+
     is_idle = node.spec.availability == "pause" and not any(
         should_task_run(task) and task_mounts_volume(view, task, placement.spec.name)
         for task in view.find(Task, "node", node.id)

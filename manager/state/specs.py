@@ -267,10 +267,19 @@ def _normalize_template(spec: TaskSpec) -> TaskSpec:
     )
 
 
+def retained_versions(service: Service) -> set[int]:
+    """Return the earlier versions that new tasks can still get, during a canary or an update."""
+    versions = set()
+    if service.canary_state:
+        versions.add(service.canary_state.previous_spec_version)
+    if service.fallback:
+        versions.add(service.fallback.spec_version)
+    return versions
+
+
 def prune_past_task_templates(service: Service, used: set[int]) -> Service:
     """Return `service` without the past templates that no task runs or will run."""
-    used = used | ({service.canary_state.previous_spec_version} if service.canary_state else set())
-    used |= {service.fallback.spec_version} if service.fallback else set()
+    used = used | retained_versions(service)
     templates = {version: spec for version, spec in service.past_templates.items() if version in used}
     ports = {version: ports for version, ports in service.past_ports.items() if version in templates}
     return replace(service, past_templates=templates, past_ports=ports)

@@ -43,7 +43,7 @@ from common.specs.volume_labels import (
 from common.specs.volume_placement import has_volume_affinity, is_global, is_placeable_volume, single_writer_mounts
 from manager.state.lookup import node_name
 from manager.state.slots import should_task_run
-from manager.state.specs import task_spec
+from manager.state.specs import retained_versions, task_spec, task_template_at_version
 from manager.state.volume_lineage import (
     describe_candidate_conflict,
     describe_placement_conflict,
@@ -168,6 +168,22 @@ def services_pinned_to_volume(view: StoreView, name: str) -> Iterator[tuple[Serv
         for mount in _matching_mounts(service.spec.task_template, name):
             if not service.pending_delete and _is_pinned(view, service.spec, mount):
                 yield service, mount
+
+
+def find_stable_version_volumes(view: StoreView, placement: VolumePlacement) -> list[VolumePlacement]:
+    """Return the volumes of a stable version that mounts this one, or [] unless an update of that version is unfinished.
+
+    The update may remove the mount, but the stable version keeps serving until then, and a rollback restores it.
+    """
+    for task in view.find(Task, "node", placement.primary):
+        service = view.get(Service, task.service_id)
+        if service is None or service.pending_delete or task.spec_version.index not in retained_versions(service):
+            continue
+        template = task_template_at_version(service, task.spec_version.index)
+        names = pinned_volume_names(view, service, task, template)
+        if placement.spec.name in names:
+            return [found for name in names if (found := find_volume_placement(view, name))]
+    return []
 
 
 def placed_volume_names(service: Service) -> list[str]:

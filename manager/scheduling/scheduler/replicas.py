@@ -21,7 +21,12 @@ from manager.state.colocation import SERVICE_LINKS, Link, colocated_volumes, fin
 from manager.state.group_locations import find_socket_group_volumes
 from manager.state.lookup import node_name, summarize_names
 from manager.state.volume_lineage import find_replica_states
-from manager.state.volumes import find_volume_placement, is_node_ready, services_pinned_to_volume
+from manager.state.volumes import (
+    find_stable_version_volumes,
+    find_volume_placement,
+    is_node_ready,
+    services_pinned_to_volume,
+)
 from manager.store.base import StoreView
 
 DOWN_NODE_GRACE_PERIOD = timedelta(minutes=15)  # before a replica on a down node is replaced
@@ -148,7 +153,7 @@ def select_next_primary(view: StoreView, group: Sequence[VolumePlacement], exclu
     preferred = {id for other in colocated_volumes(view, group[0]) if other is not group[0] for id in other.replicas}
     for node in (
         *(node for node in primaries if node and can_host_volumes(node)),
-        *_socket_group_destinations(view, group[0]),
+        *_shared_destinations(view, group[0]),
         *_rank_candidates(view, group[0], (), preferred),
     ):
         if node.id not in excluded and all(
@@ -158,9 +163,11 @@ def select_next_primary(view: StoreView, group: Sequence[VolumePlacement], exclu
     return ""
 
 
-def _socket_group_destinations(view: StoreView, placement: VolumePlacement) -> list[Node]:
-    """Return the nodes to which the volume's socket group should move. The order is the same for all volumes of the group."""
-    volumes = sorted(find_socket_group_volumes(view, placement.spec.name), key=volume_size, reverse=True)
+def _shared_destinations(view: StoreView, placement: VolumePlacement) -> list[Node]:
+    """Return the nodes to which the volumes of a stable version or a socket group should move, in the same order for all of them."""
+    related = [*find_socket_group_volumes(view, placement.spec.name), *find_stable_version_volumes(view, placement)]
+    by_name = {volume.spec.name: volume for volume in related}
+    volumes = sorted(by_name.values(), key=volume_size, reverse=True)
     if len(volumes) < 2:
         return []
     chosen = (view.get(Node, volume.move_target or volume.primary) for volume in volumes)

@@ -39,6 +39,9 @@ SEQUENCES = {
     "drain of an old task and its replacement": f"up; {NEXT}; partial web deps; reboot 0 80; scale 3; interrupt INT 1 rollback; drain 1",
     "rollback to fewer replicas": "edit replicas 2; up; crash web; scale 1; edit fault web-unhealthy; up",
     "drain during a canary": f"edit replicas 2; edit canary yes; up; edit env next; detach; {DRAIN_ALL}",
+    "drain while an update removes a mount": (
+        f"edit replicas 3; edit canary yes; edit uploads path; up; edit uploads none; detach; {DRAIN_ALL}"
+    ),
     "repeated drain": "up; drain 2; drain 0; drain 2; drain 1; drain 2",
     "rollback to an unmigrated revision": f"edit fault migrate-crash; interrupt KILL 1 up; {NEXT}; up; rollback",
     "no dependencies after a failed migration": f"up; {FAILED_MIGRATION}; edit fault none; partial web no-deps",
