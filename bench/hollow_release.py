@@ -1,4 +1,4 @@
-"""Compares the manager's CPU time per task and its memory in `hollow` with those of an earlier release.
+"""Compares the time of `hollow`, and its manager's CPU time per task and memory, with those of an earlier release.
 
 The release is exported from the repository's history and runs its own copy of the benchmark. Runs of the two alternate, so that
 both see the same load.
@@ -15,9 +15,9 @@ from pathlib import Path
 from statistics import median
 
 from bench.figure import BenchResult
-from bench.hollow import REPO
+from bench.hollow import REPO, format_count
 
-RELEASE = "38c1fd0"
+RELEASE = "457761a4"  # version 0.2.0
 ROUNDS = 3
 
 
@@ -31,6 +31,7 @@ def main(nodes: int = 1000, tasks: int = 30_000) -> list[BenchResult]:
         return BenchResult(name=name, value=current, unit=unit, peer=RELEASE, peer_value=released)
 
     return [
+        compare("all_tasks_running_s", f"tasks_{format_count(tasks)}_{format_count(nodes)}_s", "s"),
         compare("manager_cpu_per_task_us", "manager_work_s", "µs", 1e6 / tasks),
         compare("manager_mb", "manager_mb", "MB"),
     ]
