@@ -171,7 +171,7 @@ Assessment = tuple[str, str]  # state and reason
 
 def _assess_dependencies(view: StoreView, service: Service) -> Assessment | None:
     """Assess a service that waits for dependencies. In a chain, the last service determines the reason for all of them."""
-    if not awaits_dependencies(service) or first_unmet_dependency(view, service) is None:
+    if _blocking_dependency(view, service) is None:
         return None
     if cycle := _assess_cycle(view, service):
         return cycle

@@ -42,6 +42,7 @@ SEQUENCES = {
     "drain while an update removes a mount": (
         f"edit replicas 3; edit canary yes; edit uploads path; up; edit uploads none; detach; {DRAIN_ALL}"
     ),
+    "paused update with a pending dependency": f"edit fault web-crash; up; {NEXT}; detach; stop all; start all; stop web",
     "repeated drain": "up; drain 2; drain 0; drain 2; drain 1; drain 2",
     "rollback to an unmigrated revision": f"edit fault migrate-crash; interrupt KILL 1 up; {NEXT}; up; rollback",
     "no dependencies after a failed migration": f"up; {FAILED_MIGRATION}; edit fault none; partial web no-deps",
