@@ -13,12 +13,13 @@ from msgspec.structs import replace
 
 from common.clock import pending_deadline
 from common.ids import random_object_id
-from common.model import Cluster, Node, Service, Task, TaskState, UpdateConfig
+from common.model import Cluster, Node, Service, Task, TaskState
 from common.model.feature_gates import REBALANCING
 from manager.loops.base import Requeue, TaskCreatingLoop
 from manager.scheduling.scheduler.balance import plan_rebalance_moves
 from manager.scheduling.scheduler.filters import is_schedulable
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
+from manager.state.policy import service_policy
 from manager.state.slots import (
     IdGenerator,
     is_task_stopped,
@@ -117,9 +118,12 @@ class TaskRebalancer(TaskCreatingLoop):
 
 def _is_stable(view: StoreView, task: Task) -> bool:
     """Return whether the task has been healthy for the service's update monitor period."""
-    service, status = view.get(Service, task.service_id), task.status
-    config = service.spec.update_config if service else None
-    monitor = timedelta_from_ns((config and config.monitor) or UpdateConfig().monitor)
+    service = view.get(Service, task.service_id)
+    if service is None:
+        return False
+
+    status = task.status
+    monitor = timedelta_from_ns(service_policy(service).update.monitor)
     is_up = status.state is TaskState.RUNNING and status.healthy
     return is_up and pending_deadline(status.up_since or status.timestamp, monitor, view.now) is None
 

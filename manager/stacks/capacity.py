@@ -8,7 +8,8 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from common.model import Service, Task, TaskState, UpdateConfig
+from common.model import Service, Task, TaskState
+from common.model.service_policy import START_FIRST
 from manager.scheduling.scheduler.filters import NodeFilterPipeline, is_schedulable, node_filters_for_task
 from manager.scheduling.scheduler.placement import build_spread_tree, spread_labels
 from manager.scheduling.scheduler.resources import claim_generic_resources
@@ -16,6 +17,7 @@ from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, task_res
 from manager.stacks.overlay_view import UncommittedChangesView
 from manager.stacks.plan import DeployPlan, DeployPlanStep
 from manager.stacks.planner import PlannedDeploy
+from manager.state.policy import service_policy
 from manager.state.slots import desired_replicas, new_task, should_task_run
 from manager.state.specs import host_mode_ports
 from manager.store.base import DeleteObject, StoreView
@@ -34,7 +36,7 @@ def add_capacity_errors_to_plan(view: StoreView, deploy: PlannedDeploy) -> Deplo
     services = {name: service for name, service in changed if service is not None}
     restarted = {step.name for step in deploy.plan.steps if step.restarts}
     for name in restarted.intersection(services):
-        if _update_config(services[name]).order != "start-first":
+        if service_policy(services[name]).update.order != START_FIRST:
             for task in view.find(Task, "service", services[name].id):
                 planned.delete(task)
     loads = NodeLoadCache().node_loads(planned)
@@ -84,13 +86,9 @@ def _new_tasks(view: StoreView, service: Service, restarted: bool) -> Iterator[T
     live = sum(map(should_task_run, view.find(Task, "service", service.id)))
     count = desired_replicas(service.spec.mode) or 0
     if restarted and live:  # start-first: new tasks run next to old ones, one batch at a time
-        count = min(count, _update_config(service).parallelism or count)
+        count = min(count, service_policy(service).update.parallelism or count)
     else:
         count -= live
     ports = tuple(host_mode_ports(service.spec))
     for slot in range(1, count + 1):
         yield replace(new_task(service, f"new{slot}", slot=slot), endpoint_ports=ports)
-
-
-def _update_config(service: Service) -> UpdateConfig:
-    return service.spec.update_config or UpdateConfig()
