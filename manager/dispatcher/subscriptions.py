@@ -167,9 +167,12 @@ class SubscriptionIndex:
         if len({service.credentials for service in services}) > 1:
             self._mark_credentials(view, change.object.id)
         if len(services) > 1 and (_spec_changed_in_place(*services) or _route_ports_changed(*services)):
-            for task in view.find(Task, "service", change.object.id):
-                if task.node_id in self._nodes:
-                    self._nodes[task.node_id].mark_dirty("tasks", task.id)
+            self._mark_service_tasks(view, change.object.id)
+
+    def _mark_service_tasks(self, view: StoreView, service_id: str) -> None:
+        for task in view.find(Task, "service", service_id):
+            if task.node_id in self._nodes:
+                self._nodes[task.node_id].mark_dirty("tasks", task.id)
 
     def _mark_volume(self, id: str) -> None:
         for subscriber in self._nodes.values():
@@ -179,10 +182,9 @@ class SubscriptionIndex:
         before = change.before.files if isinstance(change.before, Stack) else {}
         after = change.after.files if isinstance(change.after, Stack) else {}
         changed = (volume for volume in before | after if before.get(volume) != after.get(volume))
-        for service in (service for volume in changed for service in view.find(Service, "volume", volume)):
-            for task in view.find(Task, "service", service.id):
-                if task.node_id in self._nodes:
-                    self._nodes[task.node_id].mark_dirty("tasks", task.id)
+        for volume in changed:
+            for service in view.find(Service, "volume", volume):
+                self._mark_service_tasks(view, service.id)
 
     def _mark_credentials(self, view: StoreView, service_id: str) -> None:
         for task in view.find(Task, "service", service_id):

@@ -32,9 +32,11 @@ class OrderedStopLoop:
         self._stopping: set[str] = set()  # service IDs, so that other tasks cost no key
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
-        match change.object:
-            case Task(service_id=id) if id in self._stopping:
-                return (f"service:{id}",)
+        subject = change.object
+        if isinstance(subject, Task):
+            return (f"service:{subject.service_id}",) if subject.service_id in self._stopping else ()
+
+        match subject:
             case Service(id=id, stop=stop) if stop and change.after:
                 self._stopping.add(id)
                 return (f"service:{id}",)

@@ -260,14 +260,10 @@ def uses_compose_restart_delay(service: Service) -> bool:
 
 
 def restart_delay(service: Service) -> timedelta:
+    if uses_compose_restart_delay(service):
+        return timedelta_from_ns(COMPOSE_RESTART_DELAY)
     delay = restart_policy(service).delay
-    return timedelta_from_ns(
-        COMPOSE_RESTART_DELAY
-        if uses_compose_restart_delay(service)
-        else DEFAULT_RESTART_DELAY
-        if delay is None
-        else delay
-    )
+    return timedelta_from_ns(DEFAULT_RESTART_DELAY if delay is None else delay)
 
 
 def may_restart(service: Service, task: Task) -> bool:

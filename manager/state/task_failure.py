@@ -27,9 +27,8 @@ from manager.state.volumes import single_writer_volume
 from manager.store.base import StoreView
 
 MAX_CONSECUTIVE_EXITS = 3
-DEPENDENCY_STARTUP_TIME = timedelta(
-    seconds=90
-)  # assumed for a dependency that has no health check and no published port
+# Assumed for a dependency that has no health check and no published port.
+DEPENDENCY_STARTUP_TIME = timedelta(seconds=90)
 
 
 def is_unhealthy(task: Task) -> bool:
@@ -73,12 +72,12 @@ def _find_dependencies(view: StoreView, service: Service) -> Iterator[Service]:
         if dependency.condition != "completed" and (other := resolve_dependency(view, service, dependency)):
             yield other
     for other in view.find(Service, "stack", service.spec.labels.get(STACK_LABEL, "")):
-        is_other_application = _repository(other) != _repository(service)
+        is_other_application = _image_without_digest(other) != _image_without_digest(service)
         if is_other_application and not other.spec.depends_on and single_writer_volume(view, other):
             yield other
 
 
-def _repository(service: Service) -> str:
+def _image_without_digest(service: Service) -> str:
     return (service.spec.task_template.container_spec or ContainerSpec()).image.partition("@")[0]
 
 

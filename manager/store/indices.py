@@ -121,13 +121,9 @@ def task_phases(task: Task) -> Iterable[str]:
     should_run = desired.order <= TaskState.COMPLETE.order
     if state.terminal:
         finished = not should_run or (state is TaskState.COMPLETE and desired is TaskState.COMPLETE)
-        return (
-            _TERMINAL_PHASES.get(state, ())
-            if finished and desired is not TaskState.REMOVE
-            else ("pending",)
-            if should_run
-            else ()
-        )
+        if finished and desired is not TaskState.REMOVE:
+            return _TERMINAL_PHASES.get(state, ())
+        return ("pending",) if should_run else ()
     if not should_run:
         return ()
     if task.node_wait_reason:
