@@ -44,7 +44,7 @@ class BareSession(ManagerSession):
             membership,
             host,
             services,
-            consumers=(),
+            consumers=(services,),
             reporters=(),
             wait_for_proxy=_skip,
             current=CurrentConnection(),

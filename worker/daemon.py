@@ -18,6 +18,7 @@ from common.aio.supervise import run_with_restarts
 from common.api.http import Handler
 from common.disk_settings import parse_disk_amount, parse_image_retention
 from common.settings import DaemonSettings
+from worker.agent.backend_filter import UnreachableBackendFilter
 from worker.agent.client import ManagerSession
 from worker.agent.connection import CurrentConnection
 from worker.agent.hooks import LifecycleHooks
@@ -105,6 +106,7 @@ from worker.membership.manager_api import LocalManagerClient
 from worker.membership.membership import NodeMembership
 from worker.network.assembly.networks import LocalNetworkManager
 from worker.network.kernel import nft
+from worker.network.liveness.resetter import ConnectionResetter
 from worker.peers.client import PeerClient
 from worker.peers.server import PeerRoute, PeerServer
 from worker.proxy.accesslog import AccessLog
@@ -171,6 +173,12 @@ class WorkerDaemon:
         self._builder = LocalImageBuilder(settings, runtime, images, networks, self._distribution, snapshots)
         self._sampler = UsageSampler(settings.root, runtime, networks, self._proxy, self._containers)
         self._connection, self._session_metrics = CurrentConnection(), SessionMetrics()
+        self._resetter = ConnectionResetter(networks.task_connections)
+        self._backend_filter = UnreachableBackendFilter(
+            [self._resetter, self._services, self._proxy],
+            self._connection.is_responsive,
+            networks.task_connections.find_unreachable,
+        )
         self._users = UserAuthenticator(manager, membership)
         self._api_listener = ClusterApiListener(settings, membership, manager, networks.firewall_watcher.set_api_port)
 
@@ -246,7 +254,7 @@ class WorkerDaemon:
             self._membership,
             self._host,
             self._services,
-            consumers=[self._registry, self._volume_remover, self._backups, self._proxy],
+            consumers=[self._backend_filter, self._registry, self._volume_remover, self._backups],
             reporters=[
                 self._networks.firewall_watcher,
                 self._volume_remover,
@@ -300,6 +308,8 @@ class WorkerDaemon:
             group.create_task(run_with_restarts("log archive", self._containers.log_archive.run), name="log archive")
             group.create_task(self._session.run(), name="session")
             group.create_task(self._proxy.run(), name="proxy")
+            group.create_task(run_with_restarts("reset connections", self._resetter.run), name="reset connections")
+            group.create_task(run_with_restarts("probe backends", self._backend_filter.run), name="probe backends")
             group.create_task(run_with_restarts("remove volumes", self._volume_remover.run), name="remove volumes")
             group.create_task(self._replicator.run(), name="volume replication")
             group.create_task(self._peer_server.run(self._peer_routes(tunnel.serve)), name="peer port")

@@ -74,6 +74,7 @@ BACKUP_IDS = "backup IDs"  # an older node of a recovered cluster would expire t
 # An older manager would create unencrypted networks, and an older node cannot switch a network that is in use.
 DATA_PATH_ENCRYPTION = "data path encryption"
 PEER_SOURCES = "peer sources"  # an older node would drop `Peer.sources`, and its assignment digest would differ
+PEER_LIVENESS = "peer liveness"  # likewise for `Peer.is_down` and `Peer.is_abandoned`
 CLUSTER_API = "cluster API"  # an older manager would not listen on the cluster's TCP port
 RETAINED_DATA = "retained data"  # an older node would ignore the label that retains a Swarm service's data
 SLOT_HOSTNAMES = "slot hostnames"  # an older node would drop `Task.inherited_hostname`, and its digest would differ
@@ -117,6 +118,7 @@ SUPPORTED_FEATURES = [
     MOVE_REPORTS,
     DATA_PATH_ENCRYPTION,
     PEER_SOURCES,
+    PEER_LIVENESS,
     MANUAL_FAILOVER,
     RETAINED_DATA,
     SLOT_HOSTNAMES,

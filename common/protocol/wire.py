@@ -103,6 +103,8 @@ class Peer(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     `host` and `port` are the data path of its node. On an encrypted network, traffic uses the node's `wireguard`, and none is sent if
     that is None. `preserves_client_ip` is copied from a node's description. `sources` are the addresses other than
     `host` from which the node's VXLAN packets may come, or None if the node or the manager runs an earlier release.
+
+    `is_down` marks a task whose node is down. It `is_abandoned` if it will be stopped when the node returns.
     """
 
     network_id: str
@@ -114,6 +116,8 @@ class Peer(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     preserves_client_ip: bool = msgspec.field(name="shows_clients", default=False)
     wireguard: WireGuard | None = None
     sources: list[str] | None = None
+    is_down: bool = False
+    is_abandoned: bool = False
 
 
 class BlobAssignment(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):

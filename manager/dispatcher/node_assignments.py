@@ -32,6 +32,7 @@ from common.model import (
 )
 from common.model.feature_gates import (
     FILE_GENERATIONS,
+    PEER_LIVENESS,
     PEER_SOURCES,
     RETAINED_DATA,
     ROUTE_OPTIONS,
@@ -97,6 +98,7 @@ class NodeAssignments:
         self._supports_route_ports = ROUTE_PORTS in features
         self._supports_file_generations = FILE_GENERATIONS in features
         self._supports_peer_sources = PEER_SOURCES in features
+        self._supports_peer_liveness = PEER_LIVENESS in features
         self._supports_retained_data = RETAINED_DATA in features
         self._supports_slot_hostnames = SLOT_HOSTNAMES in features
         self._sent: dict[str, dict[str, Any]] = {kind: {} for kind in ASSIGNMENT_KINDS}
@@ -233,6 +235,8 @@ class NodeAssignments:
         peer = self._subscriptions.peer(view, id)
         if peer is not None and not self._supports_peer_sources:
             peer = replace(peer, sources=None)
+        if peer is not None and not self._supports_peer_liveness:
+            peer = replace(peer, is_down=False, is_abandoned=False)
         is_own_container = peer is not None and peer.node_id == self.node_id and not id.endswith(f"/{self.node_id}")
         return None if is_own_container else peer
 

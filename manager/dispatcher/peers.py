@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from common.model import AttachedContainer, Cluster, Network, Node, Task, TaskState, WireGuard
 from common.model.list_index import BY_NETWORK_ID, find_entries
 from common.protocol.wire import Peer
+from manager.state.slots import is_on_lost_node, should_task_run
 from manager.store.base import StoreView
 
 _CONTAINER_SEPARATOR = "@"  # between the node ID and the container ID
@@ -44,6 +45,8 @@ def build_network_peer(view: StoreView, id: str) -> Peer | None:
         preserves_client_ip=owner == node_id and node is not None and node.description.preserves_client_ip,
         wireguard=_wireguard_keys(node) if _is_encrypted(view, network_id) else None,
         sources=data_path_sources(node),
+        is_down=task is not None and _is_down(node),
+        is_abandoned=_is_abandoned(view, task),
     )
 
 
@@ -69,24 +72,25 @@ def peer_ids_on_network(view: StoreView, network_id: str) -> Iterator[str]:
         yield from (id for id in _node_addresses(node) if peer_network_id(id) == network_id)
 
 
-def peers_affected_by_task(before: Task | None, after: Task | None) -> Iterable[str]:
+def peers_affected_by_task(view: StoreView, before: Task | None, after: Task | None) -> Iterable[str]:
     nodes = {task.node_id for task in (before, after) if task is not None}
-    return _changed_ids(_task_addresses(before), _task_addresses(after), include_unchanged=len(nodes) > 1)
+    affects_all = len(nodes) > 1 or _is_abandoned(view, before) != _is_abandoned(view, after)
+    return _changed_ids(_task_addresses(before), _task_addresses(after), include_unchanged=affects_all)
 
 
 def peers_affected_by_node(view: StoreView, before: Node | None, after: Node | None) -> Iterable[str]:
     """Yield the IDs of the peers that a node change affects.
 
-    A new data path address affects all peers on the node, and new WireGuard keys affect those on encrypted networks.
+    A new data path address or an outage affects all peers on the node, and new WireGuard keys affect those on encrypted networks.
     """
     moved = data_path_address(before) != data_path_address(after) or data_path_sources(before) != data_path_sources(
         after
     )
     rekeyed = _wireguard_keys(before) != _wireguard_keys(after)
-    if moved or rekeyed:
-        yield from (
-            id for id in _peer_ids_on_node(view, after or before) if moved or _is_encrypted(view, peer_network_id(id))
-        )
+    if moved or _is_down(before) != _is_down(after):
+        yield from _peer_ids_on_node(view, after or before)
+    elif rekeyed:
+        yield from (id for id in _peer_ids_on_node(view, after or before) if _is_encrypted(view, peer_network_id(id)))
     yield from _changed_ids(
         _node_addresses(before),
         _node_addresses(after),
@@ -100,6 +104,14 @@ def _peer_ids_on_node(view: StoreView, node: Node | None) -> Iterator[str]:
         for task in view.find(Task, "node", node.id):
             yield from _task_addresses(task)
         yield from _node_addresses(node)
+
+
+def _is_down(node: Node | None) -> bool:
+    return node is not None and node.status.state == "down"
+
+
+def _is_abandoned(view: StoreView, task: Task | None) -> bool:
+    return task is not None and not should_task_run(task) and is_on_lost_node(view, task)
 
 
 def _preserves_client_addresses(node: Node | None) -> bool:

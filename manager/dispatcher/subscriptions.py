@@ -114,7 +114,7 @@ class SubscriptionIndex:
 
     def apply_change(self, view: StoreView, change: ObjectChange) -> None:
         if isinstance(change.object, Task):  # by far the most common case
-            self._mark_task(change)
+            self._mark_task(view, change)
             return
         for id in proxy_config.affected_proxy_object_ids(change):
             if id == proxy_config.SETTINGS_ID:
@@ -149,7 +149,7 @@ class SubscriptionIndex:
                 for id in registry_auth.services_using_credentials(view, change.object):
                     self._mark_credentials(view, id)
 
-    def _mark_task(self, change: ObjectChange) -> None:
+    def _mark_task(self, view: StoreView, change: ObjectChange) -> None:
         before, after = change.as_tasks()
         if not _only_status_changed(before, after):
             for task in (before, after):
@@ -157,7 +157,7 @@ class SubscriptionIndex:
                     self._nodes[task.node_id].mark_dirty("tasks", task.id)
         if (before and before.networks_attachments) or (after and after.networks_attachments):
             self.mark_endpoints_dirty(endpoints.endpoints_affected_by_task(before, after))
-            self._mark_peers(peers.peers_affected_by_task(before, after))
+            self._mark_peers(peers.peers_affected_by_task(view, before, after))
 
     def _mark_service(self, view: StoreView, change: ObjectChange) -> None:
         self._route_ports.pop(change.object.id, None)

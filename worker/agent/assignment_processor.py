@@ -22,6 +22,17 @@ log = structlog.get_logger()
 MAX_PENDING_ACKS = 100  # heartbeat acks that may wait for earlier assignments to be persisted
 
 
+def notify_consumers(
+    consumers: Sequence[AssignmentConsumer], assignments: wire.Assignments, *, confirmed: bool
+) -> None:
+    """Pass the assignments to each consumer, even if another one fails."""
+    for consumer in consumers:
+        try:
+            consumer.set_desired(assignments, confirmed=confirmed)
+        except Exception:
+            log.exception("failed to apply assignments", component=type(consumer).__name__)
+
+
 class AssignmentProcessor:
     """Distributes assignments to the node's components. `wait_programmed` returns once service endpoints are programmed."""
 
@@ -104,24 +115,14 @@ class AssignmentProcessor:
             report_all, self._should_resend_statuses = self._should_resend_statuses, False
             if confirmed:
                 await self._persist()
-            self._notify_consumers(current, confirmed=confirmed)
+            notify_consumers(self._consumers, current, confirmed=confirmed)
+            # The lease is not a consumer, because it must never be renewed for placements that it failed to apply.
             self._lease.set_desired(current.homes.values())
             self._processed_position = position
             self._progress.set()
             self._agent.assign(self._volumes.set_desired(current), confirmed=confirmed)
             if report_all:
                 self._agent.resend_statuses()
-
-    def _notify_consumers(self, assignments: wire.Assignments, *, confirmed: bool) -> None:
-        """Pass the assignments to each consumer, even if another one fails.
-
-        The lease is not a consumer, because it must never be renewed for placements that it failed to apply.
-        """
-        for consumer in self._consumers:
-            try:
-                consumer.set_desired(assignments, confirmed=confirmed)
-            except Exception:
-                log.exception("failed to apply assignments", component=type(consumer).__name__)
 
     async def _persist(self) -> None:
         """Persist the assignments. Errors are only logged, so a full disk does not stop services; the next change retries."""

@@ -51,7 +51,7 @@ class ManagerSession:
     host: TaskContainerHost
     services: ServiceNetworkProgrammer
     _: KW_ONLY
-    consumers: Sequence[AssignmentConsumer]
+    consumers: Sequence[AssignmentConsumer]  # one of them is `services`, or passes the assignments on to it
     reporters: Sequence[NodeReporter]
     wait_for_proxy: Callable[[], Awaitable[None]]
     current: CurrentConnection
@@ -66,7 +66,6 @@ class ManagerSession:
     def __post_init__(self) -> None:
         self._instance = random_object_id()
         self._networks = self.services.networks
-        self._consumers = (self.services, *self.consumers)
         self._assignment_set = AssignmentSet(self.settings.root / "session" / "assignments")
         self._outbox = TaskStatusOutbox()
         self._drainer = ConnectionDrainer(self._wait_programmed, self._outbox.wait_sent)
@@ -98,7 +97,7 @@ class ManagerSession:
                 self.metrics,
             )
             processor = AssignmentProcessor(
-                self._assignment_set, agent, self._consumers, self._wait_programmed, self.volumes, self.lease
+                self._assignment_set, agent, self.consumers, self._wait_programmed, self.volumes, self.lease
             )
             group.create_task(self.lease.run(), name="lease")
             group.create_task(agent.watch_containers(), name="watch containers")

@@ -60,6 +60,7 @@ from worker.network.kernel import namespaces
 from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.netlink import NetlinkSocket
 from worker.network.kernel.rtnl import routed_subnets
+from worker.network.liveness.connections import TaskConnections
 from worker.network.model import options
 from worker.network.model.catalog import NetworkCatalog
 from worker.network.model.ipam import resolve_ipam
@@ -172,6 +173,7 @@ class LocalNetworkManager:
             ],
         )
         self.firewall_watcher = HostFirewallWatcher(settings, self._catalog, self._firewall, self.doctor, self._threads)
+        self.task_connections = TaskConnections(self._catalog, self._records, self._threads)
         self._stack = AsyncExitStack()
         self._group: asyncio.TaskGroup | None = None
         self.resync_requested = asyncio.Event()

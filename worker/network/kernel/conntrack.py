@@ -1,17 +1,19 @@
-"""Deletes conntrack flows with an outdated NAT target. All calls block and must run in a pool thread.
+"""Finds and deletes conntrack flows with an outdated NAT target. All calls block and must run in a pool thread.
 
 The kernel evaluates NAT rules only for the first packet of a flow, so UDP datagrams and TCP connection attempts keep going to the
-old target. Established TCP connections need no cleanup: they close with their backend, and new ones are balanced again.
+old target. Established TCP connections close with their backend, unless its node is lost: see worker/network/liveness/.
 """
 
 from __future__ import annotations
 
+import errno
 import socket
 import struct
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
+from typing import NamedTuple
 
 from worker.network.kernel import rtnl
 from worker.network.kernel.netlink import (
@@ -28,7 +30,9 @@ _GET, _DELETE = 0x101, 0x102  # IPCTNL_MSG_CT_GET and _DELETE in subsystem 1
 _TUPLE_ORIG, _TUPLE_REPLY, _STATUS = 1, 2, 3
 _SEEN_REPLY = 2  # IPS_SEEN_REPLY
 _TUPLE_IP, _TUPLE_PROTO = 1, 2
-_PROTO_NUM, _PROTO_DST_PORT = 1, 3  # attributes of CTA_TUPLE_PROTO
+_PROTOINFO, _PROTOINFO_TCP, _TCP_STATE = 4, 1, 1  # each is nested in the previous one
+_TCP_ESTABLISHED = b"\x03"
+_PROTO_NUM, _PROTO_SRC_PORT, _PROTO_DST_PORT = 1, 2, 3  # attributes of CTA_TUPLE_PROTO
 _SOURCE_ATTRIBUTE = {socket.AF_INET: 1, socket.AF_INET6: 3}  # the destination attribute is this plus 1
 _HEADER = struct.Struct(">BBH")
 _FILTER = 25  # CTA_FILTER; kernels before 5.8 ignore it and dump all flows
@@ -39,6 +43,19 @@ DumpFilter = tuple[int, bytes]  # address family and filter attributes
 PortTargets = Mapping[tuple[str, int], Collection[str]]  # (host address or "" for any, UDP port) → targets
 _UNFILTERED: Sequence[DumpFilter] = ((socket.AF_UNSPEC, b""),)
 _COUNT_PATH = Path("/proc/sys/net/netfilter/nf_conntrack_count")
+
+
+class TcpEnds(NamedTuple):
+    """Identifies a TCP connection as its source sees it, before any translation."""
+
+    source: str
+    source_port: int
+    destination: str
+    destination_port: int
+
+    @property
+    def family(self) -> socket.AddressFamily:
+        return socket.AF_INET6 if ":" in self.source else socket.AF_INET
 
 
 def delete_conntrack_flows(backends: Collection[str], ports: PortTargets | None = None) -> None:
@@ -105,10 +122,78 @@ def udp_dnat_targets() -> set[IPv4Address | IPv6Address]:
     targets = set()
     with NetlinkSocket(NETLINK_NETFILTER) as sock:
         for family, flow in _dump_flows(sock):
-            destination, source = _tuple_address(flow, family, _TUPLE_ORIG, 1), _reply_source(family, flow)
-            if _is_udp(flow) and source and source != destination:
-                targets.add(ip_address(source))
+            if _is_udp(flow) and (target := _dnat_target(family, flow)):
+                targets.add(ip_address(target))
     return targets
+
+
+def find_tcp_dnat_targets(connections: Collection[TcpEnds]) -> dict[TcpEnds, str]:
+    """Return the real destinations of those connections that the calling thread's namespace translates."""
+    if not connections:
+        return {}
+    targets = {}
+    with NetlinkSocket(NETLINK_NETFILTER) as sock:
+        for ends in connections:
+            with suppress(FileNotFoundError):  # the connection is not tracked
+                flow = parse_netlink_attributes(sock.get(_tcp_flow_message(_GET, ends))[_HEADER.size :])
+                if target := _dnat_target(ends.family, flow):
+                    targets[ends] = target
+    return targets
+
+
+def list_established_dnat_flows(targets: Collection[str]) -> list[TcpEnds]:
+    """Return the established TCP connections that the calling thread's namespace translates to these addresses."""
+    filters = [_reply_source_filter(_pack_address(address)) for address in targets]
+    with NetlinkSocket(NETLINK_NETFILTER) as sock:
+        return [
+            _original_ends(family, flow)
+            for family, flow in _dump_flows(sock, filters if len(filters) <= _MAX_FILTERED_DUMPS else _UNFILTERED)
+            if _is_established(flow) and _dnat_target(family, flow) in targets
+        ]
+
+
+def delete_tcp_flows(connections: Collection[TcpEnds]) -> None:
+    if connections:
+        with NetlinkSocket(NETLINK_NETFILTER) as sock:
+            sock.send_many([_tcp_flow_message(_DELETE, ends) for ends in connections], ignore=(errno.ENOENT,))
+
+
+def _tcp_flow_message(kind: int, ends: TcpEnds) -> NetlinkMessage:
+    addresses = nested_attribute(
+        _TUPLE_IP,
+        netlink_attribute(_SOURCE_ATTRIBUTE[ends.family], _pack_address(ends.source)),
+        netlink_attribute(_SOURCE_ATTRIBUTE[ends.family] + 1, _pack_address(ends.destination)),
+    )
+    ports = nested_attribute(
+        _TUPLE_PROTO,
+        netlink_attribute(_PROTO_NUM, bytes([socket.IPPROTO_TCP])),
+        netlink_attribute(_PROTO_SRC_PORT, ends.source_port.to_bytes(2)),
+        netlink_attribute(_PROTO_DST_PORT, ends.destination_port.to_bytes(2)),
+    )
+    return NetlinkMessage(kind, _HEADER.pack(ends.family, 0, 0) + nested_attribute(_TUPLE_ORIG, addresses, ports))
+
+
+def _original_ends(family: int, flow: Flow) -> TcpEnds:
+    ports = _protocol_attributes(flow, _TUPLE_ORIG)
+    return TcpEnds(
+        source=socket.inet_ntop(family, _tuple_address(flow, family, _TUPLE_ORIG, 0) or b""),
+        source_port=int.from_bytes(ports[_PROTO_SRC_PORT]),
+        destination=socket.inet_ntop(family, _tuple_address(flow, family, _TUPLE_ORIG, 1) or b""),
+        destination_port=int.from_bytes(ports[_PROTO_DST_PORT]),
+    )
+
+
+def _dnat_target(family: int, flow: Flow) -> str:
+    """Return the address to which the flow's destination is translated, or "" if it is not."""
+    source = _reply_source(family, flow)
+    if source is None or source == _tuple_address(flow, family, _TUPLE_ORIG, 1):
+        return ""
+    return socket.inet_ntop(family, source)
+
+
+def _is_established(flow: Flow) -> bool:
+    tcp = parse_netlink_attributes(flow.get(_PROTOINFO, b"")).get(_PROTOINFO_TCP, b"")
+    return parse_netlink_attributes(tcp).get(_TCP_STATE) == _TCP_ESTABLISHED
 
 
 def _dump_flows(sock: NetlinkSocket, filters: Iterable[DumpFilter] = _UNFILTERED) -> Iterator[tuple[int, Flow]]:

@@ -5,18 +5,41 @@ from __future__ import annotations
 import errno
 import socket
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from ipaddress import ip_address
+from typing import NamedTuple
 
-from worker.network.kernel.netlink import NETLINK_SOCK_DIAG, NetlinkMessage, NetlinkSocket, netlink_attribute
+from worker.network.kernel.conntrack import TcpEnds
+from worker.network.kernel.netlink import (
+    NETLINK_SOCK_DIAG,
+    NetlinkMessage,
+    NetlinkSocket,
+    netlink_attribute,
+    parse_netlink_attributes,
+)
 
 MAX_UNANSWERED_PACKETS = 2  # consecutive retransmissions or probes; the third follows after 1.4 seconds or more
 _LIST, _DESTROY = 20, 21  # SOCK_DIAG_BY_FAMILY and SOCK_DESTROY
-_ESTABLISHED_MASK = 1 << 1
+_ESTABLISHED, _SYN_SENT, _FIN_WAIT1, _FIN_WAIT2 = 1, 2, 4, 5
+_ESTABLISHED_MASK = 1 << _ESTABLISHED
+_WAITING_MASK = sum(1 << state for state in (_ESTABLISHED, _SYN_SENT, _FIN_WAIT1, _FIN_WAIT2))
+_INFO = 2  # INET_DIAG_INFO
+_IPV4_MAPPED_PREFIX = bytes(10) + b"\xff\xff"
 _BYTECODE, _DESTINATION_CONDITION = 1, 8  # INET_DIAG_REQ_BYTECODE and INET_DIAG_BC_D_COND
-_REQUEST = struct.Struct("=BBxxI48s")  # family, protocol, states, socket ID
+_REQUEST = struct.Struct("=BBBxI48s")  # family, protocol, extensions, states, socket ID
 _SOCKET = struct.Struct("=xxxB48s12xI4x")  # unanswered packets, socket ID, owner
+_SOCKET_ID = struct.Struct(">HH16s16s")  # local and remote port, local and remote address
+_LAST_RECEIVED = struct.Struct("=52xII")  # tcpi_last_data_recv and tcpi_last_ack_recv, in milliseconds
 _CONDITION = struct.Struct("=BBHBBxxi")  # operation, jump if true, jump if false, family, prefix length, port
+
+
+class TcpSocket(NamedTuple):
+    """Describes a socket, which is the source of `ends`. `silence` is the seconds since it received a packet, or 0 if unknown."""
+
+    family: int
+    id: bytes
+    ends: TcpEnds
+    silence: float
 
 
 def abort_unresponsive_connections(address: str, port: int, uid: int) -> None:
@@ -28,19 +51,60 @@ def abort_unresponsive_connections(address: str, port: int, uid: int) -> None:
     packed = ip_address(address).packed
     family = socket.AF_INET if len(packed) == 4 else socket.AF_INET6
     with NetlinkSocket(NETLINK_SOCK_DIAG) as sock:
-        requests = [
-            NetlinkMessage(_DESTROY, _REQUEST.pack(family, socket.IPPROTO_TCP, _ESTABLISHED_MASK, socket_id))
+        unresponsive = [
+            (family, socket_id)
             for unanswered, socket_id, owner in _list_connections(sock, family, packed, port)
             if owner == uid and unanswered > MAX_UNANSWERED_PACKETS
         ]
-        sock.send_many(requests, ignore=(errno.ENOENT, errno.ESTALE, errno.EOPNOTSUPP))
+        _destroy_sockets(sock, unresponsive)
+
+
+def list_waiting_sockets() -> list[TcpSocket]:
+    """Return the sockets in the calling thread's namespace that may still receive data from their peer."""
+    sockets = []
+    with NetlinkSocket(NETLINK_SOCK_DIAG) as sock:
+        for family in (socket.AF_INET, socket.AF_INET6):
+            request = _REQUEST.pack(family, socket.IPPROTO_TCP, 1 << (_INFO - 1), _WAITING_MASK, b"")
+            sockets += [_parse_socket(payload) for payload in sock.dump(NetlinkMessage(_LIST, request))]
+    return sockets
+
+
+def abort_sockets(sockets: Iterable[TcpSocket]) -> None:
+    """Make the sockets' pending and future calls fail. A kernel without CONFIG_INET_DIAG_DESTROY aborts nothing."""
+    with NetlinkSocket(NETLINK_SOCK_DIAG) as sock:
+        _destroy_sockets(sock, [(entry.family, entry.id) for entry in sockets])
+
+
+def _destroy_sockets(sock: NetlinkSocket, sockets: Iterable[tuple[int, bytes]]) -> None:
+    requests = [NetlinkMessage(_DESTROY, _REQUEST.pack(family, socket.IPPROTO_TCP, 0, 0, id)) for family, id in sockets]
+    sock.send_many(requests, ignore=(errno.ENOENT, errno.ESTALE, errno.EOPNOTSUPP))
+
+
+def _parse_socket(payload: bytes) -> TcpSocket:
+    family, state = payload[:2]
+    _, socket_id, _ = _SOCKET.unpack_from(payload)
+    local_port, remote_port, local, remote = _SOCKET_ID.unpack_from(socket_id)
+    ends = TcpEnds(_format_address(family, local), local_port, _format_address(family, remote), remote_port)
+
+    info = parse_netlink_attributes(payload[_SOCKET.size :]).get(_INFO)
+    silence = min(_LAST_RECEIVED.unpack_from(info)) / 1000 if info and state != _SYN_SENT else 0.0
+    return TcpSocket(family, socket_id, ends, silence)
+
+
+def _format_address(family: int, packed: bytes) -> str:
+    """Return the address as it appears in packets. Java, for one, opens IPv4 connections on IPv6 sockets."""
+    if family == socket.AF_INET:
+        return socket.inet_ntoa(packed[:4])
+    if packed.startswith(_IPV4_MAPPED_PREFIX):
+        return socket.inet_ntoa(packed[-4:])
+    return socket.inet_ntop(family, packed)
 
 
 def _list_connections(sock: NetlinkSocket, family: int, address: bytes, port: int) -> Iterator[tuple[int, bytes, int]]:
     # The kernel accepts a socket if the filter jumps exactly to its end, and rejects it if the filter jumps beyond.
     length = _CONDITION.size + len(address)
     condition = _CONDITION.pack(_DESTINATION_CONDITION, length, length + 4, family, 8 * len(address), port) + address
-    request = _REQUEST.pack(family, socket.IPPROTO_TCP, _ESTABLISHED_MASK, b"") + netlink_attribute(
+    request = _REQUEST.pack(family, socket.IPPROTO_TCP, 0, _ESTABLISHED_MASK, b"") + netlink_attribute(
         _BYTECODE, condition
     )
     return map(_SOCKET.unpack_from, sock.dump(NetlinkMessage(_LIST, request)))

@@ -138,3 +138,16 @@ async def test_wireguard_keys_are_sent_only_for_encrypted_networks(harness: Assi
     assert changed.peers["front/t1"].wireguard == wireguard
     await update_node(harness, "n1", description=replace(node1.description, hostname="other", wireguard=wireguard))
     assert not worker2.receive_update()[0].peers, "the keys are unchanged"
+
+
+async def test_peers_show_the_outage_of_their_node(harness: AssignmentsHarness) -> None:
+    worker2 = harness.worker("n2")
+    task = make_web_task(1, "n1")
+    await harness.put_task(task)
+    peer = worker2.receive_update()[0].peers["ing/t1"]
+    await update_node(harness, "n1", status=NodeStatus(state="down"))
+    assert worker2.receive_update()[0].peers["ing/t1"] == replace(peer, is_down=True)
+    await harness.put_task(replace(task, desired_state=TaskState.SHUTDOWN))
+    assert worker2.receive_update()[0].peers["ing/t1"] == replace(peer, is_down=True, is_abandoned=True)
+    await update_node(harness, "n1", status=NodeStatus(state="ready"))
+    assert worker2.receive_update()[0].peers["ing/t1"] == peer

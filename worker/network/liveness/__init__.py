@@ -1,0 +1,1 @@
+"""Keeps clients from waiting for tasks that no longer respond."""
