@@ -186,6 +186,7 @@ def admit_automatic_rollback(view: StoreView, service: Service, message: str) ->
     submitting an update that fails.
     """
     restored = _restore_previous_spec(view, service, message, _update_author(view, service))
+    restored = replace(restored, stopped=service.stopped)  # only a user starts a stopped service
     return replace(restored, credentials=service.previous_credentials, previous_spec=None, previous_credentials=b"")
 
 
