@@ -133,9 +133,10 @@ class TaskRestartLoop(TaskCreatingLoop):
         yield PutObject(new_task(service, self._new_id(), slot=task.slot, node_id=node_id, ready=True, version=version))
 
     def _create_overlapping_successor(self, service: Service, task: Task) -> Task:
-        """Create a task that starts while `task` still runs. A paused update's version has failed, so it is not used."""
-        keeps_version = is_update_paused(service) and not service.canary_state
-        version = task.spec_version if keeps_version else choose_task_version(service, (task,), task)
+        """Create a task that starts while `task` still runs."""
+        version = choose_task_version(service, (task,), task)
+        if is_update_paused(service) and not service.canary_state:
+            version = task.spec_version  # the current one has failed
         successor = new_task(service, self._new_id(), slot=task.slot, version=version)
         return replace(successor, replaces=task.id, restarts=task.restarts)
 
@@ -172,7 +173,7 @@ def _serves_until_replaced(view: StoreView, service: Service, task: Task, slot_t
         return False
 
     others = [other for other in slot_tasks if other is not task]
-    if runs_fallback_version(service, task) and is_update_in_progress(service):
+    if _awaits_guarded_update(service, task):
         others = [other for other in others if runs_fallback_version(service, other)]
     if any(other.replaces == task.id and other.status.state in EXITED_STATES for other in others):
         return False
@@ -180,6 +181,11 @@ def _serves_until_replaced(view: StoreView, service: Service, task: Task, slot_t
         return False
     live = filter(should_task_run, others)
     return all(_is_still_starting(view, service, other) for other in live)
+
+
+def _awaits_guarded_update(service: Service, task: Task) -> bool:
+    """Return whether an update that can be rolled back has yet to replace the task, which may be of an interrupted update."""
+    return service.fallback is not None and is_update_in_progress(service) and task.spec_version != service.spec_version
 
 
 def _is_still_starting(view: StoreView, service: Service, task: Task) -> bool:

@@ -84,7 +84,8 @@ def choose_task_version(service: Service, slot_tasks: Sequence[Task] = (), prede
         return current if previous == current else stable_spec_version(service)
 
     stable = Version(index=service.fallback.spec_version) if service.fallback else None
-    if stable and previous == stable:
+    is_serving = predecessor is not None and predecessor.status.state is TaskState.RUNNING
+    if stable and (previous == stable or (is_serving and previous != current)):
         return stable
     if not awaits_dependencies(service):
         return current

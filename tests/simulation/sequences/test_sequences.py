@@ -43,6 +43,14 @@ SEQUENCES = {
         f"edit replicas 3; edit canary yes; edit uploads path; up; edit uploads none; detach; {DRAIN_ALL}"
     ),
     "paused update with a pending dependency": f"edit fault web-crash; up; {NEXT}; detach; stop all; start all; stop web",
+    "drain of a superseded task during a failing update": (
+        f"edit migrate none; edit canary yes; up; {NEXT}; interrupt INT 8 up; rollback; rollback; edit secret next; "
+        "interrupt INT 0.2 up; drain 0; edit fault web-crash; interrupt INT 4 up; drain 2"
+    ),
+    "shared rollback of a stopped service": (
+        "edit uploads path; edit depends no; up; down; edit fault web-crash; up; up; edit undo all; partial web deps; "
+        f"{NEXT}; edit fault web-crash; interrupt INT 1 up; stop worker; start worker"
+    ),
     "repeated drain": "up; drain 2; drain 0; drain 2; drain 1; drain 2",
     "rollback to an unmigrated revision": f"edit fault migrate-crash; interrupt KILL 1 up; {NEXT}; up; rollback",
     "no dependencies after a failed migration": f"up; {FAILED_MIGRATION}; edit fault none; partial web no-deps",
