@@ -326,6 +326,12 @@ USER = {
 }
 
 _NOTIFY = "cli.commands.notify"
+ENV = {
+    "import": CommandEntry(f"{_STACK}.env:import_file", "Store the variables of an env file"),
+    "ls": CommandEntry(f"{_STACK}.env:ls", "List the stored variables of a stack"),
+    "set": CommandEntry(f"{_STACK}.env:set_variables", "Store variables for a stack"),
+    "unset": CommandEntry(f"{_STACK}.env:unset", "Remove stored variables"),
+}
 NOTIFY = {
     "add": CommandEntry(f"{_NOTIFY}:add", "Add a webhook, chat or email notification receiver"),
     "ls": CommandEntry(f"{_NOTIFY}:ls", "List notification receivers and their delivery status"),
@@ -388,6 +394,7 @@ ROOT = {
         _with_aliases(CLUSTER, rm="remove", check="verify"), "Create, extend, back up and restore the cluster", SWARM
     ),
     "config": CommandEntry(_with_aliases(CONFIG, list="ls", remove="rm"), "Manage configs", SWARM),
+    "env": CommandEntry(_with_aliases(ENV, list="ls", rm="unset"), "Manage the stored variables of a stack", SWARM),
     "node": CommandEntry(_with_aliases(NODE, list="ls", remove="rm"), "Manage nodes", SWARM),
     "notify": CommandEntry(
         _with_aliases(NOTIFY, create="add", list="ls", remove="rm"),

@@ -440,7 +440,7 @@ class WorkerDaemon:
             *networks.NetworkEndpoints(self._networks, containers, manager).routes(),
             *doctor.routes(self._networks, manager),
             *image_presence.routes(self._images),
-            *dashboard.routes(builder),
+            *dashboard.routes(builder, manager),
             *swarm.routes(SwarmLifecycle(settings, membership, manager)),
             *cluster.routes(settings, self._networks, containers, manager),
         ]

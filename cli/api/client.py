@@ -27,7 +27,7 @@ USER_AGENT = "shoal"
 UNKNOWN_ENDPOINT_MESSAGE = (
     "this command is not supported: the daemon is not a Shoal daemon, or it must be upgraded first"
 )
-MAX_PREFETCHED = 8  # by default, sshd allows 10 sessions on a shared login
+MAX_PREFETCHED = 9  # by default, sshd allows 10 sessions on a shared login
 _MIN_CHUNK_SIZE = 1 << 16  # minimum bytes per chunk of a streamed body, except the last
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from copy import copy
 from typing import Any, NamedTuple
 
 from cli.api.errors import CliError
@@ -18,7 +19,7 @@ from cli.compose.diagnostics import (
 from common.compose.dependency_graph import parse_depends_on
 from common.compose.keys import require_compose_map
 from common.compose.values import as_bool, as_str_list
-from common.composefile.dotenv import read_dotenv
+from common.compose.variables import stored_compose_files
 from common.composefile.interpolate import UnsetCallback, ignore_unset_variable
 from common.composefile.load import (
     MergedComposeFiles,
@@ -29,13 +30,16 @@ from common.composefile.load import (
     sanitize_project_name,
 )
 from common.composefile.normalize import apply_profiles
+from common.composefile.project_variables import ProjectVariables, default_env_files, read_project_variables
+from common.composefile.reader import ProjectFileReader
+from common.fs.local_files import to_posix_path
 
 EXIT_NO_COMPOSE_FILE = 14  # same code as Docker Compose
 _BASE_FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
-_OVERRIDE_FILE_NAMES = tuple(
+OVERRIDE_FILE_NAMES = tuple(
     f"{name}.override.{end}" for name in ("compose", "docker-compose") for end in ("yml", "yaml")
 )
-COMPOSE_FILE_NAMES = (*_BASE_FILE_NAMES, *_OVERRIDE_FILE_NAMES)
+COMPOSE_FILE_NAMES = (*_BASE_FILE_NAMES, *OVERRIDE_FILE_NAMES)
 
 
 class ComposeProjectOptions(NamedTuple):
@@ -61,6 +65,10 @@ class ProjectFiles(NamedTuple):
         names = (_as_valid_unicode(_relative_file_name(path, directory)) for path in paths)
         return cls(_as_valid_unicode(directory), tuple(names))
 
+    def relative_name(self, path: str) -> str:
+        """Return a name for the file that is the same in every checkout."""
+        return to_posix_path(_as_valid_unicode(_relative_file_name(path, self.directory)))
+
     def as_origin(self) -> dict[str, Any]:
         """Return the JSON form of a ProjectOrigin."""
         return {"Directory": self.directory, "Files": [*self.names]}
@@ -83,64 +91,145 @@ class ComposeProject(NamedTuple):
     keep_orphans: bool = False
     files: ProjectFiles = ProjectFiles()
     keeps_deployed_files: bool = False  # the command does not change the files of deployed project paths
+    files_source: str = ""  # "--file" or the source of COMPOSE_FILE; empty for the default files
+    options: ComposeProjectOptions = ComposeProjectOptions()
 
 
-@reporting_compose_errors()
+class ProjectLoader:
+    """Loads a project in steps, because its name is needed to fetch its stored variables. Its methods raise CliError."""
+
+    def __init__(self, options: ComposeProjectOptions, shell: Mapping[str, str] = os.environ) -> None:
+        env_files = options.env_files or map(str.strip, shell.get("COMPOSE_ENV_FILES", "").split(","))
+        self._options = options._replace(env_files=[*filter(None, env_files)])
+        self._shell = shell
+        self._reader = ProjectFileReader()
+        self._name = options.name
+        self._stored: Mapping[str, str] = {}
+
+    def with_stored(self, stored: Mapping[str, str]) -> ProjectLoader:
+        """Return a loader that also uses the stack's stored variables. They cannot change the stack's name."""
+        loader = copy(self)
+        loader._name = self.find_name()
+        loader._stored = stored
+        return loader
+
+    @reporting_compose_errors()
+    def find_name(self, exit_code: int = EXIT_INVALID_COMPOSE) -> str:
+        """Return the project name, even if the files are otherwise invalid. `exit_code` applies if one is unreadable."""
+        if self._name:
+            return _validate_project_name(self._name)
+        paths, _ = self._find_compose_files()
+        env = self._read_variables(paths).layers.merge()
+        with reporting_compose_errors(exit_code):
+            return _validate_project_name(read_project_name(self._reader, paths, env, self._options.directory))
+
+    @reporting_compose_errors()
+    def preview(self) -> MergedComposeFiles:
+        """Return the merged files without interpolating them."""
+        paths, _ = self._find_compose_files()
+        return self._merge_files(paths, self._read_variables(paths), interpolates=False)
+
+    @reporting_compose_errors()
+    def load(self) -> ComposeProject:
+        """Load the project, omitting services that no active profile enables."""
+        options = self._options
+        paths, files_source = self._find_compose_files()
+        variables = self._read_variables(paths, warn_unset_variable)
+        with reporting_compose_errors(EXIT_INVALID_COMPOSE):
+            compose = print_compose_warnings(self._merge_files(paths, variables, interpolates=True))
+
+        with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
+            profiles = [
+                ",".join(options.profiles) or compose.env.get("COMPOSE_PROFILES", ""),
+                *service_profiles(compose, options.services),
+            ]
+            compose, inactive = apply_profiles(compose, ",".join(profiles))
+            compose = apply_scale_overrides(compose, options.scales)
+            ignore_orphans = as_bool(compose.env.get("COMPOSE_IGNORE_ORPHANS"), "COMPOSE_IGNORE_ORPHANS")
+            only = with_dependencies(compose, options.services or (compose["services"] if ignore_orphans else ()))
+        return ComposeProject(
+            _validate_project_name(compose.name),
+            compose,
+            only,
+            inactive,
+            keep_orphans=not options.name and _is_named_after(compose.name, compose.directory),
+            files=self.find_files(),
+            files_source=files_source,
+            options=options,
+        )
+
+    @reporting_compose_errors()
+    def find_files(self) -> ProjectFiles:
+        """Return the files that define the project, without parsing the compose files."""
+        paths, _ = self._find_compose_files()
+        directory = project_directory(paths, self._options.directory)
+        env_files = self._options.env_files or default_env_files(directory, self._shell)
+        return ProjectFiles.from_paths(directory, [*paths, *env_files])
+
+    @reporting_compose_errors()
+    def read_service_names(self) -> set[str]:
+        paths, _ = self._find_compose_files()
+        return read_service_names(self._reader, paths)
+
+    @reporting_compose_errors()
+    def directory_scope(self) -> dict[str, str]:
+        """Return the query that limits a stack's removal to this project, or {} if the user chose the stack's name."""
+        if self._options.name or "-" in self._options.files:
+            return {}
+        directory = self.find_files().directory
+        if not _is_named_after(self.find_name(), directory):
+            return {}
+        return {"directory": directory, "services": ",".join(sorted(map(str, self.read_service_names())))}
+
+    def _merge_files(
+        self, paths: Sequence[str], variables: ProjectVariables, *, interpolates: bool
+    ) -> MergedComposeFiles:
+        return load_compose(
+            paths,
+            variables,
+            variables=interpolates,
+            compose_mode=True,
+            directory=self._options.directory,
+            name=self._name,
+            reader=self._reader,
+        )
+
+    def _read_variables(
+        self, paths: Sequence[str], on_unset: UnsetCallback = ignore_unset_variable
+    ) -> ProjectVariables:
+        directory = project_directory(paths, self._options.directory)
+        return read_project_variables(
+            self._reader, directory, self._stored, self._shell, self._options.env_files, on_unset
+        )
+
+    def _find_compose_files(self) -> tuple[list[str], str]:
+        """Return the paths, and the `files_source` of a ComposeProject."""
+        options = self._options
+        if options.directory and not os.path.isdir(options.directory):
+            raise CliError(f"--project-directory: {options.directory} is not a directory")
+        if options.files:
+            return [*options.files], "--file"
+
+        directory = os.path.abspath(options.directory)
+        env_files = options.env_files if "COMPOSE_FILE" in self._stored else ()
+        layers = read_project_variables(self._reader, directory, self._stored, self._shell, env_files).layers
+        env = layers.merge()
+        if not env.get("COMPOSE_FILE"):
+            return _find_default_files(options.directory), ""
+        source = layers.source_of("COMPOSE_FILE")
+        if source == "cluster":
+            return _find_stored_files(directory, stored_compose_files(self._stored)), source
+        return env["COMPOSE_FILE"].split(env.get("COMPOSE_PATH_SEPARATOR") or os.pathsep), source
+
+
 def load_compose_project(options: ComposeProjectOptions, shell: Mapping[str, str] = os.environ) -> ComposeProject:
-    """Load the project, omitting services that no active profile enables. Raises CliError."""
-    paths = _find_compose_files(options, shell)
-    env = _load_environment(options, paths, shell, warn_unset_variable)
-    if options.name:
-        env["COMPOSE_PROJECT_NAME"] = options.name
-    with reporting_compose_errors(EXIT_INVALID_COMPOSE):
-        compose = print_compose_warnings(load_compose(paths, env, compose_mode=True, directory=options.directory))
-    with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
-        profiles = [
-            ",".join(options.profiles) or env.get("COMPOSE_PROFILES", ""),
-            *service_profiles(compose, options.services),
-        ]
-        compose, inactive = apply_profiles(compose, ",".join(profiles))
-        compose = apply_scale_overrides(compose, options.scales)
-        ignore_orphans = as_bool(env.get("COMPOSE_IGNORE_ORPHANS"), "COMPOSE_IGNORE_ORPHANS")
-        only = with_dependencies(compose, options.services or (compose["services"] if ignore_orphans else ()))
-    keep_orphans = not options.name and _is_named_after(compose.name, compose.directory)
-    files = find_project_files(options, shell)
-    return ComposeProject(_validate_project_name(compose.name), compose, only, inactive, keep_orphans, files)
+    """Load the project without stored variables. Raises CliError."""
+    return ProjectLoader(options, shell).load()
 
 
-@reporting_compose_errors()
-def find_project_files(options: ComposeProjectOptions, shell: Mapping[str, str] = os.environ) -> ProjectFiles:
-    """Return the files that define the project, without parsing the compose files. Raises CliError."""
-    paths = _find_compose_files(options, shell)
-    directory = project_directory(paths, options.directory)
-    env_files = _explicit_env_files(options, shell) or _default_env_files(directory, shell)
-    return ProjectFiles.from_paths(directory, [*paths, *env_files])
-
-
-@reporting_compose_errors()
 def project_name(options: ComposeProjectOptions, shell: Mapping[str, str] = os.environ) -> str:
     """Return the project name without validating the file, so that a missing or invalid file cannot block stack removal."""
-    if options.name:
-        return _validate_project_name(options.name)
-    paths = _find_compose_files(options, shell)
-    return _validate_project_name(
-        read_project_name(paths, _load_environment(options, paths, shell, ignore_unset_variable), options.directory)
-    )
-
-
-@reporting_compose_errors()
-def directory_scope(options: ComposeProjectOptions, name: str) -> dict[str, str]:
-    """Return the query that limits a stack's removal to this project, or {} if the user chose the stack's name."""
-    if options.name:
-        return {}
-    paths = _find_compose_files(options, os.environ)
-    directory = project_directory(paths, options.directory)
-    if "-" in paths or not _is_named_after(name, directory):  # standard input was already consumed
-        return {}
-    return {
-        "directory": _as_valid_unicode(directory),
-        "services": ",".join(sorted(map(str, read_service_names(paths)))),
-    }
+    return ProjectLoader(options, shell).find_name(exit_code=1)
 
 
 def _relative_file_name(path: str, directory: str) -> str:
@@ -163,66 +252,47 @@ def default_project_services() -> set[str]:
     return defined_service_names(ComposeProjectOptions())
 
 
-@reporting_compose_errors()
 def defined_service_names(options: ComposeProjectOptions) -> set[str]:
     """Return the service names in the project's files, without validating them. Raises CliError."""
-    return read_service_names(_find_compose_files(options, os.environ))
+    return ProjectLoader(options).read_service_names()
 
 
-def _find_compose_files(options: ComposeProjectOptions, shell: Mapping[str, str]) -> list[str]:
-    if options.directory and not os.path.isdir(options.directory):
-        raise CliError(f"--project-directory: {options.directory} is not a directory")
-    if options.files:
-        return [*options.files]
-    directory = os.path.abspath(options.directory)
-    env = {**_read_dotenv(directory, shell), **shell}
-    if env.get("COMPOSE_FILE"):
-        return env["COMPOSE_FILE"].split(env.get("COMPOSE_PATH_SEPARATOR") or os.pathsep)
-    while not (base_file := _first_existing_file(directory, _BASE_FILE_NAMES)):
-        parent = os.path.dirname(directory)
-        if parent == directory:
+def _find_default_files(start: str) -> list[str]:
+    directory = _find_directory_with(os.path.abspath(start), _BASE_FILE_NAMES)
+    if not directory:
+        raise CliError(
+            f"no compose file found in {start or 'this directory'} or its parents: "
+            f"create {_BASE_FILE_NAMES[0]}, or specify a file with -f",
+            EXIT_NO_COMPOSE_FILE,
+        )
+    paths = (_first_existing_file(directory, names) for names in (_BASE_FILE_NAMES, OVERRIDE_FILE_NAMES))
+    return [os.path.relpath(path) for path in paths if path]
+
+
+def _find_stored_files(start: str, names: Sequence[str]) -> list[str]:
+    directory = _find_directory_with(start, names[:1]) or start
+    for name in names:
+        if not os.path.isfile(os.path.join(directory, name)):
             raise CliError(
-                f"no compose file found in {options.directory or 'this directory'} or its parents: "
-                f"create {_BASE_FILE_NAMES[0]}, or specify a file with -f",
+                f"the stack's stored COMPOSE_FILE lists {name}, which is not in {directory}: "
+                "add the file to this checkout, or change the list with `shoal env set`",
                 EXIT_NO_COMPOSE_FILE,
             )
+    return [os.path.relpath(os.path.join(directory, name)) for name in names]
+
+
+def _find_directory_with(directory: str, names: Sequence[str]) -> str:
+    """Return the directory or its nearest parent that has one of the files, or ""."""
+    while not _first_existing_file(directory, names):
+        parent = os.path.dirname(directory)
+        if parent == directory:
+            return ""
         directory = parent
-    return [
-        os.path.relpath(path) for path in (base_file, _first_existing_file(directory, _OVERRIDE_FILE_NAMES)) if path
-    ]
+    return directory
 
 
 def _first_existing_file(directory: str, names: Sequence[str]) -> str:
     return next((path for name in names if os.path.isfile(path := os.path.join(directory, name))), "")
-
-
-def _load_environment(
-    options: ComposeProjectOptions, paths: Sequence[str], shell: Mapping[str, str], unset: UnsetCallback
-) -> dict[str, str]:
-    """Return the variables for interpolation. Shell variables override those from env files."""
-    if not (files := _explicit_env_files(options, shell)):
-        return {**_read_dotenv(project_directory(paths, options.directory), shell, unset), **shell}
-    env: dict[str, str] = {}
-    for path in files:
-        env = read_dotenv(path, shell, env, unset)
-    return {**env, **shell}
-
-
-def _read_dotenv(
-    directory: str, shell: Mapping[str, str], unset: UnsetCallback = ignore_unset_variable
-) -> dict[str, str]:
-    paths = _default_env_files(directory, shell)
-    return read_dotenv(paths[0], shell, on_unset=unset) if paths else {}
-
-
-def _explicit_env_files(options: ComposeProjectOptions, shell: Mapping[str, str]) -> list[str]:
-    return [*filter(None, options.env_files or map(str.strip, shell.get("COMPOSE_ENV_FILES", "").split(",")))]
-
-
-def _default_env_files(directory: str, shell: Mapping[str, str]) -> list[str]:
-    path = os.path.join(directory, ".env")
-    is_disabled = as_bool(shell.get("COMPOSE_DISABLE_ENV_FILE"), "COMPOSE_DISABLE_ENV_FILE")
-    return [path] if os.path.isfile(path) and not is_disabled else []
 
 
 def stack_name(name: str, source: str) -> str:

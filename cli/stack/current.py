@@ -18,6 +18,7 @@ from cli.compose.find import (
 from cli.names.services import Service, ServiceOrStackMatch, compose_service_name
 from cli.session import CliSession
 from cli.stack.options import project_options_from
+from cli.stack.variables import load_stack_project
 from common.compose.names import STACK_LABEL
 
 
@@ -45,9 +46,10 @@ def match_current_project(session: CliSession, missing: str) -> ServiceOrStackMa
     return ServiceOrStackMatch(services, stack)
 
 
-def load_current_project(session: CliSession, names: Sequence[str] = ()) -> ComposeProject:
-    """Load the project, with the services `names` and their dependencies selected."""
-    return load_compose_project(project_options_from(session, {"names": names}))
+def load_current_project(session: CliSession, names: Sequence[str] = (), *, offline: bool = False) -> ComposeProject:
+    """Load the project, with the services `names` and their dependencies selected. `offline` omits the stored variables."""
+    options = project_options_from(session, {"names": names})
+    return load_compose_project(options) if offline else load_stack_project(session.client, options)
 
 
 def find_project_services(

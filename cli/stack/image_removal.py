@@ -8,12 +8,13 @@ from collections.abc import Iterable
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import image_api_path
-from cli.compose.find import ComposeProjectOptions, load_compose_project
+from cli.compose.find import ComposeProjectOptions
 from cli.escape import echo
 from cli.names.services import compose_service_name
 from cli.stack.images import target_image_name
 from cli.stack.node import DeployTargetNode
 from cli.stack.teardown import REMOVAL_POLL_INTERVAL
+from cli.stack.variables import load_stack_project
 from common.compose.names import STACK_LABEL
 from common.text.image_reference import parse_reference
 
@@ -25,7 +26,7 @@ def list_project_images(client: DaemonClient, options: ComposeProjectOptions, *,
 
     With `only_unnamed`, include only the services that have `build` but no `image`.
     """
-    project, node = load_compose_project(options), DeployTargetNode(client)
+    project, node = load_stack_project(client, options), DeployTargetNode(client)
     tags = {
         name: target_image_name(node, project, name) if service.get("build") else str(service["image"])
         for name, service in project.compose["services"].items()

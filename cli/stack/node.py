@@ -98,7 +98,8 @@ class DeployTargetNode:
 
         The address cannot show that: a UNIX socket may be forwarded from a server, and a VM may share this machine's files.
         """
-        path = _find_stamped_file(compose)
+        prefetched = (path for path in self._stamps_before_request if os.path.dirname(path) == compose.directory)
+        path = next(prefetched, "") or _find_stamped_file(compose)
         if path not in self._visible_paths:
             self._visible_paths[path] = self._sees_path(path)
         return self._visible_paths[path]

@@ -15,7 +15,7 @@ from cli.names.arguments import names_argument
 from cli.session import CliSession, ProjectFlags
 
 origin_yes_option = click.option(
-    "-y", "--yes", is_flag=True, help="Do not prompt if the stack was deployed from other files"
+    "-y", "--yes", is_flag=True, help="Continue even if the stack was deployed from other files"
 )
 remove_orphans_option = click.option(
     "--remove-orphans",

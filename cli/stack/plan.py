@@ -48,6 +48,14 @@ class Plan(TypedDict):
     Revision: NotRequired[int]
     Notes: NotRequired[list[str]]
     NoStart: NotRequired[bool]
+    Variables: NotRequired[dict[str, str]]  # the source of each, added by the client
+
+
+def format_variable_sources(plan: Plan) -> list[str]:
+    names_by_source: dict[str, list[str]] = {}
+    for name, source in plan.get("Variables", {}).items():
+        names_by_source.setdefault(source, []).append(escape_control_chars(name))
+    return [f"Variables from {source}: {', '.join(names)}" for source, names in sorted(names_by_source.items())]
 
 
 def format_deploy_plan(plan: Plan) -> list[str]:

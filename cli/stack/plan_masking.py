@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import Literal
 
 import click
@@ -14,6 +14,7 @@ MASK = "***"
 _SIDES: tuple[Literal["Old", "New"], ...] = ("Old", "New")
 _VARIABLE_FIELD = re.compile(r"environment\..+|.+\.Env")  # of the container, or of a hook
 _COMMAND_FIELD = re.compile(r"command|entrypoint|healthcheck\.Test|.+\.Command")
+_PUBLIC_FIELD = re.compile(r"image|ports|networks|secrets|configs|volumes|environment")  # these hold only names
 _MIN_SECRET_LENGTH = 6  # shorter values, such as "1" or "true", occur in commands by chance
 
 show_values_option = click.option(
@@ -21,8 +22,12 @@ show_values_option = click.option(
 )
 
 
-def mask_plan_values(plan: Plan) -> Plan:
-    """Return a copy of the plan without the variables' values, including where a command repeats them."""
+def mask_plan_values(plan: Plan, stored: Iterable[str] = ()) -> Plan:
+    """Return a copy of the plan without the variables' values, including where a command repeats them.
+
+    A field that contains one of the `stored` values is masked on both sides, because its old value may be an earlier password.
+    """
+    hidden = [value for value in stored if len(value) >= _MIN_SECRET_LENGTH]
     values = {
         field.get(side, "")
         for step in plan["Steps"]
@@ -31,23 +36,25 @@ def mask_plan_values(plan: Plan) -> Plan:
         if _VARIABLE_FIELD.fullmatch(field["Name"])
     }
     secrets = sorted((value for value in values if len(value) >= _MIN_SECRET_LENGTH), key=len, reverse=True)
-    return {**plan, "Steps": [_mask_step(step, secrets) for step in plan["Steps"]]}
+    return {**plan, "Steps": [_mask_step(step, secrets, hidden) for step in plan["Steps"]]}
 
 
-def _mask_step(step: Step, secrets: Collection[str]) -> Step:
+def _mask_step(step: Step, secrets: Collection[str], hidden: Collection[str]) -> Step:
     masked = step.copy()
     for key in ("Fields", "Shown"):
         if key in step:
-            masked[key] = [_mask_field(field, secrets) for field in step[key]]
+            masked[key] = [_mask_field(field, secrets, hidden) for field in step[key]]
     return masked
 
 
-def _mask_field(field: FieldChange, secrets: Collection[str]) -> FieldChange:
+def _mask_field(field: FieldChange, secrets: Collection[str], hidden: Collection[str]) -> FieldChange:
+    is_public = _PUBLIC_FIELD.fullmatch(field["Name"])
+    is_hidden = not is_public and any(value in field.get(side, "") for side in _SIDES for value in hidden)
     masked = field.copy()
     for side in _SIDES:
         if not field.get(side):
             continue
-        if _VARIABLE_FIELD.fullmatch(field["Name"]):
+        if is_hidden or _VARIABLE_FIELD.fullmatch(field["Name"]):
             masked[side] = MASK
         elif _COMMAND_FIELD.fullmatch(field["Name"]):
             for secret in secrets:

@@ -4,20 +4,25 @@ from __future__ import annotations
 
 from contextlib import AbstractContextManager, suppress
 
+from cli.api.errors import CliError
 from cli.api.urls import with_query
-from cli.compose.find import ComposeProject
+from cli.compose.find import ProjectLoader
 from cli.stack.backup_notes import list_backup_requests
 from cli.stack.node import DeployTargetNode
 from cli.stack.request import stack_api_path
-from common.compose.errors import ComposeError
+from cli.stack.variables import stored_values_path
+from common.errors import InvalidArgument
 
 
-def prefetch_deploy_state(node: DeployTargetNode, project: ComposeProject) -> AbstractContextManager[None]:
-    stack_path = stack_api_path(project.name)
-    targets = [with_query(stack_path, {"summary": 1}), "/info"]
-    if any(service.get("build") for service in project.compose["services"].values()):
-        targets.append(stack_path)
-    with suppress(ComposeError):  # the deploy reports it
-        targets += node.prepare_path_requests(project.name, project.compose)
-    targets += list_backup_requests(project.name, project.compose["volumes"])
+def prefetch_deploy_state(node: DeployTargetNode, loader: ProjectLoader) -> AbstractContextManager[None]:
+    """Predict the requests from the uninterpolated files, because the stored variables arrive in the same round trip."""
+    stack = loader.find_name()
+    stack_path = stack_api_path(stack)
+    targets = [stored_values_path(stack), with_query(stack_path, {"summary": 1}), "/info"]
+    with suppress(CliError, InvalidArgument):  # loading the project reports it
+        compose = loader.preview()
+        if any(service.get("build") for service in compose["services"].values()):
+            targets.append(stack_path)
+        targets += node.prepare_path_requests(stack, compose)
+        targets += list_backup_requests(stack, compose["volumes"])
     return node.client.prefetch(targets)

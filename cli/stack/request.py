@@ -19,6 +19,7 @@ from cli.image_digest import resolve_image_digest
 from cli.stack.backup_notes import find_backup_notes
 from cli.stack.client_mounts import find_bind_mount_notes
 from cli.stack.node import DeployTargetNode
+from cli.stack.origin import describe_origin
 from cli.stack.plan import Plan
 from cli.stack.project_files import ProjectFileSender
 from cli.stack.shared_images import find_image_building_services, with_built_image_mounts
@@ -73,7 +74,7 @@ def build_deployment(
     origin = {
         "Directory": project.files.directory,
         "KeepOrphans": project.keep_orphans,
-        "Origin": project.files.as_origin(),
+        "Origin": describe_origin(project),
     }
     only, inactive = [*project.only], [*project.inactive]
     return encode_deployment(prepared, files, Images=images, Only=only, Before=legacy, Inactive=inactive, **origin)

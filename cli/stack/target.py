@@ -12,20 +12,24 @@ from contextlib import redirect_stderr
 from typing import Any
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError
-from cli.compose.find import ComposeProject, ComposeProjectOptions, ProjectFiles, load_compose_project
+from cli.api.errors import ApiError, CliError
+from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
+from cli.compose.find import ComposeProject, ProjectFiles, ProjectLoader
 from cli.escape import echo, escape_control_chars
 from cli.session import CliSession
 from cli.show.prompt import confirm, is_interactive
+from cli.stack.incomplete_checkout import describe_lost_settings
 from cli.stack.request import stack_api_path
+from cli.stack.variables import with_stored_variables
 
 
-def load_and_announce_project(session: CliSession, options: ComposeProjectOptions) -> ComposeProject:
+def load_and_announce_project(session: CliSession, loader: ProjectLoader) -> ComposeProject:
     """Load the project, and announce its target before any warnings about its files. Raises CliError."""
+    loader = with_stored_variables(session.client, loader)
     warnings = io.StringIO()
     try:
         with redirect_stderr(warnings):
-            project = load_compose_project(options)
+            project = loader.load()
         announce_target(session, project.name, project.files)
     finally:
         sys.stderr.write(warnings.getvalue())
@@ -39,9 +43,24 @@ def announce_target(session: CliSession, stack: str, files: ProjectFiles | None)
 
 
 def confirm_project_origin(client: DaemonClient, project: ComposeProject, *, prompt: bool = True) -> None:
-    """Call `confirm_origin` before deploying the project's selected services."""
-    services = (project.only or project.compose["services"]) if project.keep_orphans else ()
-    confirm_origin(client, project.name, project.files, services, "replaces", prompt=prompt)
+    """Act like `confirm_origin` before a deploy, but raise CliError in a script if the checkout would strip the stack."""
+    deployed = _fetch_stack_summary(client, project.name)
+    losses = []
+    if origin := deployed.get("Origin"):
+        with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
+            losses = [*map(escape_control_chars, describe_lost_settings(client, project, origin))]
+
+    if not losses:
+        services = (project.only or project.compose["services"]) if project.keep_orphans else ()
+        _confirm_other_files(deployed, project.name, project.files, services, "replaces", prompt=prompt)
+        return
+    message = "\n".join([f"Stack {project.name} was last deployed with other files.", *losses])
+    if not prompt:
+        echo(f"WARNING: {message}", err=True)
+    elif is_interactive():
+        confirm(False, message, "Nothing was changed.")
+    else:
+        raise CliError(f"{message}\nNothing was changed. If this is intended, run `shoal up --yes`.")
 
 
 def confirm_origin(
@@ -52,10 +71,21 @@ def confirm_origin(
     A terminal is also prompted if one of the `services`, which the command "replaces" or "removes" (`verb`), came from another
     directory of the same name. Scripts get a note about those from the manager.
     """
+    _confirm_other_files(_fetch_stack_summary(client, stack), stack, files, services, verb, prompt=prompt)
+
+
+def _fetch_stack_summary(client: DaemonClient, stack: str) -> dict[str, Any]:
     try:
-        deployed = client.get(stack_api_path(stack), summary=1)
-    except ApiError:  # the stack does not exist, and the command reports any other error
-        return
+        return dict(client.get(stack_api_path(stack), summary=1))
+    except ApiError as error:
+        if error.status >= 500:  # the stack may exist
+            raise
+        return {}  # the command reports any other cause than a new stack
+
+
+def _confirm_other_files(
+    deployed: dict[str, Any], stack: str, files: ProjectFiles, services: Iterable[str], verb: str, *, prompt: bool
+) -> None:
     change = _describe_origin_change(deployed, stack, files)
     if not (prompt and is_interactive()):
         if change:

@@ -8,8 +8,9 @@ from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
-from cli.compose.find import ComposeProjectOptions, load_compose_project
+from cli.compose.find import ComposeProjectOptions
 from cli.escape import echo
+from cli.stack.variables import load_stack_project
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import compose_service_key
@@ -28,7 +29,7 @@ def warn_about_undeployed_files(
     from common.composefile.normalize import normalize_project
 
     with suppress(ApiError, CliError, ComposeError):
-        project = load_compose_project(options)
+        project = load_stack_project(client, options)
         own = (spec for spec in specs if spec["Labels"].get(STACK_LABEL) == project.name)
         keys = {compose_service_key(spec["Name"], spec["Labels"]) for spec in own}
         if selected := sorted(keys & project.compose["services"].keys()):

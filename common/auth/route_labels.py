@@ -33,6 +33,8 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/stacks/{name}/files": "send project files",
     "/stacks/{name}/paths": "view how project paths are deployed",
     "/stacks/{name}/run": "run one-off commands",
+    "/stacks/{name}/variables/values": "read the values of variables",
+    "/stacks/{name}/variables": "manage variables",
     "/store": "inspect the cluster store",
     "/swarm/unlockkey": "view the unlock key",
     "/system/df": "view disk usage",

@@ -208,6 +208,9 @@ GET    /shoal/v1/cluster/stacks/{name}/paths         deploy              manager
 POST   /shoal/v1/cluster/stacks/{name}/rollback      deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/run           deploy
 DELETE /shoal/v1/cluster/stacks/{name}/services      deploy              managers
+GET    /shoal/v1/cluster/stacks/{name}/variables     deploy view         managers
+POST   /shoal/v1/cluster/stacks/{name}/variables     deploy              managers
+GET    /shoal/v1/cluster/stacks/{name}/variables/values deploy           managers
 GET    /shoal/v1/cluster/store                                           managers
 GET    /shoal/v1/cluster/usage                       deploy view
 GET    /shoal/v1/cluster/usage/history               deploy view         managers

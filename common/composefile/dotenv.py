@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 from common.compose.ciphertext import has_ciphertext
 from common.composefile.budget import ComposeExpansionBudget
-from common.composefile.interpolate import UnsetCallback, ignore_unset_variable, interpolate
+from common.composefile.interpolate import UnsetCallback, ignore_unset_variable, interpolate, referenced_variables
 from common.errors import InvalidArgument
 from common.fs.textfiles import read_text
 
@@ -40,8 +40,25 @@ def read_dotenv(
         text = read_text(path)
     except (OSError, ValueError) as error:
         raise InvalidArgument(f"cannot read {path}: {getattr(error, 'strerror', None) or error}") from None
-    variables, line = {**(base or {})}, 1
-    scope, budget = ChainMap({**env}, variables), budget or ComposeExpansionBudget()
+    base = base or {}
+    return {**base, **parse_dotenv(text, path, env, base, on_unset, budget)}
+
+
+def parse_dotenv(
+    text: str,
+    path: str,
+    env: Mapping[str, str],
+    fallback: Mapping[str, str],
+    on_unset: UnsetCallback = ignore_unset_variable,
+    budget: ComposeExpansionBudget | None = None,
+    *,
+    requires_values: bool = False,
+) -> dict[str, str]:
+    """Return the variables of `text`. Names are looked up in `env`, in earlier lines, then in `fallback`. Raises InvalidArgument."""
+    variables: dict[str, str] = {}
+    scope = ChainMap({**env}, variables, {**fallback})
+    budget = budget or ComposeExpansionBudget()
+    line = 1
     for token in _TOKEN.finditer(text):
         if token["wrong"] and has_ciphertext(text):
             raise InvalidArgument(f"{path} is encrypted with sops: decrypt it with `sops decrypt`")
@@ -52,8 +69,22 @@ def read_dotenv(
             and (value := _parse_value(token, scope, f"{path}, line {line}", on_unset, budget)) is not None
         ):
             variables[token["name"]] = value
+        elif token["name"] and requires_values:
+            raise InvalidArgument(
+                f"{path}, line {line}: expected NAME=VALUE, with quotes around a value of several lines"
+            )
         line += token[0].count("\n")
     return variables
+
+
+def find_dotenv_references(text: str) -> set[str]:
+    """Return the names that parse_dotenv() can look up."""
+    names = set()
+    for token in _TOKEN.finditer(text):
+        names |= referenced_variables([token["plain"], token["double"]])
+        if token["name"] and token.group("plain", "double", "single") == (None, None, None):
+            names.add(token["name"])
+    return names
 
 
 def _explain_error(line: str) -> str:

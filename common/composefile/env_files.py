@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 from common.compose.errors import ComposeError
 from common.compose.keys import check_compose_keys
 from common.compose.values import as_bool, as_key_value_map, as_labels, as_str, as_str_list
-from common.composefile.dotenv import read_dotenv
+from common.composefile.dotenv import parse_dotenv, read_dotenv
 from common.composefile.load import MergedComposeFiles
 from common.errors import InvalidArgument
 from common.notation.pairs import collect_environment, collect_labels
@@ -17,40 +17,76 @@ from common.notation.pairs import collect_environment, collect_labels
 Entry = dict[str, Any]
 
 
-def resolve_environment(service: Entry, compose: MergedComposeFiles, where: str) -> dict[str, str | None]:
+class EnvFile(NamedTuple):
+    """Describes an entry of `env_file`. With `adds_stored`, the stack's stored variables follow the file's, or stand in for them."""
+
+    path: str
+    is_raw: bool
+    is_read: bool
+    adds_stored: bool
+
+
+def resolve_environment(name: str, compose: MergedComposeFiles) -> dict[str, str | None]:
     """Return the service's environment.
 
     A name without a value is looked up in the project's variables. If it is not set there, it maps to None, which unsets the
     image's variable.
     """
-    inline, loaded = as_key_value_map(service.get("environment"), f"{where}.environment"), dict[str, str]()
-    scope = {**{name: value for name, value in inline.items() if value is not None}, **compose.env}
-    files = [*_env_files(service.get("env_file"), compose, f"{where}.env_file")]
-    at = f"{where}.{'env_file' if files else 'environment'}"
+    where = f"services.{name}"
+    inline = as_key_value_map(compose["services"][name].get("environment"), f"{where}.environment")
+    loaded: dict[str, str] = {}
+    for file, values in read_env_files(name, compose):
+        loaded |= values
+        if file.adds_stored:
+            loaded |= compose.variables.layers.stored
+        compose.budget.add_characters(sum(map(len, loaded.values())), f"{where}.env_file")
+
+    pairs = [key if value is None else f"{key}={value}" for key, value in inline.items()]
     try:
-        for path, raw in files:
-            loaded |= (
-                as_labels(collect_environment([path], (), compose.env), at) if raw else read_dotenv(path, scope, loaded)
-            )
-            compose.budget.add_characters(sum(map(len, loaded.values())), at)
-        pairs = [name if value is None else f"{name}={value}" for name, value in inline.items()]
-        settings = as_labels(collect_environment((), pairs, compose.env), at)
-    except (ValueError, InvalidArgument) as error:
-        raise ComposeError(where, str(error), at=at) from None
+        settings = as_labels(collect_environment((), pairs, compose.env), where)
+    except ValueError as error:
+        raise ComposeError(where, str(error), at=f"{where}.environment") from None
     return {**loaded, **inline, **settings} if compose.compose_mode else {**inline, **loaded, **settings}
 
 
-def _env_files(value: Any, compose: MergedComposeFiles, where: str) -> Iterator[tuple[str, bool]]:
-    """Yield the path of each file that exists or is required, and whether to read it in raw format."""
-    for item in value if isinstance(value, list) else [value] if value else []:
+def read_env_files(name: str, compose: MergedComposeFiles) -> Iterator[tuple[EnvFile, dict[str, str]]]:
+    """Yield each env file of the service with its own variables. Raises ComposeError."""
+    where = f"services.{name}"
+    inline = as_key_value_map(compose["services"][name].get("environment"), f"{where}.environment")
+    scope = {**{key: value for key, value in inline.items() if value is not None}, **compose.env}
+    earlier: dict[str, str] = {}
+    for file in find_env_files(name, compose):
+        try:
+            if not file.is_read:
+                values = {}
+            elif file.is_raw:
+                values = as_labels(collect_environment([file.path], (), compose.env), where)
+            else:
+                values = parse_dotenv(compose.reader.read_text(file.path), file.path, scope, earlier)
+        except (ValueError, InvalidArgument) as error:
+            raise ComposeError(where, str(error), at=f"{where}.env_file") from None
+        earlier |= values
+        yield file, values
+
+
+def find_env_files(name: str, compose: MergedComposeFiles) -> Iterator[EnvFile]:
+    where = f"services.{name}.env_file"
+    value = compose["services"][name].get("env_file") or []
+    for item in value if isinstance(value, list) else [value]:
         entry = check_compose_keys(
             item if isinstance(item, dict) else {"path": item}, ("path", "required", "format"), where
         )
         if (form := as_str(entry.get("format"), where)) not in ("", "raw"):
             raise ComposeError(f"{where}.format", f"unknown format {form!r}: use raw, or remove the key")
         path = compose.resolve_path(as_str(entry.get("path"), where))
-        if as_bool(entry.get("required", True), f"{where}.required") or os.path.exists(path):
-            yield path, bool(form) or not compose.compose_mode
+        exists = os.path.exists(path)
+        is_required = as_bool(entry.get("required", True), f"{where}.required")
+        yield EnvFile(
+            path,
+            is_raw=bool(form) or not compose.compose_mode,
+            is_read=exists or (is_required and not compose.variables.layers.stored),
+            adds_stored=not exists or path == compose.resolve_path(".env"),
+        )
 
 
 def resolve_labels(service: Entry, compose: MergedComposeFiles, where: str) -> dict[str, str]:

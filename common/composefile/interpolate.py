@@ -17,6 +17,7 @@ _MAX_DEPTH = 20
 _START = re.compile(r"\$(?:(?P<escaped>\$)|(?P<plain>[A-Za-z_]\w*)|(?P<brace>\{))", re.ASCII)
 _STRAY_DOLLAR = re.compile(r"(?<!\$)(?:\$\$)*\$(?![$A-Za-z_{])")
 _NAME = re.compile(r"([A-Za-z_]\w*)(:?[-?+])?", re.ASCII)
+_REFERENCE = re.compile(r"\$\$|\$\{?([A-Za-z_]\w*)", re.ASCII)
 _BRACE = re.compile(r"[{}]")
 
 UnsetCallback = Callable[[str, str], None]  # called with the name of an unset variable and the path that uses it
@@ -44,6 +45,17 @@ def interpolate(
     With `strict`, a stray dollar sign is an error, as in `docker stack`.
     """
     return _Interpolator(env, strict, on_unset, budget or ComposeExpansionBudget()).substitute(value, path)
+
+
+def referenced_variables(value: Any) -> set[str]:
+    """Return the names that interpolate() can look up for `value`, including those in defaults."""
+    if isinstance(value, str):
+        return {name for name in _REFERENCE.findall(value) if name}
+    if isinstance(value, YamlOverrideTag):
+        return referenced_variables(value.value)
+    if isinstance(value, dict):
+        value = [*value.values()]
+    return {name for item in value for name in referenced_variables(item)} if isinstance(value, list) else set()
 
 
 def escape_dollars(value: Any) -> Any:

@@ -5,11 +5,10 @@ from __future__ import annotations
 import os
 import posixpath
 import re
-import sys
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from copy import copy
-from functools import cache
+from functools import cache, cached_property
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -21,15 +20,15 @@ from common.compose.unsupported import UNSUPPORTED_TOP_KEYS, reject_unsupported_
 from common.compose.values import as_str
 from common.composefile.budget import ComposeExpansionBudget
 from common.composefile.commands import find_ignored_shell_operator
-from common.composefile.document import YamlDocument, parse_yaml_documents
+from common.composefile.document import YamlDocument
 from common.composefile.ignored_keys import IgnoredKey, find_ignored_keys
 from common.composefile.includes import IncludeResolver
-from common.composefile.interpolate import interpolate, unset_variable_warning
+from common.composefile.interpolate import escape_dollars, interpolate, referenced_variables, unset_variable_warning
 from common.composefile.merge import merge_compose_maps
 from common.composefile.pre_start import expand_pre_start_hooks, pre_start_job_names
+from common.composefile.project_variables import ProjectVariables
+from common.composefile.reader import ProjectFileReader
 from common.errors import InvalidArgument
-from common.fs.textfiles import decode_text, read_text
-from common.limits import MAX_USER_FILE_SIZE
 
 _TOP_LEVEL_KEYS = {*SECTIONS, *UNSUPPORTED_TOP_KEYS, "version", "name"}
 
@@ -42,11 +41,20 @@ class UnsetVariable(NamedTuple):
     location: str
 
 
+class UninterpolatedProject(NamedTuple):
+    """Holds the merged files with their references to variables. `untraced_variables` may have affected any setting."""
+
+    sections: dict[str, dict[str, dict[str, Any]]]
+    extension: Mapping[str, Any]
+    untraced_variables: set[str]
+
+
 class MergedComposeFiles:
     """Holds merged compose files before normalization.
 
     `sections` maps each section to its objects by name. `directory` is the base for relative paths, `name` is the project name if
-    there is one, and `env` is the source of variables. See load_compose() for `compose_mode`.
+    there is one, and `env` has the values of `variables`. `paths` are the files that `reader` started from.
+    See load_compose() for `compose_mode`.
     """
 
     def __init__(
@@ -62,7 +70,13 @@ class MergedComposeFiles:
         ignored: Sequence[IgnoredKey] = (),
         budget: ComposeExpansionBudget | None = None,
         extension: Mapping[str, Any] | None = None,
+        paths: Sequence[str] = (),
+        reader: ProjectFileReader | None = None,
+        variables: ProjectVariables | None = None,
     ) -> None:
+        self.paths = paths
+        self.reader = reader or ProjectFileReader()
+        self.variables = variables or ProjectVariables()
         self.sections = sections
         self.declared_services = sections.get("services", {})  # including those that `with_services` leaves out
         self.extension = extension or {}  # the top-level x-shoal
@@ -82,6 +96,22 @@ class MergedComposeFiles:
         clone = copy(self)
         clone.sections = {**self.sections, **sections}
         return clone
+
+    @cached_property
+    def uninterpolated(self) -> UninterpolatedProject:
+        names = referenced_variables([file.content for file in self._files])
+        if names:
+            with suppress(InvalidArgument):  # merging needs a value, as for the path of an `include`
+                source = load_compose(
+                    self.paths,
+                    self.env,
+                    variables=False,
+                    compose_mode=True,
+                    directory=self.directory,
+                    reader=self.reader,
+                )
+                return UninterpolatedProject(source.sections, source.extension, set())
+        return UninterpolatedProject(escape_dollars(self.sections), {}, names)
 
     def format_error(self, error: ComposeError) -> str:
         """Return the error's message with its file and line, naming the unset variable that caused it, if any."""
@@ -133,17 +163,25 @@ class MergedComposeFiles:
 
 def load_compose(
     paths: Sequence[str],
-    env: Mapping[str, str] = os.environ,
+    env: Mapping[str, str] | ProjectVariables = os.environ,
     *,
     variables: bool = True,
     compose_mode: bool = False,
     directory: str = "",
+    name: str = "",
+    reader: ProjectFileReader | None = None,
 ) -> MergedComposeFiles:
     """Read and merge the files; later ones take precedence. Raises InvalidArgument.
 
     With `compose_mode`, follow `docker compose` where it differs from `docker stack deploy`, and take the project name from
-    COMPOSE_PROJECT_NAME, a file or the directory. `directory` overrides the project directory.
+    `name`, COMPOSE_PROJECT_NAME, a file or the directory. `directory` overrides the project directory.
     """
+    project_variables = None
+    if isinstance(env, ProjectVariables):
+        project_variables = env
+        env = env.layers.merge()
+
+    reader = reader or ProjectFileReader()
     referenced: list[YamlDocument] = []  # included and extended files; lower priority for error locations
     unset: list[UnsetVariable] = []
     budget = ComposeExpansionBudget()
@@ -165,7 +203,7 @@ def load_compose(
 
     @cache
     def parse_file(path: str) -> list[YamlDocument]:
-        result = parse_yaml_documents(_read(path), path)
+        result = reader.read_documents(path)
         referenced.extend(result)
         return result
 
@@ -176,10 +214,10 @@ def load_compose(
 
     directory = project_directory(paths, directory)
     merged: dict[str, Any] = {}
-    files = _read_documents(paths)
+    files = reader.read_documents(*paths)
     with _locate_errors(files):
         if compose_mode:
-            env = {**env, "COMPOSE_PROJECT_NAME": _project_name(files, env, directory)}
+            env = {**env, "COMPOSE_PROJECT_NAME": name or _project_name(files, env, directory)}
         resolver = IncludeResolver(read, env, directory, budget)
         for file in files:
             merged = merge_compose_maps(merged, resolver.resolve(interpolate_document(file, env)))
@@ -200,25 +238,26 @@ def load_compose(
         ignored=ignored,
         budget=budget,
         extension=extension if isinstance(extension, dict) else None,
+        paths=paths,
+        reader=reader,
+        variables=project_variables,
     )
 
 
-def read_project_name(paths: Sequence[str], env: Mapping[str, str], directory: str = "") -> str:
+def read_project_name(
+    reader: ProjectFileReader, paths: Sequence[str], env: Mapping[str, str], directory: str = ""
+) -> str:
     """Return the project name, even if the files are otherwise invalid. Raises InvalidArgument."""
-    files = _read_documents(paths)
+    files = reader.read_documents(*paths)
     with _locate_errors(files):
         return _project_name(files, env, project_directory(paths, directory))
 
 
-def read_service_names(paths: Sequence[str]) -> set[str]:
+def read_service_names(reader: ProjectFileReader, paths: Sequence[str]) -> set[str]:
     """Return the service names, even if the files are otherwise invalid. Raises InvalidArgument."""
-    sections = [file.content.get("services") for file in _read_documents(paths)]
+    sections = [file.content.get("services") for file in reader.read_documents(*paths)]
     entries = [entry for services in sections if isinstance(services, dict) for entry in services.items()]
     return {key for name, service in entries for key in (name, *pre_start_job_names(name, service))}
-
-
-def _read_documents(paths: Sequence[str]) -> list[YamlDocument]:
-    return [document for path in paths for document in parse_yaml_documents(_read(path), path)]
 
 
 def project_directory(paths: Sequence[str], override: str = "") -> str:
@@ -263,15 +302,6 @@ def _project_name(files: Sequence[YamlDocument], env: Mapping[str, str], directo
     for file in files:
         merged = merge_compose_maps(merged, {"name": interpolate(file.content.get("name"), env, "name")})
     return as_str(merged.get("name"), "name") or sanitize_project_name(os.path.basename(directory))
-
-
-def _read(path: str) -> str:
-    try:
-        return decode_text(sys.stdin.buffer.read(MAX_USER_FILE_SIZE + 1)) if path == "-" else read_text(path)
-    except OSError as error:
-        raise InvalidArgument(f"cannot read {path}: {error.strerror or error}") from None
-    except ValueError as error:
-        raise InvalidArgument(f"cannot read {path}: {error}") from None
 
 
 def _parse_sections(content: dict[str, Any]) -> dict[str, dict[str, dict[str, Any]]]:

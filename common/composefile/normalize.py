@@ -105,7 +105,7 @@ def _normalize_base(name: str, compose: MergedComposeFiles, node: LocalNode | No
     service, where = compose["services"][name], f"services.{name}"
     result = {key: value for key, value in service.items() if key not in ("env_file", "label_file")}
     if service.get("environment") or service.get("env_file"):
-        result["environment"] = resolve_environment(service, compose, where)
+        result["environment"] = resolve_environment(name, compose)
     if service.get("label_file"):
         result["labels"] = resolve_labels(service, compose, where)
     if service.get("volumes"):

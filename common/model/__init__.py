@@ -40,6 +40,7 @@ from common.model.stack import Deployment, GitOpsSource, PinnedImage, Revision, 
 from common.model.target import BackupTarget, BackupTargetSpec, Target
 from common.model.task import ContainerStatus, NetworkAttachment, Task, TaskState, TaskStatus
 from common.model.user import Credential, Token, User, UserSpec
+from common.model.variables import StackVariables
 from common.model.volume_placement import BackupSchedule, VolumeLoss, VolumePlacement, VolumePlacementSpec, VolumeState
 from common.model.web import Certificate, WebCertificate, WebCertificateSpec, WebConfig, WebRoute
 
@@ -99,6 +100,7 @@ __all__ = [
     "Spec",
     "Stack",
     "StackSpec",
+    "StackVariables",
     "Target",
     "Task",
     "TaskSpec",

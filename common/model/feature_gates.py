@@ -55,6 +55,7 @@ ROUTE_OPTIONS = (
     "route options"  # an older manager or node would drop `deny`, `client_ca` and others (common/web/route_support.py)
 )
 DEPLOY_PROGRESS = "deploy progress"  # an older leader would not record it, and would wait for skipped migrations
+STACK_VARIABLES = "stack variables"  # an older manager cannot read them in the log
 SLOT_PINS = "slot pins"  # an older manager cannot read pins in the log
 CLUSTER_BACKUPS = "cluster backups"  # an older leader would not take the scheduled backups
 ONE_OFF = "one-off commands"  # an older node would not wait for the client, and an older leader would not clean up
@@ -103,6 +104,7 @@ SUPPORTED_FEATURES = [
     ROUTE_OPTIONS,
     VOLUME_REVERT,
     DEPLOY_PROGRESS,
+    STACK_VARIABLES,
     SLOT_PINS,
     CLUSTER_BACKUPS,
     BACKUP_IDS,

@@ -54,6 +54,9 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
     ),
     model.Task: StoredKind(label="tasks"),
     model.Stack: StoredKind(label="stacks", audited=("revisions", "follow"), pull_credentials=("credentials",)),
+    model.StackVariables: StoredKind(
+        pinned_name="Variables", label="stack variables", audited=("variables",), encrypted=("variables.sealed",)
+    ),
     model.Network: StoredKind(label="networks", event_type="network", audited=("spec",)),
     model.Secret: StoredKind(label="secrets", event_type="secret", audited=("spec",), encrypted=("spec.data",)),
     model.Config: StoredKind(label="configs", event_type="config", audited=("spec",)),

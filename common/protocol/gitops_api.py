@@ -17,6 +17,7 @@ class FetchGitProjectRequest(Spec, frozen=True, kw_only=True):
     - `known_commit`: a commit for which no deployment needs to be returned.
     - `credentials`: registry credentials for the project's images (X-Registry-Config).
     - `cluster_credentials`: the cluster's registry credentials, by registry (X-Registry-Auth).
+    - `variables`: the stack's stored variables.
     """
 
     stack: str
@@ -26,6 +27,7 @@ class FetchGitProjectRequest(Spec, frozen=True, kw_only=True):
     known_hosts: str = msgspec.field(name="Hosts", default="")
     credentials: str = msgspec.field(name="Accounts", default="")
     cluster_credentials: dict[str, str] = msgspec.field(name="Cluster", default_factory=dict)
+    variables: dict[str, str] = {}
 
 
 class FetchGitProjectResponse(Spec, frozen=True, kw_only=True):

@@ -8,7 +8,15 @@ from aiohttp import web
 
 from common.api import http
 from common.model import SlotPin, Stack, VolumePlacement
-from common.model.feature_gates import CONTAINER_EXTENSIONS, RECEIVERS, SLOT_PINS, USERS, VOLUME_PLACEMENTS, WEB
+from common.model.feature_gates import (
+    CONTAINER_EXTENSIONS,
+    RECEIVERS,
+    SLOT_PINS,
+    STACK_VARIABLES,
+    USERS,
+    VOLUME_PLACEMENTS,
+    WEB,
+)
 from manager.api.base import Endpoints
 from manager.store.base import Change, DeleteObject, StoreView
 from manager.validation.version_skew import describe_unreadable_objects
@@ -30,7 +38,7 @@ class DowngradeApi(Endpoints):
 
 def _downgrade_changes(view: StoreView) -> tuple[Sequence[Change], dict[str, str]]:
     response = {
-        "Forgotten": describe_unreadable_objects(view, (USERS, RECEIVERS, WEB)),
+        "Forgotten": describe_unreadable_objects(view, (USERS, RECEIVERS, WEB, STACK_VARIABLES)),
         "Left": describe_unreadable_objects(view, (CONTAINER_EXTENSIONS[0], VOLUME_PLACEMENTS, SLOT_PINS)),
     }
     records: list[Stack | VolumePlacement | SlotPin] = [

@@ -30,6 +30,7 @@ from manager.api.service_plan import ServicePlanApi
 from manager.api.services import ServicesApi
 from manager.api.slot_pins import SlotPinsApi
 from manager.api.stack_removal import StackRemovalApi
+from manager.api.stack_variables import StackVariablesApi
 from manager.api.stacks import StacksApi
 from manager.api.start_stop import ServiceStartStopApi
 from manager.api.status import StatusApi
@@ -64,6 +65,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         ConfigsApi,
         StacksApi,
         StackRemovalApi,
+        StackVariablesApi,
         StatusApi,
         NetworksApi,
         NetworkAttachmentsApi,

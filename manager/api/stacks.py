@@ -119,9 +119,7 @@ class StacksApi(Endpoints):
         if not body.project.get("services"):
             raise InvalidArgument(f"stack {name} has no services: use DELETE to remove a stack")
         check_project_volumes_kept(self._context.store.view(), name, body.project, body.only)
-        prepared = await asyncio.to_thread(
-            prepare_deployment, name, replace(body, author=_revision_author(body.author))
-        )
+        prepared = await asyncio.to_thread(prepare_deployment, name, replace(body, author=revision_author(body.author)))
 
         def build(view: StoreView) -> PlannedDeploy:
             deployment = with_kept_contents(view, name, prepared.deployment, self._context.vault)
@@ -146,7 +144,7 @@ class StacksApi(Endpoints):
         name, to, author = (
             request.match_info["name"],
             http.query_int(request, "to"),
-            _revision_author(request.query.get("by", "")),
+            revision_author(request.query.get("by", "")),
         )
         confinement.check_stack_access(name, caller.current_caller())
 
@@ -215,7 +213,7 @@ class StacksApi(Endpoints):
         return await self._context.transact(build, in_thread=True)
 
 
-def _revision_author(claimed: str) -> str:
+def revision_author(claimed: str) -> str:
     """Return USER@ADDRESS for a remote caller, as in the audit log. For local callers, who are all root, return `claimed`."""
     user = caller.current_caller()
     return f"{user.name}@{user.address}" if user.address else claimed

@@ -22,6 +22,7 @@ from manager.context import Context
 from manager.controllers.runner import Controller
 from manager.stacks.gitops import deploy_git_commit, git_repository_secret
 from manager.stacks.translate import prepare_deployment
+from manager.stacks.variables import read_stored_variables
 from manager.state import audit
 from manager.state.cluster_credentials import auth_headers_by_registry
 from manager.state.pull_credentials import unseal_stack_credentials
@@ -74,6 +75,7 @@ class GitOpsController(Controller):
             stack=stack.spec.name,
             follow=stack.follow,
             key=key,
+            variables=read_stored_variables(self._store.view(), stack.spec.name, self._context.vault),
             known_commit=stack.commit,
             known_hosts=stack.known_hosts,
             credentials=unseal_stack_credentials(self._context.vault, stack),

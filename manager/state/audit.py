@@ -15,6 +15,7 @@ from common.model import (
     RegistryTag,
     Secret,
     Service,
+    StackVariables,
     Volume,
 )
 from common.model.kinds import STORED_KINDS, kind_noun
@@ -122,14 +123,23 @@ def _describe_change(view: StoreView, change: Change) -> AuditedObject | None:
         action = "create"
     elif not (fields := [*_changed_fields(before, after, audited)]):
         return None
+    fields = _changed_variables(before, change) if kind is StackVariables else fields[:MAX_FIELDS]
     name = _display_name(after)[:MAX_TEXT_LENGTH]
     return AuditedObject(
         "image" if kind is RegistryTag else kind_noun(kind),
         after.id[:MAX_TEXT_LENGTH],
         name,
         action,
-        fields[:MAX_FIELDS],
+        fields,
     )
+
+
+def _changed_variables(before: StackVariables | None, change: Change) -> list[str]:
+    """Return the names of all variables that are set or unset."""
+    assert isinstance(change.object, StackVariables)
+    old = before.variables if before else []
+    new = [] if isinstance(change, DeleteObject) else change.object.variables
+    return sorted({variable.name for variable in {*old} ^ {*new}})
 
 
 def _newly_used_secrets(view: StoreView, change: Change) -> Iterator[AuditedObject]:

@@ -20,6 +20,7 @@ from common.model import (
     Secret,
     Service,
     Stack,
+    StackVariables,
     Task,
     User,
     Volume,
@@ -56,7 +57,7 @@ class StackOwnership:
         match object:
             case Service() | Secret() | Config() | Network() | Volume():
                 return object.spec.labels.get(STACK_LABEL, "")
-            case Stack():
+            case Stack() | StackVariables():
                 return object.spec.name
             case Task():
                 service = self._view.get(Service, object.service_id)
@@ -145,7 +146,7 @@ class StackScopedView:
                 return True
             case Network() | Secret() | Config() if is_shared_across_stacks(object):
                 return True
-            case Service() | Task() | Secret() | Config() | Network() | Volume() | Stack():
+            case Service() | Task() | Secret() | Config() | Network() | Volume() | Stack() | StackVariables():
                 return self._owners.owner_of(object) in self._stacks
             case RegistryTag() | RegistryManifest() | RegistryBlob():
                 return self._owners.owner_of(object) in ("", *self._stacks)  # unowned images are visible to all

@@ -29,6 +29,7 @@ from common.model import (
     Service,
     SlotPin,
     Stack,
+    StackVariables,
     Task,
     User,
     Volume,
@@ -39,7 +40,15 @@ from manager.store.audit_trail import AuditEntry
 
 RegistryObject = RegistryTag | RegistryManifest | RegistryBlob | RegistryContent
 ExtensionObject = (
-    Stack | User | Receiver | WebCertificate | VolumePlacement | SlotPin | BackupTarget | ClusterCredentials
+    Stack
+    | User
+    | Receiver
+    | WebCertificate
+    | VolumePlacement
+    | SlotPin
+    | BackupTarget
+    | ClusterCredentials
+    | StackVariables
 )
 StoredObject = Cluster | Node | Service | Task | Network | Volume | Secret | Config | ExtensionObject | RegistryObject
 KINDS: tuple[type, ...] = get_args(StoredObject)
@@ -60,6 +69,7 @@ T = TypeVar(
     VolumePlacement,
     SlotPin,
     BackupTarget,
+    StackVariables,
     ClusterCredentials,
     RegistryTag,
     RegistryManifest,

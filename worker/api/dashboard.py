@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from urllib.parse import quote
 
 import msgspec
 from aiohttp import web
@@ -13,6 +14,7 @@ from common.auth import caller, route_policy
 from common.version import VERSION
 from worker.builder.builder import LocalImageBuilder
 from worker.host import host
+from worker.membership.manager_api import LocalManagerClient
 
 
 class ComposeTextRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -26,10 +28,10 @@ class ComposeTextRequest(msgspec.Struct, frozen=True, kw_only=True):
     deployed: list[str] = []
 
 
-def routes(builder: LocalImageBuilder) -> list[web.RouteDef]:
+def routes(builder: LocalImageBuilder, manager: LocalManagerClient) -> list[web.RouteDef]:
     return [
         web.get("/dashboard/session", get_dashboard_session),
-        web.post("/dashboard/project", partial(_parse_project, builder)),
+        web.post("/dashboard/project", partial(_parse_project, builder, manager)),
     ]
 
 
@@ -44,10 +46,11 @@ async def get_dashboard_session(_: web.Request) -> web.Response:
     return http.json_response({"user": profile, "server": host.hostname(), "version": VERSION})
 
 
-async def _parse_project(builder: LocalImageBuilder, request: web.Request) -> web.Response:
+async def _parse_project(builder: LocalImageBuilder, manager: LocalManagerClient, request: web.Request) -> web.Response:
     from worker.api.projects.compose_file import load_compose_text
 
     file = await http.read_json(request, ComposeTextRequest)
+    stored = await manager.get(f"/shoal/v1/cluster/stacks/{quote(file.name, safe='')}/variables/values", {})
     async with http.interrupt_on_disconnect(request):
-        deployment = await load_compose_text(builder, file.name, file.text, file.deployed)
+        deployment = await load_compose_text(builder, file.name, file.text, file.deployed, stored)
     return http.json_response({"deployment": replace(deployment, author=caller.current_caller().name)})

@@ -21,14 +21,22 @@ from common.composefile.normalize import normalize_project
 @click.option("--images", is_flag=True, help="Only print the image names")
 @click.option("-q", "--quiet", is_flag=True, help="Only validate the files")
 @click.option("--services", is_flag=True, help="Only print the service names")
+@click.option("--stored", is_flag=True, help="Use and reveal the stack's stored variables")
 @click.option("--volumes", is_flag=True, help="Only print the volume names")
 @names_argument("SERVICE", required=False)
 @click.pass_obj
 def config(
-    session: CliSession, form: str, images: bool, quiet: bool, services: bool, volumes: bool, names: tuple[str, ...]
+    session: CliSession,
+    form: str,
+    images: bool,
+    quiet: bool,
+    services: bool,
+    stored: bool,
+    volumes: bool,
+    names: tuple[str, ...],
 ) -> None:
-    """Does not contact the daemon. `shoal plan` also checks the project against the cluster."""
-    project = load_current_project(session, names)
+    """Contacts the daemon only with --stored. `shoal plan` also checks the project against the cluster."""
+    project = load_current_project(session, names, offline=not stored)
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
         normalize_project(project.compose)
     selected = {name: project.compose["services"][name] for name in project.only or project.compose["services"]}

@@ -10,6 +10,7 @@ from cli.api.urls import object_path
 from cli.commands.compose.containers import list_project_containers
 from cli.commands.compose.images import find_or_build_images
 from cli.commands.service.scale import parse_scale, scale_services
+from cli.compose.find import ProjectLoader
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.names.actions import stop_services_and_wait, wait_task_exit_codes
@@ -57,7 +58,7 @@ def create(
     """New services are deployed stopped, and stopped ones stay stopped. A running service is updated if its definition changed."""
     if build and no_build:
         raise CliError("--build and --no-build are mutually exclusive")
-    project = load_and_announce_project(session, project_options_from(session, given))
+    project = load_and_announce_project(session, ProjectLoader(project_options_from(session, given)))
     project = project._replace(keep_orphans=project.keep_orphans and not remove_orphans)
     if pull:
         project = override_pull_policy(project, pull)

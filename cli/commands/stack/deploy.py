@@ -147,12 +147,12 @@ def _report_steps(plan: Plan, present: list[Service]) -> list[Service]:
 @click.option("--skip-interpolation", is_flag=True, help="Do not interpolate variables")
 @click.pass_obj
 def config(session: CliSession, files: tuple[str, ...], skip_interpolation: bool) -> None:
-    """Without -c, shows the project in the current directory, as `shoal up` reads it."""
+    """Without -c, shows the project in the current directory, as `shoal compose config` reads it."""
     if files or skip_interpolation:
         compose = _load_compose(files, variables=not skip_interpolation)
     else:
         require_current_project(session, "-c FILE")
-        compose = load_current_project(session).compose
+        compose = load_current_project(session, offline=True).compose
     print(render_compose_sections(compose.sections, interpolated=not skip_interpolation), end="")
 
 

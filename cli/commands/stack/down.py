@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from cli.api.errors import ApiError, CliError
-from cli.compose.find import directory_scope, find_project_files, project_name
+from cli.compose.find import ProjectLoader
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import stop_timeout_option
@@ -18,6 +18,7 @@ from cli.stack.image_removal import list_project_images, remove_project_images
 from cli.stack.options import origin_yes_option, project_options, project_options_from, remove_orphans_option
 from cli.stack.target import announce_target, confirm_origin
 from cli.stack.teardown import remove_stack, remove_with_dependents
+from cli.stack.variables import with_stored_variables
 
 
 @click.command(
@@ -54,10 +55,13 @@ def down(
     if names and rmi:
         raise CliError("--rmi applies to the whole stack and cannot be combined with service names")
     options = project_options_from(session, given)
-    name = project_name(options)
-    files = find_project_files(options) if options.files or not options.name else None
+    loader = ProjectLoader(options)
+    name = loader.find_name(exit_code=1)
+    if not options.name and not options.files:
+        loader = _with_stored_files(session, loader)
+    files = loader.find_files() if options.files or not options.name else None
     announce_target(session, name, files)
-    scope = {} if remove_orphans else directory_scope(options, name)
+    scope = {} if remove_orphans else loader.directory_scope()
     if files:
         services = scope["services"].split(",") if scope else []
         confirm_origin(session.client, name, files, names or services, "removes", prompt=not yes)
@@ -76,3 +80,13 @@ def down(
             raise
         echo(f"Nothing to remove: stack {name} does not exist", err=True)
     remove_project_images(session.client, name, images)
+
+
+def _with_stored_files(session: CliSession, loader: ProjectLoader) -> ProjectLoader:
+    """Follow a stored COMPOSE_FILE, unless this checkout lacks one of its files."""
+    stored = with_stored_variables(session.client, loader)
+    try:
+        stored.find_files()
+    except CliError:
+        return loader
+    return stored

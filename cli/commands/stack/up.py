@@ -13,7 +13,7 @@ import click
 
 from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_INTERRUPTED, CliError, SilentExit
-from cli.compose.find import ComposeProject
+from cli.compose.find import ComposeProject, ProjectLoader
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.typed import read_options
@@ -32,7 +32,7 @@ from cli.stack.options import (
     remove_orphans_option,
     service_options,
 )
-from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
+from cli.stack.plan import Plan, format_deploy_plan, format_variable_sources, print_plan_notes
 from cli.stack.plan_masking import mask_plan_values, show_values_option
 from cli.stack.prefetch import prefetch_deploy_state
 from cli.stack.request import build_deployment
@@ -49,6 +49,7 @@ from cli.stack.up_flags import (
     stop_after_exit,
 )
 from cli.stack.up_options import UpOptions
+from cli.stack.variables import find_variable_sources
 
 if TYPE_CHECKING:
     from cli.develop.session import FileWatchSession
@@ -124,17 +125,17 @@ def up(session: CliSession, /, **given: Any) -> None:
     """
     options = read_options(UpOptions, given)
     options.reject_conflicts()
-    project = load_and_announce_project(session, project_options_from(session, given))
-    options.warn_about_ignored()
-
+    loader = ProjectLoader(project_options_from(session, given))
     client = session.client
-    project = _apply_options(client, project, options)
     node = DeployTargetNode(client)
-    with prefetch_deploy_state(node, project):
+    with prefetch_deploy_state(node, loader):
+        project = load_and_announce_project(session, loader)
+        options.warn_about_ignored()
+        project = _apply_options(client, project, options)
         confirm_project_origin(client, project, prompt=not (options.yes or options.dry_run))
         if options.dry_run:
             preview = _compute_plan(node, project, options.build_flags)
-            _print_plan(preview, as_json=options.as_json, show_values=options.show_values)
+            _print_plan(preview, project, as_json=options.as_json, show_values=options.show_values)
             return
 
         watcher = _create_watch_session(client, project, builds=not options.no_build) if options.watch else None
@@ -190,7 +191,7 @@ def _build_and_deploy(node: DeployTargetNode, project: ComposeProject, options: 
 
     print_plan_notes(plan)
     if options.as_json:
-        _print_plan(plan, as_json=True, show_values=options.show_values)
+        _print_plan(plan, project, as_json=True, show_values=options.show_values)
     return _Deployed(node, project, plan, lines, started_at)
 
 
@@ -313,12 +314,13 @@ def _explaining_failure(client: DaemonClient) -> Iterator[None]:
 @click.pass_obj
 def plan(session: CliSession, /, as_json: bool, show_values: bool, **given: Any) -> None:
     """Does not build or change anything. Exits with 2 if there are pending changes."""
-    project = load_and_announce_project(session, project_options_from(session, given))
+    loader = ProjectLoader(project_options_from(session, given))
     node = DeployTargetNode(session.client)
-    with prefetch_deploy_state(node, project):
+    with prefetch_deploy_state(node, loader):
+        project = load_and_announce_project(session, loader)
         confirm_project_origin(session.client, project, prompt=False)
         result = _compute_plan(node, project, BuildFlags())
-    _print_plan(result, as_json=as_json, show_values=show_values)
+    _print_plan(result, project, as_json=as_json, show_values=show_values)
     if result["Changed"]:
         raise SilentExit(EXIT_CHANGES_PENDING)
 
@@ -326,14 +328,17 @@ def plan(session: CliSession, /, as_json: bool, show_values: bool, **given: Any)
 def _compute_plan(node: DeployTargetNode, project: ComposeProject, flags: BuildFlags) -> Plan:
     from cli.stack.image_sources import plan_without_building
 
-    return plan_without_building(node, project, flags)
+    plan = plan_without_building(node, project, flags)
+    if sources := find_variable_sources(project):
+        plan["Variables"] = sources
+    return plan
 
 
-def _print_plan(plan: Plan, *, as_json: bool, show_values: bool) -> None:
+def _print_plan(plan: Plan, project: ComposeProject, *, as_json: bool, show_values: bool) -> None:
     if not show_values:
-        plan = mask_plan_values(plan)
+        plan = mask_plan_values(plan, project.compose.variables.layers.stored.values())
     if as_json:
         print(json.dumps(plan, indent=2, ensure_ascii=False))
         return
     print_plan_notes(plan)
-    print(*format_deploy_plan(plan), sep="\n")
+    print(*format_variable_sources(plan), *format_deploy_plan(plan), sep="\n")

@@ -7,7 +7,6 @@ from typing import Any
 import click
 
 from cli.api.errors import EXIT_INTERRUPTED, SilentExit
-from cli.compose.find import load_compose_project
 from cli.develop.session import FileWatchSession
 from cli.flags.command import ShoalCommand
 from cli.session import CliSession
@@ -18,6 +17,7 @@ from cli.stack.options import project_options, project_options_from, service_opt
 from cli.stack.plan import print_plan_notes
 from cli.stack.request import build_deployment, send_deployment
 from cli.stack.target import confirm_project_origin
+from cli.stack.variables import load_stack_project
 
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal watch", "shoal watch --no-up web"])
@@ -32,7 +32,7 @@ def watch(session: CliSession, /, no_up: bool, prune: bool, quiet: bool, **given
 
     Ctrl-C leaves the stack running.
     """
-    project, client = load_compose_project(project_options_from(session, given)), session.client
+    project, client = load_stack_project(session.client, project_options_from(session, given)), session.client
     confirm_project_origin(client, project)
     with FileWatchSession(client, project, quiet=quiet, prune=prune) as watcher:
         plan = None

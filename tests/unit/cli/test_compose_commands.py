@@ -95,7 +95,10 @@ def test_up_does_not_import_the_model() -> None:
 @pytest.mark.parametrize("line", ["pull -q", "compose pull -q"])
 def test_pull_skips_images_that_the_project_builds(line: str, daemon: FakeDaemon) -> None:
     assert run_command_line(line.split()) == 0
-    assert daemon.lines == ["POST /images/create?fromImage=postgres&tag=16"]
+    assert daemon.lines == [
+        "GET /shoal/v1/cluster/stacks/shop/variables/values",
+        "POST /images/create?fromImage=postgres&tag=16",
+    ]
 
 
 @pytest.mark.parametrize("command", ["build", "compose build"])

@@ -216,6 +216,7 @@ STORED: dict[str, Any] = {
     "stored user": common.model.user.User,
     "stored notification receiver": common.model.receiver.Receiver,
     "stored web certificate": common.model.web.WebCertificate,
+    "stored stack variables": common.model.StackVariables,
     "stored slot pin": common.model.SlotPin,
     "stored volume placement": common.model.volume_placement.VolumePlacement,
     "stored backup target": common.model.target.BackupTarget,

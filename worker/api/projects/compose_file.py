@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -28,18 +28,20 @@ _caller_locks = KeyedLocks()
 
 
 async def load_compose_text(
-    builder: LocalImageBuilder, stack: str, text: str, deployed: Sequence[str] = ()
+    builder: LocalImageBuilder, stack: str, text: str, deployed: Sequence[str] = (), stored: Mapping[str, str] = {}
 ) -> Deployment:
     """Load a compose file from its text, with no other files available. Raises InvalidArgument listing all errors.
 
-    The secrets and configs in `deployed` keep their current data unless the text provides it.
+    The secrets and configs in `deployed` keep their current data unless the text provides it. `stored` has the stack's variables.
     """
     async with builder.workspace() as directory:
         (directory / COMPOSE_FILE_NAME).write_text(text, encoding="utf-8")
-        return await load_compose_file(directory, COMPOSE_FILE_NAME, stack, deployed)
+        return await load_compose_file(directory, COMPOSE_FILE_NAME, stack, deployed, stored)
 
 
-async def load_compose_file(directory: Path, path: str, stack: str, deployed: Sequence[str] = ()) -> Deployment:
+async def load_compose_file(
+    directory: Path, path: str, stack: str, deployed: Sequence[str] = (), stored: Mapping[str, str] = {}
+) -> Deployment:
     """Load the compose file at `path` under `directory`.
 
     The file cannot refer to anything outside `directory`. Raises InvalidArgument.
@@ -47,18 +49,22 @@ async def load_compose_file(directory: Path, path: str, stack: str, deployed: Se
     To limit memory use, each caller runs only one parser process at a time.
     """
     async with _caller_locks[caller.current_caller().name or stack]:
-        result = await _load_in_child(directory, path, stack, deployed, with_paths=False)
+        result = await _load_in_child(directory, path, stack, deployed, stored, with_paths=False)
     return convert_json_object(result, Deployment)
 
 
-async def load_compose_file_with_paths(directory: Path, path: str, stack: str) -> tuple[Deployment, ProjectPaths]:
+async def load_compose_file_with_paths(
+    directory: Path, path: str, stack: str, stored: Mapping[str, str] = {}
+) -> tuple[Deployment, ProjectPaths]:
     """Like `load_compose_file`, but let the services mount paths under `directory`."""
     async with _caller_locks[stack]:
-        deployment, paths = await _load_in_child(directory, path, stack, (), with_paths=True)
+        deployment, paths = await _load_in_child(directory, path, stack, (), stored, with_paths=True)
     return convert_json_object(deployment, Deployment), msgspec.convert(paths, ProjectPaths)
 
 
-async def _load_in_child(directory: Path, path: str, stack: str, deployed: Sequence[str], *, with_paths: bool) -> Any:
+async def _load_in_child(
+    directory: Path, path: str, stack: str, deployed: Sequence[str], stored: Mapping[str, str], *, with_paths: bool
+) -> Any:
     job: ReadComposeJob = {
         "folder": str(directory),
         "path": path,
@@ -69,7 +75,7 @@ async def _load_in_child(directory: Path, path: str, stack: str, deployed: Seque
     process = await start_job_process("worker.api.projects.reading", job)
     try:
         async with asyncio.timeout(_LOAD_TIMEOUT):
-            output, _ = await process.communicate(json.dumps(deployed).encode())
+            output, _ = await process.communicate(f"{json.dumps(deployed)}\n{json.dumps(stored)}".encode())
     except TimeoutError:
         raise InvalidArgument(f"timed out reading {path} after {_LOAD_TIMEOUT} seconds") from None
     finally:

@@ -1,8 +1,8 @@
 """Parses a compose file in a child process: `python -m worker.api.projects.reading '{"parent": pid, "folder": …}'`.
 
 The file is untrusted and can refer to other files by path or symlink, so the process is chrooted to the project directory and
-runs as an unprivileged user. It reads a JSON list of the deployed secrets and configs from stdin, and writes one
-result to stdout, in the format of worker/images/child.py.
+runs as an unprivileged user. It reads two lines of JSON from stdin: the deployed secrets and configs, and the stack's stored
+variables. It writes one result to stdout, in the format of worker/images/child.py.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import os
 import resource
 import signal
 import sys
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from copy import copy
 from typing import Any
 
@@ -22,14 +22,16 @@ import msgspec
 from common.compose.errors import ComposeError
 from common.compose.names import is_external_resource
 from common.compose.project import translate_project
+from common.compose.variables import stored_compose_files
 from common.composefile.bind_mounts import bound_device, first_relative_bind_source, resolve_mounts, resolve_volumes
 from common.composefile.contents import SECTIONS, read_secrets_and_configs
-from common.composefile.dotenv import read_dotenv
 from common.composefile.load import MergedComposeFiles, load_compose
 from common.composefile.normalize import apply_profiles, legacy_normalized_services, normalize_project
 from common.composefile.project_paths import ProjectPaths, find_project_paths
+from common.composefile.project_variables import read_project_variables
+from common.composefile.reader import ProjectFileReader
 from common.errors import InvalidArgument
-from common.model import Deployment
+from common.model import Deployment, GitOpsSource
 from worker.api.projects.job_types import ReadComposeJob
 from worker.runtime.child_job import accept_job
 from worker.runtime.syscalls import die_with_parent
@@ -38,24 +40,29 @@ _UNPRIVILEGED_ID = 65534
 _PRELOADED_ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be", "idna", "punycode")
 
 
-def read_compose_project(path: str, stack: str, deployed: Collection[str] = ()) -> Deployment:
+def read_compose_project(
+    path: str, stack: str, deployed: Collection[str] = (), stored: Mapping[str, str] = {}
+) -> Deployment:
     """Return the deployment that `shoal up` would send, without image digests. Raises InvalidArgument with each error's location."""
-    deployment, _ = _read_project(path, stack, deployed, checkout="")
+    deployment, _ = _read_project(path, stack, deployed, stored, checkout="")
     return deployment
 
 
 def _read_project(
-    path: str, stack: str, deployed: Collection[str], *, checkout: str
+    path: str, stack: str, deployed: Collection[str], stored: Mapping[str, str], *, checkout: str
 ) -> tuple[Deployment, ProjectPaths]:
     """Return the deployment and the paths that it mounts, which are an error without `checkout`.
 
     `checkout` is where this process's root directory is on the node.
     """
-    env_path = os.path.join(os.path.dirname(path), ".env")
-    env = read_dotenv(env_path, {}) if os.path.isfile(env_path) else {}
-    compose = load_compose([path], {**env, "COMPOSE_PROJECT_NAME": stack}, compose_mode=True)
+    # A path other than the default outranks a stored COMPOSE_FILE, as -f does.
+    stored_files = stored_compose_files(stored) if checkout and path == GitOpsSource().path else []
+    compose_files = stored_files or [path]
+    reader = ProjectFileReader()
+    variables = read_project_variables(reader, os.path.dirname(compose_files[0]), stored, shell={})
+    compose = load_compose(compose_files, variables, compose_mode=True, name=stack, reader=reader)
     try:
-        compose, inactive = apply_profiles(compose, env.get("COMPOSE_PROFILES", ""))
+        compose, inactive = apply_profiles(compose, compose.env.get("COMPOSE_PROFILES", ""))
         if not compose["services"]:
             raise ComposeError(
                 "services",
@@ -108,12 +115,15 @@ def _locate_project_paths(project: dict[str, Any], outside: MergedComposeFiles, 
 
 
 def _find_kept_contents(compose: MergedComposeFiles, deployed: Collection[str]) -> list[str]:
-    """Return the keys of the deployed secrets and configs whose data is not in the compose file itself."""
+    """Return the keys of the deployed secrets and configs whose data is neither in the compose file nor a stored variable."""
     entries = {f"{section}.{name}": entry for section in SECTIONS for name, entry in compose[section].items()}
     return [
         key
         for key, entry in entries.items()
-        if key in deployed and entry.get("content") is None and not is_external_resource(entry, key)
+        if key in deployed
+        and entry.get("content") is None
+        and not is_external_resource(entry, key)
+        and str(entry.get("environment")) not in compose.variables.layers.stored
     ]
 
 
@@ -164,11 +174,13 @@ def _encode_error(message: str) -> bytes:
     return msgspec.json.encode({"error": InvalidArgument.code, "message": message})
 
 
-def _run_job(job: ReadComposeJob, deployed: Collection[str]) -> Deployment | tuple[Deployment, ProjectPaths]:
+def _run_job(
+    job: ReadComposeJob, deployed: Collection[str], stored: Mapping[str, str]
+) -> Deployment | tuple[Deployment, ProjectPaths]:
     path = job["path"].lstrip("/")
     if job.get("with_paths"):  # a daemon of the previous release, during an upgrade, does not set it
-        return _read_project(path, job["stack"], deployed, checkout=os.path.abspath(job["folder"]))
-    return read_compose_project(path, job["stack"], deployed)
+        return _read_project(path, job["stack"], deployed, stored, checkout=os.path.abspath(job["folder"]))
+    return read_compose_project(path, job["stack"], deployed, stored)
 
 
 def main() -> int:
@@ -177,8 +189,9 @@ def main() -> int:
     _confine(job["folder"])
     die_with_parent(signal.SIGKILL)  # changing the user clears the death signal
     try:
-        deployed = json.loads(sys.stdin.buffer.read() or b"[]")
-        result = msgspec.json.encode({"ok": _run_job(job, deployed)})
+        deployed = json.loads(sys.stdin.buffer.readline() or b"[]")
+        stored = json.loads(sys.stdin.buffer.readline() or b"{}")
+        result = msgspec.json.encode({"ok": _run_job(job, deployed, stored)})
     except InvalidArgument as error:
         result = _encode_error(error.message)
     except MemoryError:

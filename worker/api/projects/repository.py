@@ -37,7 +37,7 @@ async def fetch_git_deployment(
 ) -> FetchGitProjectResponse:
     """Fetch the project, send the paths that it mounts, and pin its images. Raises InvalidArgument, Unsupported."""
     async with builder.workspace() as directory:
-        response = await checkout_git_project(request, directory, partial(_load_checkout, files))
+        response = await checkout_git_project(request, directory, partial(_load_checkout, files, request.variables))
     if response.deployment is None:
         return response
     return replace(
@@ -48,8 +48,10 @@ async def fetch_git_deployment(
     )
 
 
-async def _load_checkout(files: ProjectFileStore, checkout: Path, path: str, stack: str) -> Deployment:
-    deployment, paths = await load_compose_file_with_paths(checkout, path, stack)
+async def _load_checkout(
+    files: ProjectFileStore, stored: Mapping[str, str], checkout: Path, path: str, stack: str
+) -> Deployment:
+    deployment, paths = await load_compose_file_with_paths(checkout, path, stack, stored)
     return await send_checkout_paths(files, stack, checkout, deployment, paths)
 
 

@@ -10,6 +10,7 @@ from cli.stack.shared_images import find_image_building_services
 from common.compose.project import TranslatedProject, translate_project
 from common.composefile.load import read_service_names
 from common.composefile.normalize import normalize_project
+from common.composefile.reader import ProjectFileReader
 from tests.unit.common.compose.test_project_semantics import load_project
 
 FILE = """
@@ -84,7 +85,7 @@ def test_hooks_change_with_their_service(tmp_path: Path, old: str, new: str, rer
 def test_hook_follows_the_build_and_profiles_of_its_service(tmp_path: Path) -> None:
     text = "services: {db: {image: x}, web: {build: ., profiles: [app], pre_start: [{command: migrate}]}}"
     assert {*load_project(tmp_path, text).inactive} == {"web", "web-pre_start-0"}
-    assert read_service_names([str(tmp_path / "compose.yaml")]) == {"db", "web", "web-pre_start-0"}
+    assert read_service_names(ProjectFileReader(), [str(tmp_path / "compose.yaml")]) == {"db", "web", "web-pre_start-0"}
 
     project = load_project(tmp_path, text, "web", name="Shop")
     assert project.only == ["web", "web-pre_start-0"]

@@ -116,7 +116,7 @@ def test_every_stored_kind_has_a_visibility_rule() -> None:
         unowned.repository = "unowned"
         visible = (
             name in needed_for_requests | visible_unless_owned
-            or rows[f"{name.lower()}s"].others == role_permissions.SEE
+            or rows[name.lower().removesuffix("s") + "s"].others == role_permissions.SEE
         )
         assert StackScopedView(MagicMock(), ALICE.stacks).is_visible(unowned) is visible, name
 

@@ -35,6 +35,7 @@ from manager.auth.ca import authority, tokens
 from manager.loops.base import Requeue
 from manager.loops.key_rotation import BATCH_SIZE, KeyRotationLoop
 from manager.recovery.backup.restoring import build_restored_state, capture_backup
+from manager.stacks.variables import read_stored_variables, store_variables
 from manager.state import pull_credentials, revision_contents
 from manager.state.backup_targets import seal_backup_target, unseal_backup_target
 from manager.state.vault import Vault
@@ -65,6 +66,7 @@ async def server() -> AsyncIterator[Manager]:
         session = Token(digest=b"x", expires_at=EPOCH, refresh=vault.seal("ann", b"refresh"))
         await instance.put(
             *secrets,
+            store_variables(instance.store.view(), "shop", {"KEY": "hush"}, vault, "")[0].object,
             Service(id="web", spec=ServiceSpec(name="web"), credentials=credentials),
             Receiver(id="ops", spec=ReceiverSpec(name="ops"), sealed=vault.seal("ops", b"address")),
             User(id="ann", spec=UserSpec(name="ann"), tokens=[session]),
@@ -125,6 +127,7 @@ async def test_all_data_is_reencrypted_once_all_managers_have_the_new_key(server
     assert service is not None
     assert new.unseal(pull_credentials.credentials_seal_id("web"), service.credentials) == b"account"
     assert [unseal_backup_target(view, new.unseal, target).key for target in view.all(BackupTarget)] == ["restic key"]
+    assert read_stored_variables(view, "shop", new) == {"KEY": "hush"}
     receiver = view.get(Receiver, "ops")
     assert receiver is not None
     assert new.unseal("ops", receiver.sealed) == b"address"

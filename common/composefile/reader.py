@@ -1,0 +1,38 @@
+"""Reads each of a project's files once. A project is loaded in several passes, and a file can be a pipe."""
+
+from __future__ import annotations
+
+import sys
+
+from common.composefile.document import YamlDocument, parse_yaml_documents
+from common.errors import InvalidArgument
+from common.fs.textfiles import decode_text, read_text
+from common.limits import MAX_USER_FILE_SIZE
+
+
+class ProjectFileReader:
+    """Caches files by path, where "-" is standard input. Its methods raise InvalidArgument."""
+
+    def __init__(self) -> None:
+        self._texts: dict[str, str] = {}
+        self._documents: dict[str, list[YamlDocument]] = {}
+
+    def read_text(self, path: str) -> str:
+        if path not in self._texts:
+            self._texts[path] = _read(path)
+        return self._texts[path]
+
+    def read_documents(self, *paths: str) -> list[YamlDocument]:
+        for path in paths:
+            if path not in self._documents:
+                self._documents[path] = parse_yaml_documents(self.read_text(path), path)
+        return [document for path in paths for document in self._documents[path]]
+
+
+def _read(path: str) -> str:
+    try:
+        return decode_text(sys.stdin.buffer.read(MAX_USER_FILE_SIZE + 1)) if path == "-" else read_text(path)
+    except OSError as error:
+        raise InvalidArgument(f"cannot read {path}: {error.strerror or error}") from None
+    except ValueError as error:
+        raise InvalidArgument(f"cannot read {path}: {error}") from None

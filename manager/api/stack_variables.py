@@ -1,0 +1,63 @@
+"""Endpoints for the stored variables of a stack. This is an extension to the Docker API."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from aiohttp import web
+
+from common.api import http
+from common.auth import caller
+from common.compose.names import check_stack_name
+from common.errors import Unavailable
+from common.model.variables import VariablesUpdate
+from manager.api.base import Endpoints
+from manager.api.stacks import PATH as STACKS_PATH
+from manager.api.stacks import revision_author
+from manager.stacks.variables import find_stack_variables, read_stored_variables, store_variables, update_variables
+from manager.store.base import Change, StoreView
+from manager.validation.confinement import check_stack_access
+
+PATH = f"{STACKS_PATH}/{{name}}/variables"
+
+
+class StackVariablesApi(Endpoints):
+    def routes(self) -> list[web.RouteDef]:
+        return [
+            web.get(PATH, self.list_names),
+            web.get(f"{PATH}/values", self.read_values),
+            web.post(PATH, self.update),
+        ]
+
+    async def list_names(self, request: web.Request) -> web.Response:
+        record = find_stack_variables(self._context.view, _accessible_stack(request))
+        variables = record.variables if record else []
+        return http.json_response([{"Name": each.name, "By": each.author, "At": each.at} for each in variables])
+
+    async def read_values(self, request: web.Request) -> web.Response:
+        """Return the values by name. Whoever deploys the stack needs them to load its compose files."""
+        stack = _accessible_stack(request)
+        with suppress(Unavailable):  # the deploy that follows reports a lost quorum
+            await self._context.store.barrier()
+        response = http.json_response(read_stored_variables(self._context.view, stack, self._context.vault))
+        response.headers["Cache-Control"] = "no-store"
+        return response
+
+    async def update(self, request: web.Request) -> web.Response:
+        """Set and unset variables in one transaction, without changing any service."""
+        stack = _accessible_stack(request)
+        update = await http.read_json(request, VariablesUpdate)
+        vault = self._context.vault
+
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
+            values = update_variables(stack, read_stored_variables(view, stack, vault), update)
+            return store_variables(view, stack, values, vault, revision_author(update.author)), None
+
+        return await self._commit_and_respond(build)
+
+
+def _accessible_stack(request: web.Request) -> str:
+    stack = check_stack_name(request.match_info["name"])
+    check_stack_access(stack, caller.current_caller())
+    return stack

@@ -1,0 +1,57 @@
+"""Runs commands from several checkouts of the stack `shop` against a simulated cluster."""
+
+import shlex
+from pathlib import Path
+from typing import Any
+
+from common.model import Task
+from manager.state.specs import task_spec
+from tests.simulation.sequences.project import Container
+from tests.simulation.sequences.virtual import VirtualCluster
+from tests.simulation.sequences.world import World
+
+STACK_PATH = "/shoal/v1/cluster/stacks/shop"
+
+
+class AnyProjectWorld(World):
+    """Runs any service. One with the image `migrate` completes, and one with "crash" in its image or environment crashes."""
+
+    def container(self, task: Task) -> Container:
+        if task.id not in self._containers:
+            spec = task_spec(self.view, task).container_spec
+            role = "migrate" if "migrate" in spec.image else "worker"
+            fault = "crash" if "crash" in f"{spec.image} {spec.env}" else ""
+            blank = Container(*[""] * len(Container._fields))
+            self._containers[task.id] = blank._replace(stack="shop", role=role, fault=fault)
+        return self._containers[task.id]
+
+
+class Checkout:
+    def __init__(self, cluster: VirtualCluster, directory: Path) -> None:
+        self.cluster = cluster
+        self.directory = directory
+        directory.mkdir()
+
+    def write(self, files: dict[str, str]) -> None:
+        for name, text in files.items():
+            (self.directory / name).write_text(f"name: shop\n{text}" if name == "compose.yaml" else text)
+
+    def shoal(self, command: str, code: int = 0) -> str:
+        result = self.cluster.run_command(self.directory, shlex.split(command), None)
+        assert result.code == code, result.output
+        return result.output
+
+    def service(self, name: str = "web") -> dict[str, Any]:
+        return self.cluster.get(f"/services/shop_{name}")
+
+    def container(self, name: str = "web") -> dict[str, Any]:
+        return self.service(name)["Spec"]["TaskTemplate"]["ContainerSpec"]
+
+    def environment(self, name: str = "web") -> dict[str, str]:
+        return dict(item.split("=", 1) for item in self.container(name).get("Env", ()) if "=" in item)
+
+    def revision(self) -> int:
+        return self.cluster.get(STACK_PATH)["Revision"]
+
+    def stored(self) -> dict[str, str]:
+        return self.cluster.get(f"{STACK_PATH}/variables/values")
