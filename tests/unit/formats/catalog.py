@@ -304,6 +304,7 @@ MESSAGES: dict[str, Any] = {
     "node usage sample": worker.engine.resource_usage.UsageSample,
     "Git fetch request": common.protocol.gitops_api.FetchGitProjectRequest,
     "Git fetch response": common.protocol.gitops_api.FetchGitProjectResponse,
+    "variables update": common.model.variables.VariablesUpdate,
     "data loss warnings": common.protocol.node_data.DataLossWarnings,
     "node data report": common.protocol.node_data.NodeDataReport,
     "reference query": common.protocol.references.ReferenceQuery,
