@@ -327,6 +327,7 @@ USER = {
 
 _NOTIFY = "cli.commands.notify"
 ENV = {
+    "apply": CommandEntry(f"{_STACK}.env:apply", "Update the running services with the stored variables"),
     "import": CommandEntry(f"{_STACK}.env:import_file", "Store the variables of an env file"),
     "ls": CommandEntry(f"{_STACK}.env:ls", "List the stored variables of a stack"),
     "set": CommandEntry(f"{_STACK}.env:set_variables", "Store variables for a stack"),

@@ -28,6 +28,7 @@ from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL, Sections
 from common.composefile.contents import Contents, read_secrets_and_configs
 from common.composefile.normalize import legacy_normalized_services, normalize_project
+from common.composefile.templates import build_variable_templates
 
 STACKS_PATH = "/shoal/v1/cluster/stacks"
 DeploymentBody = dict[str, Any]  # JSON form of a Deployment
@@ -75,6 +76,7 @@ def build_deployment(
         "Directory": project.files.directory,
         "KeepOrphans": project.keep_orphans,
         "Origin": describe_origin(project),
+        "Templates": build_variable_templates(project.compose),
     }
     only, inactive = [*project.only], [*project.inactive]
     return encode_deployment(prepared, files, Images=images, Only=only, Before=legacy, Inactive=inactive, **origin)

@@ -210,6 +210,7 @@ POST   /shoal/v1/cluster/stacks/{name}/run           deploy
 DELETE /shoal/v1/cluster/stacks/{name}/services      deploy              managers
 GET    /shoal/v1/cluster/stacks/{name}/variables     deploy view         managers
 POST   /shoal/v1/cluster/stacks/{name}/variables     deploy              managers
+POST   /shoal/v1/cluster/stacks/{name}/variables/apply  deploy           managers
 GET    /shoal/v1/cluster/stacks/{name}/variables/values deploy           managers
 GET    /shoal/v1/cluster/store                                           managers
 GET    /shoal/v1/cluster/usage                       deploy view

@@ -17,6 +17,7 @@ MAX_TOTAL_SIZE = 256 << 10  # bytes per stack
 # A client reads these before it knows the stack.
 LOCAL_ONLY_VARIABLES = ("COMPOSE_PROJECT_NAME", "COMPOSE_ENV_FILES", "COMPOSE_DISABLE_ENV_FILE")
 SELECTION_VARIABLES = ("COMPOSE_FILE", "COMPOSE_PROFILES")
+PROJECT_TEMPLATE = "project"  # the key of the VariableTemplate for uses outside any one object
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
 
 

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 
 from common.compose.errors import ComposeError
+from common.compose.values import as_command
 
 _QUOTED = r"""\\(?P<escaped>.) | '(?P<single>[^']*)' | "(?P<double>(?:[^"\\]|\\.)*)" """
 _SPACE = r"(?P<space>[ \t\r\n]+)"
@@ -49,3 +51,12 @@ def split_command(command: str, where: str, *, compose_mode: bool) -> list[str]:
             text = token[token.lastgroup]
             word = (word or "") + (_ESCAPE.sub(r"\1", text) if token.lastgroup == "double" else text)
     return [*words, *([] if word is None else [word])]
+
+
+def normalize_command(command: str, where: str, *, compose_mode: bool) -> str | list[str]:
+    """Keep the string if managers would split it as Docker's clients do. Otherwise, return the arguments."""
+    args = split_command(command, where, compose_mode=compose_mode)
+    with suppress(ComposeError):
+        if as_command(command, where) == args:
+            return command
+    return args

@@ -12,9 +12,9 @@ from typing import Any, NamedTuple
 from common.compose.errors import ComposeError
 from common.compose.names import PINNED_NODE_KEY, Sections
 from common.compose.spelling import with_legacy_key_names
-from common.compose.values import as_command, as_str_list
+from common.compose.values import as_str_list
 from common.composefile.bind_mounts import first_relative_bind_source, resolve_mounts, resolve_volumes
-from common.composefile.commands import split_command
+from common.composefile.commands import normalize_command
 from common.composefile.compose_mode import apply_compose_mode, check_dependencies, with_compose_label
 from common.composefile.contents import SECTIONS, skippable_secrets_or_configs
 from common.composefile.env_files import resolve_environment, resolve_labels
@@ -122,7 +122,7 @@ def _normalize_commands(entry: Entry, compose: MergedComposeFiles, where: str) -
     result = dict(entry)
     for key in ("command", "entrypoint"):
         if isinstance(command := entry.get(key), str):
-            result[key] = _normalize_command(command, compose, f"{where}.{key}")
+            result[key] = normalize_command(command, f"{where}.{key}", compose_mode=compose.compose_mode)
     for key in ("post_start", "pre_stop"):
         if isinstance(hooks := entry.get(key), list):
             located = ((hook, f"{where}.{key}[{n}]") for n, hook in enumerate(hooks))
@@ -130,15 +130,6 @@ def _normalize_commands(entry: Entry, compose: MergedComposeFiles, where: str) -
                 _normalize_commands(hook, compose, at) if isinstance(hook, dict) else hook for hook, at in located
             ]
     return result
-
-
-def _normalize_command(command: str, compose: MergedComposeFiles, where: str) -> str | list[str]:
-    """Keep the string if managers would split it as Docker's clients do. Otherwise, return the arguments."""
-    args = split_command(command, where, compose_mode=compose.compose_mode)
-    with suppress(ComposeError):
-        if as_command(command, where) == args:
-            return command
-    return args
 
 
 def _normalize_security_opt(value: Any, where: str) -> list[str]:

@@ -53,7 +53,12 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
         pull_credentials=("credentials", "previous_credentials"),
     ),
     model.Task: StoredKind(label="tasks"),
-    model.Stack: StoredKind(label="stacks", audited=("revisions", "follow"), pull_credentials=("credentials",)),
+    model.Stack: StoredKind(
+        label="stacks",
+        audited=("revisions", "follow"),
+        encrypted=("revisions.templates",),
+        pull_credentials=("credentials",),
+    ),
     model.StackVariables: StoredKind(
         pinned_name="Variables", label="stack variables", audited=("variables",), encrypted=("variables.sealed",)
     ),

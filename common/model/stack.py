@@ -55,12 +55,31 @@ class RevisionSource(Spec, omit_defaults=False, frozen=True, kw_only=True):
     uncommitted: bool = False
 
 
+class VariableTemplate(Spec, frozen=True, kw_only=True):
+    """Records how one object of a project uses variables, so that other values can be applied without the project's files.
+
+    - `settings`: its keys that refer to variables, before interpolation.
+    - `fixed`: the variables that only a client can apply, each with a place that uses it.
+    - `values`: what each variable that it uses was at the time, or None if it was unset.
+    - `defaults`, `stored`: what .env and the cluster had for them.
+    - `env_files`: the contents of a service's env files if they include the stored variables, for which None stands.
+    """
+
+    settings: dict[str, Any] = {}
+    fixed: dict[str, str] = {}
+    values: dict[str, str | None] = {}
+    defaults: dict[str, str] = {}
+    stored: dict[str, str] = {}
+    env_files: list[dict[str, str] | None] = []
+
+
 class Deployment(Spec, frozen=True, kw_only=True):
     """Holds the body of POST /shoal/v1/cluster/stacks/{name}.
 
     - `images`, `credentials`: pinned images and X-Registry-Auth headers, by service.
     - `build_inputs`: a digest of the files and settings in the `build` section, by service. Plans compare it.
     - `contents`: data keyed by secrets.NAME or configs.NAME.
+    - `templates`: the uses of variables, keyed by SECTION.NAME, and by PROJECT_TEMPLATE for the rest.
     - `keep_contents`: the keys of the secrets and configs that keep their data from the current revision.
     - `author`: the deploying USER@HOST.
     - `only`: the services to deploy. Other services, and objects that these do not use, stay unchanged.
@@ -83,6 +102,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     images: dict[str, PinnedImage] = {}
     build_inputs: dict[str, str] = {}
     contents: dict[str, bytes] = {}
+    templates: dict[str, VariableTemplate] = {}
     keep_contents: list[str] = []
     credentials: dict[str, str] = msgspec.field(name="Accounts", default_factory=dict)
     author: str = msgspec.field(name="By", default="")
@@ -121,6 +141,8 @@ class ServiceProgress(Spec, frozen=True, kw_only=True):
 class Revision(Spec, frozen=True, kw_only=True):
     """Records one deploy. `contents` references stored secret and config data. `note` names the source of a non-file deploy.
 
+    `templates` holds those of the deployment, encrypted. `variables` names the stored variables that the revision applied or restored.
+
     `hostnames` lists the names that need ACME certificates. Earlier releases did not record them.
 
     `progress` has a record for each service, by compose key, from which `status` and `error` follow (manager/state/progress.py). The
@@ -143,6 +165,8 @@ class Revision(Spec, frozen=True, kw_only=True):
     ] = {}  # the image in each project volume, on which services can disagree after a partial deploy
     progress: dict[str, ServiceProgress] = {}
     hostnames: list[str] = []
+    templates: bytes = b""
+    variables: list[str] = []
     origin: ProjectOrigin | None = None
 
 

@@ -27,7 +27,7 @@ class StackVariables(Object, frozen=True, kw_only=True):
 
 
 class VariablesUpdate(Spec, frozen=True, kw_only=True):
-    """Holds the body of POST /shoal/v1/cluster/stacks/{name}/variables."""
+    """Holds the body of POST /shoal/v1/cluster/stacks/{name}/variables and …/variables/apply."""
 
     values: dict[str, str] = msgspec.field(name="Set", default_factory=dict)
     unset: list[str] = []

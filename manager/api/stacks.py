@@ -17,12 +17,14 @@ from common.errors import InvalidArgument, NotFound, Unavailable
 from common.ids import random_object_id
 from common.model import Deployment, GitOpsSource, Node, Revision, Service, ServiceSpec, Stack
 from common.model.feature_gates import CONTAINER_EXTENSIONS
+from common.model.variables import VariablesUpdate
 from common.net.tunnel_api import NodeLocation
 from common.protocol.project_files_api import VOLUME_PRIMARY_PATH
 from manager.api.base import Endpoints
 from manager.api.locate import node_location_fields
 from manager.api.ports import local_port_owners
 from manager.dispatcher.liveness import current_heartbeat_timing
+from manager.stacks.apply_variables import check_variables_unchanged, plan_apply_variables, with_restored_variables
 from manager.stacks.capacity import add_capacity_errors_to_plan
 from manager.stacks.gitops import disable_gitops_sync, enable_gitops_sync, validate_gitops_settings
 from manager.stacks.history import build_stack_history
@@ -42,6 +44,7 @@ from manager.stacks.revisions import (
 )
 from manager.stacks.services import VolumeMismatch
 from manager.stacks.translate import prepare_deployment
+from manager.stacks.variables import read_stored_variables, update_variables
 from manager.state.volumes import find_volume_placement
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation import confinement
@@ -61,6 +64,7 @@ class StacksApi(Endpoints):
             web.get(f"{PATH}/{{name}}/paths", self.describe_paths),
             web.get(VOLUME_PRIMARY_PATH, self.locate_volume_primary),
             web.post(f"{PATH}/{{name}}/rollback", self.roll_back),
+            web.post(f"{PATH}/{{name}}/variables/apply", self.apply_variables),
             web.post(f"{PATH}/{{name}}/run", self.run_one_off),
             web.post(f"{PATH}/{{name}}/follow", self.enable_gitops),
             web.delete(f"{PATH}/{{name}}/follow", self.disable_gitops),
@@ -123,6 +127,7 @@ class StacksApi(Endpoints):
 
         def build(view: StoreView) -> PlannedDeploy:
             deployment = with_kept_contents(view, name, prepared.deployment, self._context.vault)
+            check_variables_unchanged(view, name, deployment, self._context.vault)
             planned = plan_deploy(view, prepared._replace(deployment=deployment), self._context.vault)
             return without_starting_services(view, planned) if deployment.no_start else planned
 
@@ -161,7 +166,20 @@ class StacksApi(Endpoints):
                 if isinstance(change, PutObject) and isinstance(service := change.object, Service):
                     current = view.get(Service, service.id)
                     check_image_restorable(view, service.spec, current.spec if current else ServiceSpec())
-            return planned
+            return with_restored_variables(view, planned, stack, revision, self._context.vault, author)
+
+        return await self._plan_or_apply(request, build)
+
+    async def apply_variables(self, request: web.Request) -> web.Response:
+        """Change the stored variables, and deploy the running definitions with them, in one transaction."""
+        name = check_stack_name(request.match_info["name"])
+        confinement.check_stack_access(name, caller.current_caller())
+        update = await http.read_json(request, VariablesUpdate)
+        vault = self._context.vault
+
+        def build(view: StoreView) -> PlannedDeploy:
+            values = update_variables(name, read_stored_variables(view, name, vault), update)
+            return plan_apply_variables(view, name, values, vault, revision_author(update.author))
 
         return await self._plan_or_apply(request, build)
 

@@ -37,5 +37,7 @@ def _describe_changes(revisions: list[Revision]) -> list[list[str] | None]:
 
 def _fields_json(revision: Revision, omitted: tuple[str, ...]) -> dict[str, Any]:
     """Return the revision's JSON fields without copying its project, which can be large."""
-    fields = msgspec.to_builtins(msgspec.structs.replace(revision, project={})) | {"Project": revision.project}
+    fields = msgspec.to_builtins(msgspec.structs.replace(revision, project={}, templates=b"")) | {
+        "Project": revision.project
+    }
     return {name: value for name, value in fields.items() if name not in omitted}

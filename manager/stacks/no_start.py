@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from msgspec.structs import replace
 
 from common.model import Service, Task, TaskState
@@ -10,19 +12,24 @@ from manager.stacks.planner import PlannedDeploy
 from manager.stacks.rerun import finished_tasks
 from manager.store.base import Change, PutObject, StoreView
 
+ServicePredicate = Callable[[StoreView, str], bool]  # takes the service's ID
 
-def without_starting_services(view: StoreView, planned: PlannedDeploy) -> PlannedDeploy:
-    """Store new, stopped and exited services as stopped. Running services are updated as planned."""
+
+def without_starting_services(
+    view: StoreView, planned: PlannedDeploy, is_held: ServicePredicate | None = None
+) -> PlannedDeploy:
+    """Store new, stopped and exited services as stopped, or else those that `is_held` selects. Others are updated as planned."""
+    is_held = is_held or _is_inactive
     stopped_names = set()
     changes: list[Change] = []
     for change in planned.changes:
         subject = change.object
         if not isinstance(change, PutObject):
             changes.append(change)
-        elif isinstance(subject, Service) and _is_inactive(view, subject.id):
+        elif isinstance(subject, Service) and is_held(view, subject.id):
             stopped_names.add(subject.spec.name)
             changes.append(PutObject(replace(subject, stopped=True)))
-        elif not _is_rerun(view, subject):
+        elif not _is_rerun(view, subject, is_held):
             changes.append(change)
 
     steps = [
@@ -41,11 +48,11 @@ def _is_inactive(view: StoreView, service_id: str) -> bool:
     return bool(finished_tasks(view, service)) and all(task.status.state.terminal for task in tasks)
 
 
-def _is_rerun(view: StoreView, subject: object) -> bool:
+def _is_rerun(view: StoreView, subject: object, is_held: ServicePredicate) -> bool:
     """Return whether the object is a task that the deploy writes to run an inactive service again."""
     if not isinstance(subject, Task) or subject.desired_state is TaskState.REMOVE:
         return False
-    return _is_inactive(view, subject.service_id)
+    return is_held(view, subject.service_id)
 
 
 def _without_start(step: DeployPlanStep) -> DeployPlanStep:

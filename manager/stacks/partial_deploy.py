@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from common.compose.attachments import host_or_none_network_mode
 from common.compose.service_names import cluster_service_name
+from common.compose.variables import PROJECT_TEMPLATE
 from common.errors import Conflict, InvalidArgument
 from common.model import Deployment, Service, Stack
 from common.one_off import ONE_OFF_LABEL
@@ -53,6 +54,9 @@ def restrict_to_selected_services(prepared: PreparedDeployment) -> PreparedDeplo
         project={**project, "services": services},
         images=_select_keys(deployment.images, services),
         contents=_select_keys(deployment.contents, _content_keys(project)),
+        templates=_select_keys(
+            deployment.templates, {PROJECT_TEMPLATE, *_object_keys({**project, "services": services})}
+        ),
     )
     translated = translated._replace(
         networks=_select_keys(translated.networks, used["networks"]),
@@ -92,8 +96,10 @@ def _add_services(partial: Deployment, source: Deployment, keys: Collection[str]
     for section in _RESOURCE_SECTIONS:
         retained = _select_keys(source.project.get(section, {}), _referenced_names(others.values(), section))
         project[section] = {**retained, **partial.project.get(section, {})}
+    added = _object_keys(project) - _object_keys(partial.project)
     return replace(
         partial,
+        templates={**_select_keys(source.templates, {PROJECT_TEMPLATE, *added}), **partial.templates},
         project=project,
         images={**_select_keys(source.images, others), **partial.images},
         build_inputs={**_select_keys(source.build_inputs, others), **partial.build_inputs},
@@ -108,6 +114,14 @@ def _select_keys(mapping: Mapping[str, Any], names: Collection[str]) -> dict[str
 def _content_keys(project: Mapping[str, Mapping[str, Any]]) -> set[str]:
     """Return the content keys of the project's secrets and configs, such as "secrets.NAME"."""
     return {f"{section}.{key}" for section in ("secrets", "configs") for key in project[section]}
+
+
+def _object_keys(project: Mapping[str, Mapping[str, Any]]) -> set[str]:
+    return {f"{section}.{key}" for section, entries in project.items() for key in entries}
+
+
+def find_services_using(project: Mapping[str, Mapping[str, Any]], section: str, name: str) -> set[str]:
+    return {key for key, service in project["services"].items() if name in _referenced_names([service], section)}
 
 
 def _referenced_names(services: Iterable[dict[str, Any]], section: str) -> set[str]:

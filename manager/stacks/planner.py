@@ -36,7 +36,7 @@ from manager.stacks.plan import DeployPlan, DeployPlanStep, DeployRejected
 from manager.stacks.project_directories import keep_foreign_services, record_project_directory
 from manager.stacks.renames import with_rename_fallbacks
 from manager.stacks.revisions import append_stack_revision, find_stack
-from manager.stacks.rollback import find_migrations, release_restored_services, without_running
+from manager.stacks.rollback import find_migrations, find_skipped_migrations, release_restored_services, without_running
 from manager.stacks.secrets_configs import plan_secret_or_config, secret_and_config_kinds
 from manager.stacks.services import DesiredService, MissingReference, plan_service
 from manager.stacks.translate import PreparedDeployment
@@ -66,12 +66,13 @@ def plan_deploy(
     start_stopped: bool = True,
     rerun_exited: bool = True,
     restored: Revision | None = None,
+    keeps_release: bool = False,
     ids: Callable[[], str] = random_object_id,
 ) -> PlannedDeploy:
     """Return the plan and the store changes for a deploy. Raises DeployRejected with all errors found.
 
     Like `docker compose up`, a deploy also starts unchanged services that were stopped or have exited, unless the flags disable that.
-    A rollback passes its target as `restored`.
+    A rollback passes its target as `restored`. With `keeps_release`, project files stay as they are, and skipped migrations stay skipped.
     """
     prepared = keep_legacy_service_specs(view, prepared)
     prepared = keep_foreign_services(view, keep_services_with_bind_mounts(view, prepared))
@@ -80,6 +81,8 @@ def plan_deploy(
     prepared = keep_inactive_services(view, prepared)
     name, deployment, translated, *_ = prepared
     skipped = find_migrations(restored, prepared.services) if restored else set()
+    if keeps_release:
+        skipped = find_skipped_migrations(view, prepared.services)
     planner = _DeployPlanner(
         view, prepared, vault, ids, start_stopped=start_stopped, rerun_exited=rerun_exited, skipped=skipped
     )
@@ -93,7 +96,8 @@ def plan_deploy(
     before = close_replaced_progress(view, planner.planned_view, before)
     revised = _append_revision(view, before, prepared, vault, note)
     revised = start_progress(planner.planned_view, before, revised, planner.steps, skipped)
-    revised = with_deployed_files(view, planner.planned_view, revised, prepared.services.values(), restored)
+    delivering = () if keeps_release else prepared.services.values()
+    revised = with_deployed_files(view, planner.planned_view, revised, delivering, restored)
 
     notes = [*deployment.notes, *translated.notes, *volume_warnings.placement_warnings(view, prepared.services)]
     notes += volume_warnings.foreign_volume_warnings(view, name, prepared.services)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from common.compose.dependency_graph import DependencyGraph
 from common.compose.service_names import cluster_service_name
-from common.errors import Conflict, InvalidArgument, NotFound
+from common.errors import Conflict, InvalidArgument, NotFound, Unavailable
 from common.model import Deployment, PinnedImage, Revision, Service, Stack
 from common.model.stack import (
     DEPLOYING,
@@ -21,6 +21,7 @@ from common.model.stack import (
     SUCCEEDED,
     SUPERSEDED,
     RevisionSource,
+    VariableTemplate,
 )
 from common.text.commits import MAX_SUBJECT_LENGTH
 from manager.state.revision_contents import content_hmac, stack_content_seal_id
@@ -51,6 +52,7 @@ def append_stack_revision(
         project=deployment.project,
         images={name: image for name, image in images.items() if image.digest},
         contents=keys,
+        templates=_seal_templates(stack, deployment, vault),
         author=deployment.author,
         at=view.now,
         note=note,
@@ -60,6 +62,9 @@ def append_stack_revision(
     )
     revision = replace(revision, build_inputs=_build_inputs(current, revision, deployment))
     if current.number and _without_metadata(current) == _without_metadata(revision):
+        if revision.templates:  # other variables can produce the same project
+            current = replace(current, templates=revision.templates)
+            stack = replace(stack, revisions=[*stack.revisions[:-1], current])
         if current.build_inputs != revision.build_inputs:  # other inputs produced the same images
             stack = replace(
                 stack, revisions=[*stack.revisions[:-1], replace(current, build_inputs=revision.build_inputs)]
@@ -151,6 +156,7 @@ def deployment_from_revision(stack: Stack, revision: Revision, vault: Vault, by:
         images=revision.images,
         build_inputs=revision.build_inputs,
         contents=contents,
+        templates=unseal_templates(stack, revision, vault),
         author=by,
         source=revision.source,
         keep_networks=True,
@@ -170,6 +176,23 @@ def with_kept_contents(view: StoreView, name: str, deployment: Deployment, vault
 
 def _unseal_content(stack: Stack, key: str, vault: Vault) -> bytes:
     return vault.unseal(stack_content_seal_id(stack, key), stack.contents[key])
+
+
+def _seal_templates(stack: Stack, deployment: Deployment, vault: Vault) -> bytes:
+    if not deployment.templates:
+        return b""
+    if deployment.templates == unseal_templates(stack, stack.current_revision, vault):
+        return stack.current_revision.templates  # an unchanged deploy must write nothing
+    return vault.seal(stack.id, msgspec.json.encode(deployment.templates))
+
+
+def unseal_templates(stack: Stack, revision: Revision, vault: Vault) -> dict[str, VariableTemplate]:
+    if not revision.templates:
+        return {}
+    try:
+        return msgspec.json.decode(vault.unseal(stack.id, revision.templates), type=dict[str, VariableTemplate])
+    except Unavailable:  # a leader of version 0.2.0 rotated the key without them
+        return {}
 
 
 def untracked_services(view: StoreView, stack: Stack) -> set[str]:

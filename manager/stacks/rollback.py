@@ -16,7 +16,7 @@ from manager.stacks.plan import DeployPlanStep
 from manager.stacks.spec_diff import FieldChange
 from manager.state.dependencies import resolve_dependency
 from manager.state.health import HEALTHY, assess_health
-from manager.state.progress_lookup import is_migration
+from manager.state.progress_lookup import is_migration, is_skipped_migration
 from manager.state.slots import without_dependency_wait
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import find_outdated_manager
@@ -34,6 +34,11 @@ def find_migrations(revision: Revision, specs: Mapping[str, ServiceSpec]) -> set
     for spec in specs.values():
         keys.difference_update(each.service for each in spec.depends_on if each.condition == "healthy")  # a server
     return {key for key in keys if key in specs and not specs[key].schedule}
+
+
+def find_skipped_migrations(view: StoreView, specs: Mapping[str, ServiceSpec]) -> set[str]:
+    existing = ((key, service) for key, spec in specs.items() for service in view.find(Service, "name", spec.name))
+    return {key for key, service in existing if is_skipped_migration(view, service)}
 
 
 def without_running(view: StoreView, plan: ObjectDeployPlan, existing: Service | None) -> ObjectDeployPlan:

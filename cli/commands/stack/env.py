@@ -10,6 +10,8 @@ from typing import Any
 import click
 
 from cli.api.errors import CliError
+from cli.api.urls import with_query
+from cli.commands.stack.up import wait_for_stack
 from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.env_import import read_variables_to_import
 from cli.escape import echo
@@ -17,11 +19,15 @@ from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
+from cli.show.status_area import StatusLines
 from cli.show.units import format_timestamp_age
-from cli.stack.plan_masking import MASK
+from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
+from cli.stack.plan_masking import MASK, mask_plan_values, show_values_option
 from cli.stack.request import deploying_user, stack_api_path
 from cli.stack.selection import select_stack
+from cli.stack.target import announce_target
 from cli.stack.variables import stored_values_path
+from common.compose.names import STACK_LABEL
 from common.compose.variables import check_variable
 from common.composefile.reader import ProjectFileReader
 
@@ -31,6 +37,9 @@ _COLUMNS: Columns = {
     "At": ("CHANGED", lambda variable: format_timestamp_age(variable["At"])),
     "By": ("BY", lambda variable: variable["By"]),
 }
+_apply_option = click.option(
+    "--apply", "applies", is_flag=True, help="Also update the running services, and wait for them"
+)
 _stack_option = click.option(
     "-p", "--project-name", "stack", metavar="NAME", help="Stack name (default: the project in this directory)"
 )
@@ -61,36 +70,52 @@ def ls(session: CliSession, stack: str | None, form: str, quiet: bool, show_valu
 @click.command(
     cls=ShoalCommand,
     usage="NAME[=VALUE]...",
-    examples=["shoal env set LOG_LEVEL=debug", "openssl rand -hex 32 | shoal env set -p shop SECRET_KEY"],
+    examples=["shoal env set LOG_LEVEL=debug --apply", "openssl rand -hex 32 | shoal env set -p shop SECRET_KEY"],
 )
 @_stack_option
+@_apply_option
 @click.argument("settings", nargs=-1, required=True, metavar="NAME[=VALUE]")
 @click.pass_obj
-def set_variables(session: CliSession, stack: str | None, settings: tuple[str, ...]) -> None:
+def set_variables(session: CliSession, stack: str | None, applies: bool, settings: tuple[str, ...]) -> None:
     """A single NAME takes its value from a prompt or from standard input, which keeps it out of the shell's history."""
     stack = _require_stack(session, stack)
-    _update(session, stack, {"Set": _parse_settings(settings)})
+    _update(session, stack, {"Set": _parse_settings(settings)}, applies=applies)
 
 
 @click.command(cls=ShoalCommand, usage="NAME...", examples=["shoal env unset LOG_LEVEL"])
 @_stack_option
+@_apply_option
 @click.argument("names", nargs=-1, required=True, metavar="NAME")
 @click.pass_obj
-def unset(session: CliSession, stack: str | None, names: tuple[str, ...]) -> None:
-    _update(session, _require_stack(session, stack), {"Unset": [*names]})
+def unset(session: CliSession, stack: str | None, applies: bool, names: tuple[str, ...]) -> None:
+    _update(session, _require_stack(session, stack), {"Unset": [*names]}, applies=applies)
 
 
 @click.command(
     cls=ShoalCommand, usage="FILE", examples=["shoal env import .env", "sops decrypt secrets.env | shoal env import -"]
 )
 @_stack_option
+@_apply_option
 @click.argument("file")
 @click.pass_obj
-def import_file(session: CliSession, stack: str | None, file: str) -> None:
+def import_file(session: CliSession, stack: str | None, applies: bool, file: str) -> None:
     """Reads FILE as Docker Compose reads .env. Stored variables that are not in the file are kept."""
     stack = _require_stack(session, stack)
     stored = session.client.get(stored_values_path(stack))
-    _update(session, stack, {"Set": read_variables_to_import(file, stored)})
+    _update(session, stack, {"Set": read_variables_to_import(file, stored)}, applies=applies)
+
+
+@click.command(cls=ShoalCommand, examples=["shoal env apply --dry-run", "shoal env apply -p shop"])
+@_stack_option
+@click.option("--dry-run", is_flag=True, help="Only show what would change")
+@show_values_option
+@click.option("-d", "--detach", is_flag=True, help="Do not wait for the services to converge")
+@click.pass_obj
+def apply(session: CliSession, stack: str | None, dry_run: bool, show_values: bool, detach: bool) -> None:
+    """Creates a revision with the same images and files, and needs no checkout. `shoal rollback` undoes it."""
+    plan = _send_apply(session, _require_stack(session, stack), {}, dry_run=dry_run, show_values=show_values)
+    if not dry_run and not detach:
+        _wait_until_applied(session, plan)
 
 
 def _require_stack(session: CliSession, name: str | None) -> str:
@@ -123,8 +148,39 @@ def _read_piped_value() -> str:
     return ProjectFileReader().read_text("-").removesuffix("\n")
 
 
-def _update(session: CliSession, stack: str, update: Mapping[str, Any]) -> None:
+def _update(session: CliSession, stack: str, update: Mapping[str, Any], *, applies: bool) -> None:
+    if applies:
+        _wait_until_applied(session, _send_apply(session, stack, update))
+        return
+
     session.client.post(stack_api_path(stack, "variables"), {**update, "By": deploying_user()})
     for verb, names in update.items():
         echo(f"{verb} {', '.join(names)} for stack {stack} on context {session.context_name}")
-    echo("The change takes effect with the next deploy.", err=True)
+    echo("The change takes effect with the next deploy, or with `shoal env apply`.", err=True)
+
+
+def _send_apply(
+    session: CliSession, stack: str, update: Mapping[str, Any], *, dry_run: bool = False, show_values: bool = False
+) -> Plan:
+    announce_target(session, stack, None)
+    values = [*session.client.get(stored_values_path(stack)).values(), *update.get("Set", {}).values()]
+    path = with_query(stack_api_path(stack, "variables/apply"), {"dry-run": dry_run or None})
+    plan: Plan = session.client.post(path, {**update, "By": deploying_user()})
+    print_plan_notes(plan)
+    print(*format_deploy_plan(plan if show_values else mask_plan_values(plan, values)), sep="\n")
+    return plan
+
+
+def _wait_until_applied(session: CliSession, plan: Plan) -> None:
+    services = session.client.get("/services", filters={"label": [f"{STACK_LABEL}={plan['Name']}"]})
+    stopped = {service["Spec"]["Name"] for service in services if service.get("Stopped")}
+    steps = [step for step in plan["Steps"] if step["Kind"] == "service" and step["Name"] not in stopped]
+    if not steps:
+        return
+    try:
+        wait_for_stack(
+            session.client, {**plan, "Steps": steps}, StatusLines(step["Key"].partition(".")[2] for step in steps)
+        )
+    except CliError as error:
+        advice = f"The new values are still stored: correct them, or run `shoal rollback {plan['Name']}`."
+        raise CliError(f"{error}\n{advice}", error.exit_code) from None

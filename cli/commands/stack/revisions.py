@@ -23,10 +23,11 @@ from cli.show.style import colorize, should_use_color
 from cli.show.units import format_timestamp_age
 from cli.stack.current import require_current_project
 from cli.stack.options import project_options
-from cli.stack.plan import Plan, format_deploy_plan
+from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
 from cli.stack.plan_masking import mask_plan_values, show_values_option
 from cli.stack.request import deploying_user, stack_api_path
 from cli.stack.selection import select_stack
+from cli.stack.variables import fetch_stored_variables
 from common.compose.names import STACK_LABEL
 from common.compose.spelling import with_current_key_names
 
@@ -111,8 +112,10 @@ def rollback(
     if not name:
         raise click.UsageError("Missing argument 'STACK', and there is no compose file in this directory")
     query = {"to": to, "by": deploying_user(), "dry-run": dry_run or None}
+    stored = fetch_stored_variables(session.client, name)
     plan: Plan = session.client.post(with_query(stack_api_path(name, "rollback"), query))
-    print(*format_deploy_plan(plan if show_values else mask_plan_values(plan)), sep="\n")
+    print_plan_notes(plan)
+    print(*format_deploy_plan(plan if show_values else mask_plan_values(plan, stored.values())), sep="\n")
     if not dry_run and not detach:
         steps = [step for step in plan["Steps"] if step["Kind"] == "service" and step["Action"] != "remove"]
         wait_for_stack(session.client, plan, StatusLines(step["Key"].partition(".")[2] for step in steps))

@@ -112,5 +112,5 @@ def test_commands_default_to_the_current_project(tmp_path: Path, monkeypatch: py
         assert run("status").endswith("stack=shop")
         assert run("status", "-p", "blog").endswith("stack=blog")
         assert "shop" not in run("status", "--all")
-        assert run("rollback", "-d").startswith(rollback)
+        assert rollback in run("rollback", "-d")
         assert run("rollback", "") == run("rollback", "-p", "blog", "shop") == ""

@@ -30,8 +30,10 @@ from common.composefile.normalize import apply_profiles, legacy_normalized_servi
 from common.composefile.project_paths import ProjectPaths, find_project_paths
 from common.composefile.project_variables import read_project_variables
 from common.composefile.reader import ProjectFileReader
+from common.composefile.templates import build_variable_templates
 from common.errors import InvalidArgument
 from common.model import Deployment, GitOpsSource
+from common.model.stack import VariableTemplate
 from worker.api.projects.job_types import ReadComposeJob
 from worker.runtime.child_job import accept_job
 from worker.runtime.syscalls import die_with_parent
@@ -89,6 +91,7 @@ def _read_project(
         project=project,
         contents=contents,
         keep_contents=kept,
+        templates=msgspec.convert(build_variable_templates(compose), dict[str, VariableTemplate]),
         legacy_services=before,
         inactive=inactive,
         notes=[*compose.warnings, *notes],

@@ -97,7 +97,7 @@ def deployment(stack: str, port: int, replicas: int = 2) -> dict[str, Any]:
     sections = {"networks": {"it": {}}, "secrets": {"it": {}}, "configs": {"it": {"content": "hunter3"}}}
     return deploy_request(
         project(it=web) | sections | {"volumes": {"it": {}}}, secrets_it=b"hunter2", configs_it=b"hunter3"
-    )
+    ) | {"Templates": {"services.it": {}}}
 
 
 class TwoStackCluster:

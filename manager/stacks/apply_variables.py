@@ -1,0 +1,165 @@
+"""Applies stored variables to what a stack runs, as a partial deploy with the same images and files, and undoes that in a rollback."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from common.compose.service_names import cluster_service_name
+from common.compose.spelling import with_current_key_names
+from common.composefile.budget import ComposeExpansionBudget
+from common.errors import Conflict
+from common.model import Deployment, Revision, Service, Stack
+from manager.stacks.no_start import without_starting_services
+from manager.stacks.partial_deploy import find_services_using, merge_with_running_services
+from manager.stacks.plan import DeployPlan
+from manager.stacks.planner import PlannedDeploy, plan_deploy
+from manager.stacks.revisions import find_stack, unseal_templates
+from manager.stacks.translate import prepare_deployment
+from manager.stacks.variable_templates import (
+    CheckoutRequired,
+    TemplateChange,
+    effective_values,
+    find_differences,
+    uses_variable,
+    with_stored_values,
+)
+from manager.stacks.variables import read_stored_variables, store_variables
+from manager.state.lookup import summarize_names
+from manager.state.progress_lookup import find_running_revision
+from manager.state.vault import Vault
+from manager.store.base import Change, PutObject, StoreView
+
+
+class _Reevaluated(NamedTuple):
+    """Holds a deployment that selects the affected services, and the names of the variables that affect them."""
+
+    deployment: Deployment
+    names: list[str]
+
+
+def check_variables_unchanged(view: StoreView, name: str, deployment: Deployment, vault: Vault) -> None:
+    """Raise Conflict if the client read other values than the stored ones. A slow build must not undo a password change."""
+    stored = read_stored_variables(view, name, vault)
+    for template in deployment.templates.values():
+        if stale := find_differences(template.stored, with_stored_values(template, stored).stored):
+            raise Conflict(
+                f"stored variables of stack {name} changed after the project was read ({summarize_names(sorted(stale))}): "
+                "run the command again"
+            )
+
+
+def plan_apply_variables(
+    view: StoreView, name: str, values: Mapping[str, str], vault: Vault, author: str
+) -> PlannedDeploy:
+    """Plan storing exactly `values` and updating the services that they change. Raises Conflict, InvalidArgument."""
+    storing = store_variables(view, name, values, vault, author)
+    stack = find_stack(view, name)
+    if stack is None or not stack.revisions:
+        raise CheckoutRequired(f"stack {name} has no revision to apply variables to")
+
+    deployment, names = _reevaluate(_running_deployment(view, stack, vault, author), values)
+    templates = deployment.templates.values()
+    unused = [each for each in sorted(values) if not any(uses_variable(template, each) for template in templates)]
+    notes = [f"The running services do not refer to {summarize_names(unused)}"] if unused else []
+    if not deployment.only:
+        plan = DeployPlan(name=name, revision=stack.current_revision.number, changed=False, notes=notes)
+        return PlannedDeploy(plan, storing)
+
+    services = (each for key in deployment.only for each in view.find(Service, "name", cluster_service_name(name, key)))
+    newest = max((find_running_revision(stack, service) for service in services), key=lambda each: each.number)
+    prepared = prepare_deployment(name, replace(deployment, source=newest.source, notes=notes))
+    planned = plan_deploy(view, prepared, vault, note=f"variables {summarize_names(names)}", keeps_release=True)
+    planned = without_starting_services(view, planned, _is_stopped)
+    return PlannedDeploy(planned.plan, [*_record_variables(planned.changes, names), *storing])
+
+
+def _running_deployment(view: StoreView, stack: Stack, vault: Vault, author: str) -> Deployment:
+    """Return what each service runs, which is not the current revision after an automatic rollback."""
+    keys = [*stack.current_revision.project["services"]]
+    empty = Deployment(project={"services": {}}, only=keys, author=author, keep_networks=True, origin=stack.origin)
+    running = merge_with_running_services(view, stack, empty, vault)
+    for key in running.project["services"]:
+        if f"services.{key}" not in running.templates:
+            raise CheckoutRequired(f"service {key} was deployed by `stack deploy` or an earlier release")
+    return running
+
+
+def _reevaluate(running: Deployment, stored: Mapping[str, str]) -> _Reevaluated:
+    project = {section: {**entries} for section, entries in with_current_key_names(running.project).items()}
+    contents = {**running.contents}
+    templates = {where: with_stored_values(template, stored) for where, template in running.templates.items()}
+    budget = ComposeExpansionBudget()
+    services: set[str] = set()
+    names: set[str] = set()
+    for where, old in running.templates.items():
+        new = templates[where]
+        change = TemplateChange(where, old, new, budget)
+        section, _, key = where.partition(".")
+        if old == new or section not in project:
+            continue
+
+        deployed = project[section][key]
+        project[section][key] = change.update_definition(deployed)
+        if where in contents:
+            contents[where] = change.update_content(project[section][key], contents[where])
+        if project[section][key] != deployed or contents.get(where) != running.contents.get(where):
+            services |= {key} if section == "services" else find_services_using(project, section, key)
+            names |= find_differences(effective_values(old), effective_values(new))
+    deployment = replace(running, project=project, contents=contents, templates=templates, only=sorted(services))
+    return _Reevaluated(deployment, sorted(names))
+
+
+def _is_stopped(view: StoreView, service_id: str) -> bool:
+    service = view.get(Service, service_id)
+    return service is not None and service.stopped
+
+
+def _record_variables(changes: Collection[Change], names: list[str]) -> list[Change]:
+    recorded: list[Change] = []
+    for change in changes:
+        if isinstance(stack := change.object, Stack):
+            revision = replace(stack.current_revision, variables=names)
+            recorded.append(PutObject(replace(stack, revisions=[*stack.revisions[:-1], revision])))
+        else:
+            recorded.append(change)
+    return recorded
+
+
+def with_restored_variables(
+    view: StoreView, rollback: PlannedDeploy, stack: Stack, target: Revision, vault: Vault, author: str
+) -> PlannedDeploy:
+    """Also restore the variables that were applied after `target`, so that the next deploy does not undo the rollback.
+
+    A variable that was set again since it was applied keeps its value.
+    """
+    stored = read_stored_variables(view, stack.spec.name, vault)
+    applied: dict[str, str | None] = {}
+    for revision in stack.revisions:
+        if revision.number > target.number and revision.variables:
+            applied |= _find_used_values(stack, revision, revision.variables, vault)
+
+    undone = [name for name, value in applied.items() if stored.get(name) in (value, None)]
+    merged = {**stored, **_find_used_values(stack, target, undone, vault)}
+    restored = {name: value for name, value in merged.items() if value is not None}
+    notes = [*rollback.plan.notes]
+    changes = rollback.changes
+    if names := sorted(find_differences(stored, restored)):
+        notes.append(f"Stored variables return to their values in revision {target.number}: {', '.join(names)}")
+        changes = [*_record_variables(changes, names), *store_variables(view, stack.spec.name, restored, vault, author)]
+
+    used = _find_used_values(stack, target, restored, vault)
+    if newer := [name for name, value in used.items() if value != restored[name]]:
+        notes.append(f"The next deploy uses other stored values than this revision: {', '.join(newer)}")
+    return PlannedDeploy(replace(rollback.plan, notes=notes), changes)
+
+
+def _find_used_values(stack: Stack, revision: Revision, names: Collection[str], vault: Vault) -> dict[str, str | None]:
+    """Return the values that the revision was deployed with, for those of `names` that it uses."""
+    used: dict[str, str | None] = {}
+    for template in unseal_templates(stack, revision, vault).values():
+        values = effective_values(template)
+        used |= {name: values.get(name) for name in names if uses_variable(template, name) and used.get(name) is None}
+    return used

@@ -1,0 +1,133 @@
+"""Re-evaluates the settings of a deployed object with other variables. common/composefile/templates.py records the templates.
+
+A setting changes only if its template reproduces the deployed value from the old variables. Anything else needs the project's files.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from common.compose.errors import ComposeError
+from common.compose.values import as_key_value_map, as_labels, as_str
+from common.composefile.budget import ComposeExpansionBudget
+from common.composefile.commands import normalize_command
+from common.composefile.interpolate import interpolate, referenced_variables
+from common.errors import Conflict
+from common.model.stack import VariableTemplate
+
+_ABSENT = object()
+
+
+class CheckoutRequired(Conflict):
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"{reason}: store the variables without --apply, and deploy the project with `shoal up`")
+
+
+def find_differences(old: Mapping[str, str | None], new: Mapping[str, str | None]) -> set[str]:
+    return {name for name in {*old, *new} if old.get(name) != new.get(name)}
+
+
+def uses_variable(template: VariableTemplate, name: str) -> bool:
+    return name in template.values or bool(template.env_files)
+
+
+def effective_values(template: VariableTemplate) -> dict[str, str | None]:
+    return {**_merge_env_files(template), **template.values}
+
+
+def with_stored_values(template: VariableTemplate, stored: Mapping[str, str]) -> VariableTemplate:
+    """Return the template with these stored variables. One that was set since the deploy also replaces a value from its shell."""
+    used = {name: value for name, value in stored.items() if uses_variable(template, name)}
+    values = {**template.values}
+    for name in find_differences(template.stored, used) & values.keys():
+        if name in used:
+            values[name] = used[name]
+        elif values[name] == template.stored[name]:
+            values[name] = template.defaults.get(name)
+    return replace(template, values=values, stored=used)
+
+
+class TemplateChange:
+    """Moves the object at `where`, such as "services.web", from one template to another. Raises CheckoutRequired, ComposeError."""
+
+    def __init__(
+        self, where: str, old: VariableTemplate, new: VariableTemplate, budget: ComposeExpansionBudget
+    ) -> None:
+        self._where = where
+        self._old = old
+        self._new = new
+        self._budget = budget
+        self._changed = find_differences(old.values, new.values)
+        if fixed := self._changed & old.fixed.keys():
+            raise CheckoutRequired(f"{min(fixed)} is used in {old.fixed[min(fixed)]}, which needs the project's files")
+
+    def update_definition(self, deployed: dict[str, Any]) -> dict[str, Any]:
+        updated = {**deployed}
+        for key, source in self._old.settings.items():
+            if key == "environment" or self._changed & referenced_variables(source):
+                where = f"{self._where}.{key}"
+                try:
+                    old = self._evaluate(self._old, key)
+                except ComposeError:  # an included project has its own variables
+                    raise CheckoutRequired(f"{where} needs the project's files") from None
+                updated[key] = _carry_change(deployed.get(key), old, self._evaluate(self._new, key), where)
+        return updated
+
+    def update_content(self, definition: Mapping[str, Any], deployed: bytes) -> bytes:
+        """Return the data of a secret or config, given its updated definition."""
+        if not self._changed:
+            return deployed
+        if definition.get("content") is not None:
+            return as_str(definition["content"], self._where).encode()
+        name = as_str(definition.get("environment"), self._where)
+        value = self._new.values.get(name)
+        if value is None:
+            raise ComposeError(self._where, f"the variable {name} is not set")
+        return value.encode()
+
+    def _evaluate(self, template: VariableTemplate, key: str) -> Any:
+        where = f"{self._where}.{key}"
+        env = {name: value for name, value in template.values.items() if value is not None}
+        value = interpolate(template.settings[key], env, where, budget=self._budget)
+        if key in ("command", "entrypoint") and isinstance(value, str):
+            return normalize_command(value, where, compose_mode=True)
+        if key != "environment" or not where.startswith("services."):
+            return value
+
+        inline = as_key_value_map(value, where)
+        inherited = {name: env.get(name) for name, text in inline.items() if text is None}
+        environment = {**_merge_env_files(template), **inline, **inherited}
+        self._budget.add_characters(sum(len(text or "") for text in environment.values()), where)
+        return environment
+
+
+def _merge_env_files(template: VariableTemplate) -> dict[str, str]:
+    merged: dict[str, str] = {}
+    for values in template.env_files:
+        merged |= template.stored if values is None else values
+    return merged
+
+
+def _carry_change(deployed: Any, old: Any, new: Any, where: str) -> Any:
+    """Return `deployed` with the difference between `old` and `new`, keeping what normalization has added."""
+    if old == new:
+        return deployed
+    if deployed == old:
+        return new
+    if where.endswith(".labels") and isinstance(deployed, dict):
+        old = as_labels(old, where)
+        new = as_labels(new, where)
+    if not all(isinstance(each, dict) for each in (deployed, old, new)):
+        raise CheckoutRequired(f"{where} also depends on another file or a flag")
+
+    merged = {}
+    for key in {**deployed, **old, **new}:
+        value = _carry_change(
+            deployed.get(key, _ABSENT), old.get(key, _ABSENT), new.get(key, _ABSENT), f"{where}.{key}"
+        )
+        if value is not _ABSENT:
+            merged[key] = value
+    return merged
