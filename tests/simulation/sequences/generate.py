@@ -67,6 +67,7 @@ def generate_steps(seed: int, length: int) -> list[str]:
 
 class _Generator:
     def __init__(self, seed: int) -> None:
+        self._stores_variables = seed % 10 in (7, 8)
         self._random = Random(seed)
 
     def generate(self, length: int) -> list[str]:
@@ -78,6 +79,8 @@ class _Generator:
         steps.append("up")
         while count_steps(steps) < length - 2:
             steps += self._action(self._choose_weighted(weights))
+            if self._stores_variables and self._choose(True, False):
+                steps.append(f"variable {self._choose('set', 'apply', 'apply')} {len(steps)}")
         return [*steps, "heal", "down"]
 
     def _action(self, action: str) -> list[str]:

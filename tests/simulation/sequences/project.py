@@ -142,6 +142,8 @@ class Project:
             "depends_on": self._dependencies(role),
             "x-shoal": {"ready_timeout": f"{READY_TIMEOUT}s"},
         }
+        if role != "db":
+            service["environment"]["STORED"] = "${STORED:-0}"
         if role != "migrate":
             service["restart"] = "always"
         if role in ("web", "db"):

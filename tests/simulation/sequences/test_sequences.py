@@ -24,6 +24,9 @@ SEQUENCES = {
     ),
     "rollback past a migration": f"up; {NEXT}; up; rollback; stop all; start all",
     "deploy during a drain": f"edit uploads web; up; drain 0; {NEXT}; up; drain 1; {NEXT}; up; drain 2; {NEXT}; up",
+    "variables around a failure and a rollback": (
+        f"edit uploads path; up; variable apply 1; {NEXT}; edit fault web-crash; up; variable apply 2; rollback; heal"
+    ),
     "repeated up": "up; edit fault web-hang; interrupt INT 4 up; up",
     "good up after a stop": "up; edit fault web-crash; up; stop all; edit undo all; up",
     "rollback to a partial revision": (

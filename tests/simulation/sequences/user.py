@@ -2,6 +2,7 @@
 
 import json
 import re
+from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
@@ -213,6 +214,23 @@ class StackUser:
             return  # the request was not sent, so the site must still serve
         require(self._interruption or result.code == 0, "down-succeeds", result.output)
         self.checks.check_removed()
+
+    def do_variable(self, mode: str, value: str) -> None:
+        """Store a value. In the mode "apply", it must also reach a working site, and change nothing else."""
+        if mode == "set":
+            result = self.shoal("env", "set", f"STORED={value}")
+            require(result.code == 0, "variable-is-stored", result.output)
+            return
+
+        revisions = self.checks.revisions()
+        project = self.checks.verified.get(revisions[-1]["Number"]) if revisions else None
+        is_exact = project and Counter(self.checks.servers()) == project.containers() and not self.checks.stopped
+        result = self.shoal("env", "set", f"STORED={value}", "--apply")
+        if is_exact:
+            require(self._is_acceptable(result), "apply-succeeds", result.output)
+            self._check_deployed(project, "apply-is-exact")
+            environment = self.deployed()["web"]["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]
+            require(f"STORED={value}" in environment, "apply-is-exact", environment)
 
     def do_scale(self, count: str) -> None:
         if name := self.deployed_names().get("web"):
