@@ -20,7 +20,7 @@ from cli.session import CliSession
 from cli.show.prompt import confirm, is_interactive
 from cli.stack.incomplete_checkout import describe_lost_settings
 from cli.stack.request import stack_api_path
-from cli.stack.variables import with_stored_variables
+from cli.stack.variables import warn_about_shadowed_variables, with_stored_variables
 
 
 def load_and_announce_project(session: CliSession, loader: ProjectLoader) -> ComposeProject:
@@ -33,6 +33,7 @@ def load_and_announce_project(session: CliSession, loader: ProjectLoader) -> Com
         announce_target(session, project.name, project.files)
     finally:
         sys.stderr.write(warnings.getvalue())
+    warn_about_shadowed_variables(project)
     return project
 
 

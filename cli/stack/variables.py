@@ -5,9 +5,11 @@ from __future__ import annotations
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
+from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject, ComposeProjectOptions, ProjectLoader
+from cli.escape import echo
 from common.compose.variables import SELECTION_VARIABLES
-from common.composefile.env_files import find_env_files
+from common.composefile.env_files import find_env_files, read_env_files
 from common.composefile.variable_uses import find_variable_uses
 
 # An invalid name, another user's stack, an older release, and a node that is not a manager. A deploy reports those that matter.
@@ -51,3 +53,22 @@ def find_variable_sources(project: ComposeProject) -> dict[str, str]:
     if any(file.adds_stored for name in compose["services"] for file in find_env_files(name, compose)):
         sources = dict.fromkeys(layers.stored, "cluster") | sources
     return {name: source for name, source in sorted(sources.items()) if source}
+
+
+def warn_about_shadowed_variables(project: ComposeProject) -> None:
+    """Name the stored variables for which a service's `env_file` has another value. Raises CliError."""
+    compose = project.compose
+    stored = compose.variables.layers.stored
+    if not stored:
+        return
+    with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
+        files = dict(entry for service in compose["services"] for entry in read_env_files(service, compose))
+
+    for file, values in files.items():
+        names = [name for name, value in values.items() if stored.get(name, value) != value]
+        if names and not file.adds_stored:
+            shown = project.files.relative_name(file.path)
+            echo(
+                f"WARNING: {shown} has other values than the cluster for {', '.join(names)}: remove the file to use the stored ones",
+                err=True,
+            )

@@ -89,11 +89,13 @@ def find_dotenv_references(text: str) -> set[str]:
 
 def _explain_error(line: str) -> str:
     """Explain what is wrong with a line, without showing the value, which may be a password."""
-    name, equals, _ = line.partition("=")
+    name, equals, _ = line.removeprefix("export ").partition("=")
     if not equals or not name.strip():
         return "expected NAME=VALUE"
     if " " in name.strip():
         return f"variable name {name.strip()!r} contains a space: expected NAME=VALUE"
+    if invalid := re.search(r"[^\w.\[\]-]", name.strip().partition(":")[0]):
+        return f"the variable's name contains {invalid[0]!r}: expected NAME=VALUE"
     return "unbalanced quotes in the value: close the quote, and escape inner quotes as \\' or \\\""
 
 

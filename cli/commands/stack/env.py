@@ -102,7 +102,10 @@ def import_file(session: CliSession, stack: str | None, applies: bool, file: str
     """Reads FILE as Docker Compose reads .env. Stored variables that are not in the file are kept."""
     stack = _require_stack(session, stack)
     stored = session.client.get(stored_values_path(stack))
-    _update(session, stack, {"Set": read_variables_to_import(file, stored)}, applies=applies)
+    values = read_variables_to_import(file, stored)
+    if replaced := [name for name, value in values.items() if stored.get(name, value) != value]:
+        echo(f"The file replaces the stored values of {', '.join(replaced)}", err=True)
+    _update(session, stack, {"Set": values}, applies=applies)
 
 
 @click.command(cls=ShoalCommand, examples=["shoal env apply --dry-run", "shoal env apply -p shop"])

@@ -46,6 +46,13 @@ def test_clone_deploys_the_same_files_profiles_and_values(laptop: Checkout, clon
     clone.shoal("down")
 
 
+def test_env_file_that_contradicts_a_stored_value_is_reported(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": "services: {web: {image: app, env_file: app.env}}", "app.env": "A=1\nB=1"})
+    laptop.shoal("env set A=2 B=1")
+    assert "app.env has other values than the cluster for A:" in laptop.shoal("plan", 2)
+    assert "replaces the stored values of A\n" in laptop.shoal("env import app.env")
+
+
 def test_values_are_masked_until_revealed(laptop: Checkout) -> None:
     laptop.write({"compose.yaml": "services: {web: {image: app, command: serve $KEY, labels: [key=$KEY]}}"})
     output = laptop.shoal("env set KEY=hunter2") + laptop.shoal("up -d --json") + laptop.shoal("env set KEY=hunter3")
@@ -79,6 +86,7 @@ def test_import_reads_files_as_editors_save_them(laptop: Checkout, encoding: str
         (b"1ST=hunter2", "invalid variable name '1ST'"),
         (b"KEY=pa$hunter2", "line 2: the value refers to a variable that is not set"),
         (b"KEY='hunter2", "line 2: unbalanced quotes"),
+        (b"$env:KEY=hunter2", "line 2: the variable's name contains '$'"),
         (b"hunter2", "line 2: expected NAME=VALUE"),
         (b"KEY=hunter\xe9", "line 2 is not valid UTF-8"),
         (b"COMPOSE_FILE=../other.yaml", "inside the project"),
