@@ -56,6 +56,7 @@ BENCHMARKS = (
     "deploy",
     "project_files",
     "remote_up",
+    "follow",
     "one_off",
     "web",
     "cp",

@@ -16,6 +16,7 @@ _PROGRAMS_BY_BENCHMARK = {
     **dict.fromkeys(("managers", "etcd_log"), ("etcd",)),
     **dict.fromkeys(("reach", "changes", "project_files"), _LAB_PROGRAMS),
     "remote_up": (*_LAB_PROGRAMS, "ssh", "curl", "mkfs.ext4"),
+    "follow": (*_LAB_PROGRAMS, "git", "curl", "ss"),
     "failover": (*_LAB_PROGRAMS, "etcd", "haproxy"),
     "pull": (*_NODE_PROGRAMS, "docker-registry", "skopeo", "curl", "mkfs.ext4"),
     "serve": (*_NODE_PROGRAMS, "docker-registry", "curl", "ss"),

@@ -259,6 +259,7 @@ REGISTRY = {
 }
 
 STACK = {
+    "builds": CommandEntry(f"{_STACK}.builds:builds", "List the builds of a followed repository, or show a log"),
     "config": CommandEntry(f"{_STACK}.deploy:config", "Show a compose file after merging and interpolation"),
     "deploy": CommandEntry(f"{_STACK}.deploy:deploy", "Deploy a stack from a compose file, or update it"),
     "diff": CommandEntry(f"{_STACK}.revisions:diff", "Compare two revisions of a stack"),
@@ -270,6 +271,7 @@ STACK = {
     "rm": CommandEntry(f"{_STACK}.manage:rm", "Remove stacks"),
     "rollback": CommandEntry(f"{_STACK}.revisions:rollback", "Roll back a stack to an earlier revision"),
     "services": CommandEntry(f"{_STACK}.manage:services", "List the services of a stack"),
+    "sync": CommandEntry(f"{_STACK}.builds:sync", "Deploy the latest commit of a followed repository now"),
 }
 
 _COMPOSE = "cli.commands.compose"

@@ -15,14 +15,21 @@ import msgspec
 
 from common.api.parse import parse_base64_json_header
 from common.errors import Unavailable, error_from_status
-from common.model import Target
+from common.model import SECOND, Target
 from common.model.volume_restore import VolumeRestore
 from common.net.internal_http import create_internal_session
 from common.protocol.backup_api import RESTORE_PATH, RESTORED_STATUS, SNAPSHOT_ID_PREFIX
 from common.protocol.cluster_recovery import SAVE_BACKUP_PATH, SaveBackupRequest, SaveBackupResponse
-from common.protocol.gitops_api import REPOSITORY_PATH, FetchGitProjectRequest, FetchGitProjectResponse
+from common.protocol.gitops_api import (
+    REPOSITORY_DEPLOY_PATH,
+    REPOSITORY_PATH,
+    BuildEvent,
+    DeployCommitRequest,
+    PollRepositoryRequest,
+    PollRepositoryResponse,
+)
 
-FETCH_TIMEOUT = 1800.0  # seconds
+POLL_TIMEOUT = 120.0  # seconds
 BACKUP_TIMEOUT = 6 * 3600.0  # seconds; the first backup uploads all images
 LOGIN_TIMEOUT = 60.0  # seconds
 KILL_TIMEOUT = 15.0  # seconds
@@ -36,10 +43,16 @@ class LocalDaemonClient:
     def __init__(self, socket: Path) -> None:
         self._socket = socket
 
-    async def fetch_project(self, request: FetchGitProjectRequest) -> FetchGitProjectResponse:
-        return msgspec.json.decode(
-            await self._post(REPOSITORY_PATH, msgspec.json.encode(request), FETCH_TIMEOUT), type=FetchGitProjectResponse
-        )
+    async def poll_repository(self, request: PollRepositoryRequest) -> PollRepositoryResponse:
+        response = await self._post(REPOSITORY_PATH, msgspec.json.encode(request), POLL_TIMEOUT)
+        return msgspec.json.decode(response, type=PollRepositoryResponse)
+
+    async def deploy_commit(self, request: DeployCommitRequest, report: Callable[[BuildEvent], None]) -> None:
+        """Run one attempt of a followed stack's build. Cancellation stops it."""
+        timeout = request.repository.follow.timeout / SECOND + POLL_TIMEOUT  # the daemon enforces the build's own
+        async with self._open(REPOSITORY_DEPLOY_PATH, msgspec.json.encode(request), timeout) as response:
+            async for line in response.content:
+                report(msgspec.json.decode(line, type=BuildEvent))
 
     async def log_in(self, header: str) -> str:
         """Verify X-Registry-Auth credentials with their registry. Return the identity token that it issues, or "". Raises Unauthorized."""

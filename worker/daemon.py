@@ -75,6 +75,7 @@ from worker.api.network_attachments import NetworkAttachmentClient
 from worker.api.projects.files import ProjectFileStore
 from worker.api.public_endpoints import UnauthenticatedEndpoints
 from worker.api.registry_managers import RetryingManagerClient
+from worker.api.sandbox_socket import SandboxSocket
 from worker.api.tunnel import listing, ok_to_stop, usage
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.api.tunnel.proxy import RemoteContainerProxy
@@ -170,6 +171,7 @@ class WorkerDaemon:
             settings, images.components, RetryingManagerClient(manager, membership), self._sharing
         )
         self._distribution = RegistryOperations(settings, images, self._sharing, self._registry)
+        self._sandbox_socket = SandboxSocket(settings.state / "follow.sock")
         self._builder = LocalImageBuilder(settings, runtime, images, networks, self._distribution, snapshots)
         self._sampler = UsageSampler(settings.root, runtime, networks, self._proxy, self._containers)
         self._connection, self._session_metrics = CurrentConnection(), SessionMetrics()
@@ -287,7 +289,7 @@ class WorkerDaemon:
         pool = NodeTunnelPool(membership, tunnel.connect_local)
         stack.push_async_callback(pool.close)
         tls = self._api_listener.tls
-        authenticate = ApiAuthenticator(users, tls).authenticate
+        authenticate = self._sandbox_socket.authenticate_before(ApiAuthenticator(users, tls).authenticate)
         public = (
             UnauthenticatedEndpoints(users, dashboard_enabled=settings.dashboard).dispatch
             if settings.dashboard or settings.oidc_issuer
@@ -324,6 +326,7 @@ class WorkerDaemon:
             group.create_task(users.watch_user_updates(), name="users")
             backup_task = group.create_task(self._backups.run(), name="backups")
             async with server.serve_api(app, settings, tls) as runner:
+                await self._sandbox_socket.listen(runner)
                 group.create_task(run_with_restarts("TCP API", partial(self._api_listener.run, runner)), name="TCP API")
                 group.create_task(refresh_socket_mounts(self._containers.list(), settings.socket), name="socket mounts")
                 self._events.publish("daemon", "start", membership.node_id, {"name": settings.socket.name})
@@ -377,7 +380,7 @@ class WorkerDaemon:
             *metrics.routes(),
             *checkup.routes(self._networks, manager, self._checker),
             *listing.routes(manager, pool),
-            *git_project.routes(self._distribution, self._builder, self._images, manager, pool, files),
+            *git_project.routes(self._builder, self._sandbox_socket),
             *cluster.deploy_routes(
                 self._settings,
                 self._images,

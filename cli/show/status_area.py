@@ -6,7 +6,7 @@ import os
 import re
 import sys
 from collections.abc import Iterable
-from typing import Self, TextIO
+from typing import Any, Self, TextIO
 from unicodedata import category, east_asian_width
 
 from cli.escape import escape_control_chars
@@ -97,6 +97,9 @@ class StatusLines(TerminalStatusArea):
         self._statuses = dict.fromkeys(names, ("", ""))
         self._name_width = max(map(len, self._statuses), default=0)
         self._use_color = should_use_color(sys.stderr)
+
+    def record_build_event(self, event: dict[str, Any]) -> None:
+        """Receive each event of an image build. Only a deploy that keeps a log needs them."""
 
     def set_status(self, name: str, text: str, color: str = "", *, transient: bool = False) -> None:
         """Set the status for a name. A `transient` status is shown only on a terminal."""

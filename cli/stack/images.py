@@ -309,6 +309,10 @@ class _OneLineBuildDisplay(BuildDisplay):
             done += len(batch)
             yield batch
 
+    def handle_event(self, event: dict[str, Any]) -> None:
+        self._lines.record_build_event(event)
+        super().handle_event(event)
+
     def on_step_start(self, step: BuildStepProgress) -> None:
         self._lines.set_status(self._service, f"building {step.name}", "yellow", transient=True)
 

@@ -15,7 +15,7 @@ _SIDES: tuple[Literal["Old", "New"], ...] = ("Old", "New")
 _VARIABLE_FIELD = re.compile(r"environment\..+|.+\.Env")  # of the container, or of a hook
 _COMMAND_FIELD = re.compile(r"command|entrypoint|healthcheck\.Test|.+\.Command")
 _PUBLIC_FIELD = re.compile(r"image|ports|networks|secrets|configs|volumes|environment")  # these hold only names
-_MIN_SECRET_LENGTH = 6  # shorter values, such as "1" or "true", occur in commands by chance
+MIN_SECRET_LENGTH = 6  # shorter values, such as "1" or "true", occur in commands by chance
 
 show_values_option = click.option(
     "--show-values", is_flag=True, help="Show the values of environment variables in the plan"
@@ -27,7 +27,7 @@ def mask_plan_values(plan: Plan, stored: Iterable[str] = ()) -> Plan:
 
     A field that contains one of the `stored` values is masked on both sides, because its old value may be an earlier password.
     """
-    hidden = [value for value in stored if len(value) >= _MIN_SECRET_LENGTH]
+    hidden = [value for value in stored if len(value) >= MIN_SECRET_LENGTH]
     values = {
         field.get(side, "")
         for step in plan["Steps"]
@@ -35,7 +35,7 @@ def mask_plan_values(plan: Plan, stored: Iterable[str] = ()) -> Plan:
         for side in _SIDES
         if _VARIABLE_FIELD.fullmatch(field["Name"])
     }
-    secrets = sorted((value for value in values if len(value) >= _MIN_SECRET_LENGTH), key=len, reverse=True)
+    secrets = sorted((value for value in values if len(value) >= MIN_SECRET_LENGTH), key=len, reverse=True)
     return {**plan, "Steps": [_mask_step(step, secrets, hidden) for step in plan["Steps"]]}
 
 

@@ -30,6 +30,7 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/restores": "restore volumes",
     "/restore": "restore the cluster",
     "/session": "build images",
+    "/stacks/{name}/builds/": "view build logs",
     "/stacks/{name}/files": "send project files",
     "/stacks/{name}/paths": "view how project paths are deployed",
     "/stacks/{name}/run": "run one-off commands",

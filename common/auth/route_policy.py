@@ -199,6 +199,9 @@ GET    /shoal/v1/cluster/stacks                      deploy view         manager
 DELETE /shoal/v1/cluster/stacks/{name}               deploy              managers
 GET    /shoal/v1/cluster/stacks/{name}               deploy view         managers
 POST   /shoal/v1/cluster/stacks/{name}               deploy
+GET    /shoal/v1/cluster/stacks/{name}/builds        deploy view         managers
+GET    /shoal/v1/cluster/stacks/{name}/builds/{id}   deploy              managers
+POST   /shoal/v1/cluster/stacks/{name}/sync          deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/down          deploy              managers
 DELETE /shoal/v1/cluster/stacks/{name}/follow                            managers
 POST   /shoal/v1/cluster/stacks/{name}/follow                            managers
@@ -259,6 +262,7 @@ DELETE /shoal/v1/registry/manifests
 GET    /shoal/v1/registry/tags                              view
 GET    /shoal/v1/registry/usage                             view
 POST   /shoal/v1/repository
+POST   /shoal/v1/repository/deploy
 POST   /shoal/v1/stacks/{name}/files                 deploy
 POST   /shoal/v1/stacks/{name}/files/check           deploy
 POST   /shoal/v1/stacks/{name}/files/combine         deploy

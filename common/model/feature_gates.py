@@ -56,6 +56,7 @@ ROUTE_OPTIONS = (
 )
 DEPLOY_PROGRESS = "deploy progress"  # an older leader would not record it, and would wait for skipped migrations
 STACK_VARIABLES = "stack variables"  # an older manager cannot read them in the log
+STACK_BUILDS = "stack builds"  # an older leader would ignore the user of a followed stack, and requests to poll
 SLOT_PINS = "slot pins"  # an older manager cannot read pins in the log
 CLUSTER_BACKUPS = "cluster backups"  # an older leader would not take the scheduled backups
 ONE_OFF = "one-off commands"  # an older node would not wait for the client, and an older leader would not clean up
@@ -105,6 +106,7 @@ SUPPORTED_FEATURES = [
     VOLUME_REVERT,
     DEPLOY_PROGRESS,
     STACK_VARIABLES,
+    STACK_BUILDS,
     SLOT_PINS,
     CLUSTER_BACKUPS,
     BACKUP_IDS,

@@ -55,8 +55,8 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
     model.Task: StoredKind(label="tasks"),
     model.Stack: StoredKind(
         label="stacks",
-        audited=("revisions", "follow"),
-        encrypted=("revisions.templates",),
+        audited=("revisions", "follow", "sync_requests"),
+        encrypted=("revisions.templates", "builds.log"),
         pull_credentials=("credentials",),
     ),
     model.StackVariables: StoredKind(

@@ -20,6 +20,8 @@ COMPLETED = "completed"
 SKIPPED = "skipped"  # a migration that a rollback has not run
 ROLLED_BACK = "rolled back"
 REACHED_STATES = (STABLE, COMPLETED, SKIPPED)
+# The statuses of a build are FAILED and these (manager/stacks/builds.py).
+QUEUED, BUILDING, DEPLOYED, CANCELED = "queued", "building", "deployed", "canceled"
 Project = dict[str, dict[str, dict[str, Any]]]  # section ("services", "networks", …) → name → normalized definition
 
 
@@ -94,6 +96,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `keep_orphans`: keep services that were deployed from another directory, because they may belong to another project.
     - `origin`: the files that the project was read from, which clients compare before the next deploy.
     - `source`: the commit of the project's checkout, if it has one.
+    - `build_attempt`: the attempt of a followed stack's build that sends this deployment.
     - `no_start`: services that are not running are stored as stopped.
     - `recreate`: the services whose tasks are replaced even if nothing has changed.
     """
@@ -118,6 +121,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     keep_orphans: bool = False
     origin: ProjectOrigin | None = None
     source: RevisionSource | None = None
+    build_attempt: str = ""
     no_start: bool = False
     recreate: list[str] = []
 
@@ -174,6 +178,8 @@ class GitOpsSource(Spec, frozen=True, kw_only=True):
     """Configures GitOps sync from the compose file at `path` on the tip of `branch`, or of the default branch.
 
     `every` is the poll interval in nanoseconds. `secret` names the cluster secret that holds the repository's token or SSH key.
+    `user` names the deploy user whose restrictions apply, and `timeout` limits each attempt of a build, in nanoseconds. With
+    `explicit_path`, even the default `path` outranks a stored COMPOSE_FILE.
     """
 
     url: str = ""
@@ -181,6 +187,35 @@ class GitOpsSource(Spec, frozen=True, kw_only=True):
     path: str = "compose.yaml"
     every: int = 60 * 10**9
     secret: str = ""
+    user: str = ""
+    timeout: int = 1800 * 10**9
+    explicit_path: bool = False
+
+
+class StackBuild(Spec, frozen=True, kw_only=True):
+    """Records the attempts to build and deploy one commit of a followed repository.
+
+    - `attempt`: the ID of the latest attempt. `image_attempts` counts those of the `attempts` that started to build an image.
+    - `variables_version`: the version of the stack's stored variables when that attempt started.
+    - `revision`: the revision that holds the deployed commit.
+    - `log`, `log_size`: see manager/stacks/build_log.py.
+    """
+
+    number: int
+    source: RevisionSource
+    status: str = QUEUED
+    error: str = ""
+    attempt: str = ""
+    attempts: int = 0
+    image_attempts: int = 0
+    variables_version: int = 0
+    revision: int = 0
+    queued_at: datetime = EPOCH
+    started_at: datetime | None = None
+    finished_at: datetime | None = None
+    retry_at: datetime | None = None
+    log: bytes = b""
+    log_size: int = 0
 
 
 class StackSpec(Spec, frozen=True, kw_only=True):
@@ -202,6 +237,8 @@ class Stack(Object, frozen=True, kw_only=True):
     - `revisions`: the most recent ones within MAX_REVISIONS and MAX_REVISIONS_SIZE, oldest first.
     - `contents`, `credentials`: their secret and config data, and registry credentials, encrypted by the Vault.
     - `follow`: the GitOps source, if any. `commit` is the last deployed commit, and `known_hosts` holds SSH host keys.
+    - `builds`: those of the latest commits, oldest first. `sync_error` is the error of the last poll.
+    - `sync_requests`, `syncs_served`: how many polls users have requested, and how many of those have finished.
     - `files`: the generation of each project volume, by name (manager/state/path_files.py).
     - `directories`: the project directory from which `shoal up` last deployed each service, by compose key.
     """
@@ -212,6 +249,9 @@ class Stack(Object, frozen=True, kw_only=True):
     follow: GitOpsSource | None = None
     commit: str = ""
     sync_error: str = msgspec.field(name="Trouble", default="")
+    builds: list[StackBuild] = []
+    sync_requests: int = 0
+    syncs_served: int = 0
     known_hosts: str = msgspec.field(name="Hosts", default="")
     credentials: bytes = msgspec.field(name="Accounts", default=b"")
     directories: dict[str, str] = {}
@@ -220,6 +260,10 @@ class Stack(Object, frozen=True, kw_only=True):
     @property
     def current_revision(self) -> Revision:
         return self.revisions[-1] if self.revisions else Revision(number=0)
+
+    @property
+    def latest_build(self) -> StackBuild | None:
+        return self.builds[-1] if self.builds else None
 
     @property
     def origin(self) -> ProjectOrigin | None:

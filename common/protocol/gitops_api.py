@@ -1,38 +1,45 @@
-"""Defines the request with which a manager has its local daemon load a compose project from git (POST /shoal/v1/repository)."""
+"""Defines the requests with which a manager has its local daemon poll a Git repository, and build and deploy its latest commit."""
 
 from __future__ import annotations
 
 import msgspec
 
-from common.model import Deployment, GitOpsSource
+from common.auth.caller import Caller
+from common.model import GitOpsSource
 from common.model.base import Spec
+from common.model.stack import RevisionSource
 
 REPOSITORY_PATH = "/shoal/v1/repository"
+REPOSITORY_DEPLOY_PATH = "/shoal/v1/repository/deploy"
 
 
-class FetchGitProjectRequest(Spec, frozen=True, kw_only=True):
-    """Requests the project in a repository.
-
-    - `key`: the repository's token or SSH key. `known_hosts`: its SSH host keys.
-    - `known_commit`: a commit for which no deployment needs to be returned.
-    - `credentials`: registry credentials for the project's images (X-Registry-Config).
-    - `cluster_credentials`: the cluster's registry credentials, by registry (X-Registry-Auth).
-    - `variables`: the stack's stored variables.
-    """
+class PollRepositoryRequest(Spec, frozen=True, kw_only=True):
+    """Requests the latest commit. `key` is the repository's token or SSH key, and `known_hosts` holds its SSH host keys."""
 
     stack: str
     follow: GitOpsSource
     key: bytes = b""
-    known_commit: str = msgspec.field(name="Known", default="")
     known_hosts: str = msgspec.field(name="Hosts", default="")
-    credentials: str = msgspec.field(name="Accounts", default="")
-    cluster_credentials: dict[str, str] = msgspec.field(name="Cluster", default_factory=dict)
-    variables: dict[str, str] = {}
 
 
-class FetchGitProjectResponse(Spec, frozen=True, kw_only=True):
-    """Holds the fetched commit. `deployment` is None if the branch is still at the known commit."""
-
+class PollRepositoryResponse(Spec, frozen=True, kw_only=True):
     commit: str
-    deployment: Deployment | None = None
     known_hosts: str = msgspec.field(name="Hosts", default="")
+
+
+class DeployCommitRequest(Spec, frozen=True, kw_only=True):
+    """Requests one attempt of a build, with the permissions of `caller`. `credentials` is an X-Registry-Config header."""
+
+    repository: PollRepositoryRequest
+    attempt: str
+    caller: Caller
+    credentials: str = ""
+
+
+class BuildEvent(Spec, frozen=True, kw_only=True):
+    """Holds one line of the response to a DeployCommitRequest, with one of its fields. Only the store records a success."""
+
+    source: RevisionSource | None = None
+    log: str = ""
+    builds_images: bool = False
+    error: str = ""

@@ -29,6 +29,7 @@ from manager.api.secrets_configs import ConfigsApi, SecretsApi
 from manager.api.service_plan import ServicePlanApi
 from manager.api.services import ServicesApi
 from manager.api.slot_pins import SlotPinsApi
+from manager.api.stack_builds import StackBuildsApi
 from manager.api.stack_removal import StackRemovalApi
 from manager.api.stack_variables import StackVariablesApi
 from manager.api.stacks import StacksApi
@@ -64,6 +65,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         SecretsApi,
         ConfigsApi,
         StacksApi,
+        StackBuildsApi,
         StackRemovalApi,
         StackVariablesApi,
         StatusApi,

@@ -25,8 +25,9 @@ from manager.api.locate import node_location_fields
 from manager.api.ports import local_port_owners
 from manager.dispatcher.liveness import current_heartbeat_timing
 from manager.stacks.apply_variables import check_variables_unchanged, plan_apply_variables, with_restored_variables
+from manager.stacks.builds import describe_sync_failure
 from manager.stacks.capacity import add_capacity_errors_to_plan
-from manager.stacks.gitops import disable_gitops_sync, enable_gitops_sync, validate_gitops_settings
+from manager.stacks.gitops import disable_gitops_sync, enable_gitops_sync, plan_commit_deploy, validate_gitops_settings
 from manager.stacks.history import build_stack_history
 from manager.stacks.no_start import without_starting_services
 from manager.stacks.one_off import OneOffOptions
@@ -45,6 +46,7 @@ from manager.stacks.revisions import (
 from manager.stacks.services import VolumeMismatch
 from manager.stacks.translate import prepare_deployment
 from manager.stacks.variables import read_stored_variables, update_variables
+from manager.state import audit
 from manager.state.volumes import find_volume_placement
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation import confinement
@@ -126,11 +128,15 @@ class StacksApi(Endpoints):
         prepared = await asyncio.to_thread(prepare_deployment, name, replace(body, author=revision_author(body.author)))
 
         def build(view: StoreView) -> PlannedDeploy:
+            if body.build_attempt:
+                return plan_commit_deploy(view, prepared, self._context.vault)
             deployment = with_kept_contents(view, name, prepared.deployment, self._context.vault)
             check_variables_unchanged(view, name, deployment, self._context.vault)
             planned = plan_deploy(view, prepared._replace(deployment=deployment), self._context.vault)
             return without_starting_services(view, planned) if deployment.no_start else planned
 
+        if body.build_attempt and body.source:
+            _audit_as_commit(body.source.commit)
         return await self._plan_or_apply(request, build)
 
     async def run_one_off(self, request: web.Request) -> web.Response:
@@ -237,6 +243,13 @@ def revision_author(claimed: str) -> str:
     return f"{user.name}@{user.address}" if user.address else claimed
 
 
+def _audit_as_commit(commit: str) -> None:
+    identity = caller.current_caller()
+    if identity.role == caller.ADMIN:
+        caller.set_caller(replace(identity, role="repository"))
+    audit.set_audit_action(f"deploy commit {commit}")
+
+
 def _stack_json(stack: Stack | None, name: str, services: int) -> dict[str, Any]:
     current = stack.current_revision if stack else Revision(number=0)
     return {
@@ -252,7 +265,7 @@ def _stack_json(stack: Stack | None, name: str, services: int) -> dict[str, Any]
 def _gitops_json(stack: Stack | None) -> dict[str, Any]:
     if stack is None or stack.follow is None:
         return {}
-    return {"Follow": stack.follow, "Commit": stack.commit, "Trouble": stack.sync_error}
+    return {"Follow": stack.follow, "Commit": stack.commit, "Trouble": describe_sync_failure(stack)}
 
 
 def _explain_missing_history(view: StoreView, name: str) -> str:

@@ -25,6 +25,7 @@ from manager.api.verdict import ServiceAssessor, ServiceVerdict, public_hostname
 from manager.api.volume_checks import loss_findings, replica_findings
 from manager.api.web import service_urls
 from manager.scheduling.scheduler.replicas import has_current_replica, replication_lag
+from manager.stacks.builds import describe_sync_failure, describe_sync_remedy
 from manager.state.health import CONVERGING
 from manager.state.lookup import node_name, summarize_names
 from manager.state.pin_findings import data_location_findings
@@ -196,7 +197,7 @@ def _deploy_json(view: StoreView, stack: Stack) -> Json:
         "Status": revision.status,
         "Message": describe_revision(view, revision),
         "RolledBack": sorted(key for key, progress in revision.progress.items() if progress.state == ROLLED_BACK),
-        "SyncError": stack.sync_error,
+        "SyncError": describe_sync_failure(stack),
     }
 
 
@@ -206,7 +207,7 @@ def _deploy_problems(deploys: Iterable[Json]) -> Iterator[Json]:
         name = deploy["Stack"]
         if deploy["SyncError"]:
             text = f"stack {name} cannot be deployed from its repository: {deploy['SyncError']}"
-            yield _problem_json(WARNING, "deploy", name, text, "push a fix; the deploy is retried automatically")
+            yield _problem_json(WARNING, "deploy", name, text, describe_sync_remedy(name))
         elif deploy["Status"] == FAILED and deploy["RolledBack"]:
             text = f"revision {deploy['Revision']} of stack {name} failed: {deploy['Message']}"
             yield _problem_json(WARNING, "deploy", name, text, "fix the cause, then deploy again")

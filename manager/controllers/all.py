@@ -12,6 +12,7 @@ from manager.controllers.notifications.delivery import send_notification
 from manager.controllers.notifications.notifier import AlertNotifier, AlertRecorder
 from manager.controllers.registry_credentials.refresher import RegistryCredentialRefresher
 from manager.controllers.runner import Controller
+from manager.controllers.stack_builds import StackBuildController
 from manager.controllers.stop_timeouts import StopTimeoutController
 from manager.controllers.volume_restores import VolumeRestoreController
 from manager.local_daemon import LocalDaemonClient
@@ -32,7 +33,8 @@ def all_controllers(
         return essential  # the others deploy, or act on accounts and receivers that the real cluster uses
     return [
         *essential,
-        GitOpsController(context, daemon.fetch_project),
+        GitOpsController(context.store, context.vault, daemon.poll_repository),
+        StackBuildController(context.store, context.vault, daemon.deploy_commit),
         ClusterBackupController(context.store, context.vault, capture, daemon.save_cluster_backup),
         AlertRecorder(context),
         AlertNotifier(context, send_notification),

@@ -7,17 +7,24 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from common.errors import InvalidArgument, NotFound
+from common.auth.caller import DEPLOY, Caller
+from common.errors import Conflict, InvalidArgument, NotFound
 from common.fs.gitsource import normalize_git_url
 from common.ids import random_object_id
-from common.model import SECOND, GitOpsSource, Secret, Stack, StackSpec
-from common.protocol.gitops_api import FetchGitProjectResponse
-from manager.stacks.planner import plan_deploy
+from common.masking import mask_credentials
+from common.model import SECOND, GitOpsSource, Secret, Stack, StackSpec, StackVariables, User
+from common.model.feature_gates import STACK_BUILDS
+from common.model.stack import BUILDING, DEPLOYED
+from common.protocol.gitops_api import DeployCommitRequest, PollRepositoryRequest
+from common.text.commits import format_commit
+from manager.stacks.builds import cancel_build, find_attempt, with_build
+from manager.stacks.planner import PlannedDeploy, plan_deploy
 from manager.stacks.revisions import find_stack
 from manager.stacks.translate import PreparedDeployment
 from manager.state import pull_credentials
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
+from manager.validation.version_skew import check_managers_support
 
 _INVALID_BRANCH_CHARS = frozenset(" ~^:?*[\\")
 
@@ -30,6 +37,8 @@ def validate_gitops_settings(source: GitOpsSource) -> GitOpsSource:
         raise InvalidArgument(f"invalid path {source.path!r}: specify the path of the compose file in the repository")
     if source.every < SECOND:
         raise InvalidArgument("the polling interval must be at least 1s")
+    if source.timeout < SECOND:
+        raise InvalidArgument("the build timeout must be at least 1s")
     return replace(source, url=normalize_git_url(source.url))
 
 
@@ -44,18 +53,29 @@ def enable_gitops_sync(
     """Enable GitOps sync and reset its state. `credentials` holds registry credentials for the images. Raises Conflict, NotFound."""
     if source.secret:
         git_repository_secret(view, source)
+    if source.user or source.timeout != GitOpsSource().timeout:
+        check_managers_support(view, STACK_BUILDS, "--user and --timeout for followed stacks")
+    find_build_caller(view, name, source)
+
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
+    stack = cancel_build(stack, "the repository settings changed", view.now)
+    stack = replace(stack, sync_requests=stack.sync_requests + 1)
     sealed = pull_credentials.seal_stack_credentials(vault, stack.id, credentials)
     return [PutObject(replace(stack, follow=source, commit="", sync_error="", known_hosts="", credentials=sealed))]
 
 
 def disable_gitops_sync(view: StoreView, name: str) -> list[Change]:
     """Disable GitOps sync, and delete the stack record if it has no revisions. Raises NotFound."""
+    stack = cancel_build(require_followed_stack(view, name), "the stack stopped following the repository", view.now)
+    unsynced = replace(stack, follow=None, commit="", sync_error="", known_hosts="", credentials=b"")
+    return [PutObject(unsynced) if stack.revisions else DeleteObject(stack)]
+
+
+def require_followed_stack(view: StoreView, name: str) -> Stack:
     stack = find_stack(view, name)
     if stack is None or stack.follow is None:
         raise NotFound(f"stack {name} does not follow a repository", ("stack", name))
-    unsynced = replace(stack, follow=None, commit="", sync_error="", known_hosts="", credentials=b"")
-    return [PutObject(unsynced) if stack.revisions else DeleteObject(stack)]
+    return stack
 
 
 def git_repository_secret(view: StoreView, source: GitOpsSource) -> Secret:
@@ -68,26 +88,65 @@ def git_repository_secret(view: StoreView, source: GitOpsSource) -> Secret:
     return secret
 
 
-def stack_if_unchanged(view: StoreView, original: Stack) -> Stack | None:
-    """Return the current stack, or None if it was deleted or no longer has the GitOps settings and commit of `original`."""
-    stack = view.get(Stack, original.id)
-    same = stack is not None and (stack.follow, stack.commit) == (original.follow, original.commit)
-    return stack if same else None
+def find_build_caller(view: StoreView, stack: str, source: GitOpsSource) -> Caller:
+    """Return the identity with which the repository's commits are built and deployed. Raises NotFound, InvalidArgument."""
+    if not source.user:
+        return Caller(mask_credentials(source.url))
+    user = next((user.spec for user in view.find(User, "name", source.user)), None)
+    if user is None:
+        command = f"shoal user create --role deploy --stack {stack} --token {source.user}"
+        raise NotFound(f"user {source.user} does not exist: create it with `{command}`")
+    if user.role != DEPLOY or stack not in user.stacks:
+        raise InvalidArgument(
+            f"user {user.name} does not have the deploy role for stack {stack}: grant it with `shoal user update`"
+        )
+    return Caller(user.name, user.role, tuple(user.stacks))
 
 
-def deploy_git_commit(
-    view: StoreView, original: Stack, fetched: FetchGitProjectResponse, prepared: PreparedDeployment, vault: Vault
-) -> list[Change]:
-    """Return the changes that deploy a commit and record its hash, so that no other manager redeploys it. Raises DeployRejected.
+def read_variables_version(view: StoreView, stack: Stack) -> int:
+    return next((record.version.index for record in view.find(StackVariables, "name", stack.spec.name)), 0)
+
+
+def create_poll_request(view: StoreView, stack: Stack, vault: Vault) -> PollRepositoryRequest:
+    assert stack.follow is not None
+    key = vault.unseal_secret(git_repository_secret(view, stack.follow)).spec.data if stack.follow.secret else b""
+    return PollRepositoryRequest(stack=stack.spec.name, follow=stack.follow, key=key, known_hosts=stack.known_hosts)
+
+
+def create_deploy_request(view: StoreView, stack: Stack, attempt: str, vault: Vault) -> DeployCommitRequest:
+    repository = create_poll_request(view, stack, vault)
+    return DeployCommitRequest(
+        repository=repository,
+        attempt=attempt,
+        caller=find_build_caller(view, stack.spec.name, repository.follow),
+        credentials=pull_credentials.unseal_stack_credentials(vault, stack),
+    )
+
+
+def plan_commit_deploy(view: StoreView, prepared: PreparedDeployment, vault: Vault) -> PlannedDeploy:
+    """Plan the deploy that ends a build, and record its commit in the same transaction. Raises Conflict, DeployRejected.
 
     A commit does not start a stopped service that it leaves unchanged. Exited services run again only if it changes the stack.
     """
-    stack = stack_if_unchanged(view, original)
-    if stack is None:
-        return []
-    plan_commit = partial(plan_deploy, view, prepared, vault, note=f"commit {fetched.commit[:12]}", start_stopped=False)
+    deployment = prepared.deployment
+    stack = find_stack(view, prepared.name)
+    build = find_attempt(stack, deployment.build_attempt)
+    if stack is None or stack.follow is None or build is None or build.status != BUILDING:
+        raise Conflict(f"this build of stack {prepared.name} was canceled or restarted, so it cannot deploy")
+    if build.variables_version != read_variables_version(view, stack):
+        raise Conflict("the stack's stored variables changed during the build, which therefore starts again")
+    find_build_caller(view, prepared.name, stack.follow)  # the user may have lost access during the build
+
+    source = deployment.source or build.source
+    prepared = prepared._replace(deployment=replace(deployment, author=stack.follow.url, source=source))
+    note = f"commit {format_commit(source.commit)}"
+    plan_commit = partial(plan_deploy, view, prepared, vault, note=note, start_stopped=False)
     planned = plan_commit(rerun_exited=False)
-    changes = plan_commit().changes if planned.plan.changed else planned.changes
-    revised = next((change.object for change in changes if isinstance(change.object, Stack)), stack)
-    others = [change for change in changes if not isinstance(change.object, Stack)]
-    return [*others, PutObject(replace(revised, commit=fetched.commit, sync_error="", known_hosts=fetched.known_hosts))]
+    if planned.plan.changed:
+        planned = plan_commit()
+
+    revised = next((change.object for change in planned.changes if isinstance(change.object, Stack)), stack)
+    others = [change for change in planned.changes if not isinstance(change.object, Stack)]
+    deployed = replace(build, status=DEPLOYED, source=source, error="", revision=planned.plan.revision)
+    revised = with_build(replace(revised, commit=source.commit), deployed)
+    return PlannedDeploy(planned.plan, [*others, PutObject(revised)])

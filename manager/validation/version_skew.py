@@ -38,6 +38,7 @@ from common.model.feature_gates import (
     ROUTE_OPTIONS,
     SCHEDULES,
     SLOT_PINS,
+    STACK_BUILDS,
     STACK_VARIABLES,
     USERS,
     VOLUME_PLACEMENTS,
@@ -122,6 +123,7 @@ def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str
             parts.append(f"{label} ({summarize_names(names)})")
     if OPERATIONS not in features and (names := [restore.volume for restore in active_restores(view)]):
         parts.append(f"in-place restores ({summarize_names(names)})")
+    parts += _describe_ignored_follow_users(view, features)
     if REBALANCING not in features and any(item.auto_rebalance or item.rebalancing_since for item in view.all(Cluster)):
         parts.append("rebalancing (swarm update --rebalance)")
     if DATA_PATH_ENCRYPTION not in features and any(item.data_path_encryption for item in view.all(Cluster)):
@@ -129,6 +131,13 @@ def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str
     if CLUSTER_BACKUPS not in features and any(item.backup_plan for item in view.all(Cluster)):
         parts.append("scheduled cluster backups (cluster backup-schedule)")
     return " and ".join(parts)
+
+
+def _describe_ignored_follow_users(view: StoreView, features: Collection[str]) -> list[str]:
+    if STACK_BUILDS in features:
+        return []
+    names = [stack.spec.name for stack in view.all(Stack) if stack.follow and stack.follow.user]
+    return [f"users of followed stacks ({summarize_names(names)})"] if names else []
 
 
 def deleted_last_gated_object(view: StoreView, event: CommitEvent) -> bool:

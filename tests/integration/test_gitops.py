@@ -147,7 +147,7 @@ def test_each_commit_is_deployed_once_across_leader_changes(
 
     source.commit({"deploy/compose.yaml": "services: {web: {build: .}}"})
     until(lambda: has_sync_error(other), "the sync error is reported", every=0.1)
-    assert "the cluster cannot build images" in other.shoal("stack", "history", "shop").stderr
+    assert "Dockerfile does not exist" in other.shoal("stack", "history", "shop").stderr
     third = f"commit {source.commit({'deploy/compose.yaml': COMPOSE_TEMPLATE.format(tag=3)})[:12]}"
     until(
         lambda: revision_notes(other) == [third, second, first], "the fixed commit is deployed", timeout=60, every=0.1

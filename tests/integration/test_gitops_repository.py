@@ -1,7 +1,6 @@
-"""Tests reading a compose project from a git repository without exposing files or variables of the host that reads it."""
+"""Tests fetching a followed repository, and reading a project without exposing the files or variables of the host."""
 
 import asyncio
-import os
 from pathlib import Path
 from typing import Any
 
@@ -12,11 +11,11 @@ from aiohttp.test_utils import TestServer
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import InvalidArgument
 from common.model import GitOpsSource
-from common.projectfiles.deployed import host_source, service_mounts
-from common.protocol.gitops_api import FetchGitProjectRequest, FetchGitProjectResponse
+from common.model.stack import RevisionSource
+from common.protocol.gitops_api import PollRepositoryRequest, PollRepositoryResponse
 from tests.harness.git_repository import GitRepository
-from worker.api.projects.compose_file import load_compose_file, load_compose_file_with_paths
-from worker.api.projects.repository import checkout_git_project
+from worker.api.projects.compose_file import load_compose_file
+from worker.api.projects.repository import Checkout, check_out_repository, poll_repository
 
 COMPOSE_FILE = """
 services:
@@ -55,18 +54,18 @@ class HttpRepository(GitRepository):
         path = self.directory / ".git" / request.match_info["path"]
         return web.FileResponse(path) if path.is_file() else web.Response(status=404)
 
-    async def read_project(
-        self, directory: Path, path: str = "deploy/compose.yaml", **options: Any
-    ) -> FetchGitProjectResponse:
+    async def fetch(self, directory: Path, **options: Any) -> Checkout:
         app = web.Application()
         app.router.add_get("/shop.git/{path:.*}", self.serve)
         async with TestServer(app) as server:
-            follow = GitOpsSource(url=str(server.make_url("/shop.git")), branch="main", path=path)
+            follow = GitOpsSource(url=str(server.make_url("/shop.git")), branch="main")
             work_dir = directory / f"work{len([*directory.iterdir()])}"
             work_dir.mkdir()
-            return await checkout_git_project(
-                FetchGitProjectRequest(stack="shop", follow=follow, **options), work_dir, load_compose_file
-            )
+            request = PollRepositoryRequest(stack="shop", follow=follow, **options)
+            head = await poll_repository(request, work_dir)
+            checkout = await check_out_repository(request, work_dir)
+            assert checkout.source.commit == head.commit
+            return checkout
 
 
 @pytest.fixture
@@ -79,10 +78,10 @@ def repository(tmp_path: Path) -> HttpRepository:
 
 
 async def test_project_is_read_from_the_latest_commit(repository: HttpRepository, tmp_path: Path) -> None:
-    response = await repository.read_project(tmp_path)
-    assert response.commit == repository.git("rev-parse", "HEAD")
-    assert response.deployment is not None
-    assert response.deployment.project["services"] == {
+    checkout = await repository.fetch(tmp_path)
+    assert checkout.source == RevisionSource(commit=repository.git("rev-parse", "HEAD"), subject="change")
+    deployment = await load_compose_file(checkout.directory, "deploy/compose.yaml", "shop")
+    assert deployment.project["services"] == {
         "web": {
             "image": "web:1",
             "environment": {"A": "1", "TAG": "1", "HOME": None},
@@ -91,10 +90,7 @@ async def test_project_is_read_from_the_latest_commit(repository: HttpRepository
             "deploy": {"labels": {COMPOSE_MODE_LABEL: "true"}, "restart_policy": {"condition": "none"}},
         }
     }
-    assert response.deployment.contents == {"configs.conf": b"one"}
-    assert await repository.read_project(tmp_path, known_commit=response.commit) == FetchGitProjectResponse(
-        commit=response.commit
-    )
+    assert deployment.contents == {"configs.conf": b"one"}
 
 
 @pytest.mark.parametrize(
@@ -106,8 +102,8 @@ async def test_token_authenticates_to_the_repository(
 ) -> None:
     repository.authorization = authorization
     with pytest.raises(InvalidArgument, match=r"failed to list the refs of http://.*could not read Username"):
-        await repository.read_project(tmp_path)
-    assert (await repository.read_project(tmp_path, key=key)).deployment
+        await repository.fetch(tmp_path)
+    assert (await repository.fetch(tmp_path, key=key)).directory.is_dir()
 
 
 async def test_ssh_key_authenticates_and_host_key_is_pinned(
@@ -120,16 +116,15 @@ async def test_ssh_key_authenticates_and_host_key_is_pinned(
     monkeypatch.setenv("PATH", f"{executable.parent}:/usr/bin:/bin")
     follow = GitOpsSource(url=f"git@git.example:{repository.directory}", path="deploy/compose.yaml")
 
-    async def fetch_with_key(number: int, key: bytes, hosts: str = "") -> FetchGitProjectResponse:
+    async def fetch_with_key(number: int, key: bytes, hosts: str = "") -> PollRepositoryResponse:
         (tmp_path / str(number)).mkdir()
-        return await checkout_git_project(
-            FetchGitProjectRequest(stack="shop", follow=follow, key=key, known_hosts=hosts),
-            tmp_path / str(number),
-            load_compose_file,
-        )
+        request = PollRepositoryRequest(stack="shop", follow=follow, key=key, known_hosts=hosts)
+        response = await poll_repository(request, tmp_path / str(number))
+        await check_out_repository(request, tmp_path / str(number))
+        return response
 
     response = await fetch_with_key(1, b"the key\n")
-    assert (response.deployment is not None, response.known_hosts) == (True, "the host\n")
+    assert response.known_hosts == "the host\n"
     for number, key, hosts, message in (
         (2, b"another", response.known_hosts, "denied"),
         (3, b"", response.known_hosts, "requires an SSH key"),
@@ -167,33 +162,18 @@ async def test_invalid_or_unsafe_projects_are_rejected(
     (repository.directory / "link").symlink_to("/etc/passwd")
     repository.commit({"c.yaml": text})
     with pytest.raises(InvalidArgument) as caught:
-        await repository.read_project(tmp_path, "c.yaml")
+        await load_compose_file(repository.directory, "c.yaml", "shop")
     assert message in caught.value.message
 
 
 async def test_files_in_other_encodings_are_read(repository: HttpRepository, tmp_path: Path) -> None:
     (repository.directory / "wide.yaml").write_bytes("services: {a: {image: x}}".encode("utf-16"))
     repository.commit({})
-    assert (await repository.read_project(tmp_path, "wide.yaml")).deployment
+    assert (await load_compose_file(repository.directory, "wide.yaml", "shop")).project
 
 
 async def test_missing_branch_is_reported(repository: HttpRepository, tmp_path: Path) -> None:
     await asyncio.to_thread(repository.git, "branch", "-m", "other")
     await asyncio.to_thread(repository.git, "update-server-info")
     with pytest.raises(InvalidArgument, match="ref 'main' not found"):
-        await repository.read_project(tmp_path)
-
-
-@pytest.mark.parametrize("directory", [".", "deploy"])
-async def test_relative_mounts_are_distinct_from_absolute_ones(tmp_path: Path, directory: str) -> None:
-    on_node = os.path.normpath(f"/{directory}/data")
-    (tmp_path / directory).mkdir(exist_ok=True)
-    (tmp_path / directory / "c.yaml").write_text(
-        f"services: {{a: {{image: x, volumes: ['./data:/a', '{on_node}:/b', '/:/host:ro', '.:/app', 'db:/db']}}}}\n"
-        "volumes: {db: {driver_opts: {type: none, o: bind, device: ./db}}}"
-    )
-    tmp_path.chmod(0o755)
-    deployment, paths = await load_compose_file_with_paths(tmp_path, f"{directory}/c.yaml", "shop")
-    sources = [host_source(deployment.project, mount) for _, mount in service_mounts(deployment.project)]
-    assert [paths.by_source.get(source, source) for source in sources] == ["data", on_node, "/", ".", "db"]
-    assert sources[0] == str(tmp_path / directory / "data")
+        await repository.fetch(tmp_path)

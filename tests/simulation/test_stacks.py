@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Deployment, GitOpsSource, Network, PinnedImage, Secret, Service, Stack, Task, TaskState
-from common.protocol.gitops_api import FetchGitProjectResponse
+from manager.stacks.builds import queue_commit, start_attempt
 from manager.stacks.capacity import add_capacity_errors_to_plan
-from manager.stacks.gitops import deploy_git_commit, enable_gitops_sync
+from manager.stacks.gitops import enable_gitops_sync, plan_commit_deploy
 from manager.stacks.planner import PlannedDeploy, plan_deploy
 from manager.stacks.teardown import plan_stack_removal
 from manager.stacks.translate import prepare_deployment
@@ -277,12 +277,12 @@ def test_git_commit_keeps_stopped_services_and_reruns_exited_ones_only_if_it_cha
     def push(web_image: str) -> set[str]:
         images = {"web": web_image, "mail": "mail", "migrate": "migrate"}
         services = {name: {"image": image, "deploy": RUN_ONCE_DEPLOY} for name, image in images.items()}
-        (stack,), prepared = (
-            cluster.view.all(Stack),
-            prepare_deployment("shop", Deployment(project={"services": services})),
-        )
-        fetched = FetchGitProjectResponse(commit=cluster.new_id())
-        cluster.commit(*deploy_git_commit(cluster.view, stack, fetched, prepared, VAULT))
+        (stack,) = cluster.view.all(Stack)
+        attempt = cluster.new_id()
+        stack = queue_commit(stack, f"{len(stack.builds):040x}", cluster.now, retry=False)
+        cluster.commit(PutObject(start_attempt(stack, attempt, cluster.now, 0)))
+        prepared = prepare_deployment("shop", Deployment(project={"services": services}, build_attempt=attempt))
+        cluster.commit(*plan_commit_deploy(cluster.view, prepared, VAULT).changes)
         cluster.advance(60)
         return {*live_task_ids(cluster)}
 

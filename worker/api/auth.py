@@ -13,6 +13,7 @@ import socket
 import ssl
 import struct
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from aiohttp import web
 
@@ -66,9 +67,7 @@ class ApiAuthenticator:
         user = credential.user
         identity = Caller(user.name, user.role, user.stacks, client_address(request))
         caller.set_caller(identity)
-        method, _, path = route_name(request).partition(" ")
-        if path:
-            route_policy.check_route_access(identity, method, path)
+        authorize_route(request, identity)
         with self._users.track_connection(credential, request.transport):
             return await redact_response(await handler(request), identity)
 
@@ -93,11 +92,28 @@ class ApiAuthenticator:
         )
 
 
+def authorize_route(request: web.Request, identity: Caller) -> None:
+    """Raise Forbidden if the caller's role is not allowed to use the request's route."""
+    method, _, path = route_name(request).partition(" ")
+    if path:
+        route_policy.check_route_access(identity, method, path)
+
+
+class PeerCredentials(NamedTuple):
+    pid: int
+    uid: int
+    gid: int
+
+
+def read_peer_credentials(connection: socket.socket) -> PeerCredentials:
+    return PeerCredentials(*struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)))
+
+
 async def _local_caller(request: web.Request) -> Caller:
     connection = request.get_extra_info("socket")
     if connection is None or connection.family != socket.AF_UNIX:
         return Caller(address=client_address(request))
-    _, uid, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+    uid = read_peer_credentials(connection).uid
     return Caller(_user_name_cache.get(uid) or await asyncio.to_thread(_look_up_user_name, uid))
 
 

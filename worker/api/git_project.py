@@ -1,34 +1,40 @@
-"""Serves `POST /shoal/v1/repository`, which loads the compose project in a Git repository for this node's manager."""
+"""Serves `/shoal/v1/repository`, which polls and deploys followed Git repositories for this node's manager."""
 
 from __future__ import annotations
+
+import asyncio
 
 from aiohttp import web
 
 from common.api import http
-from common.protocol.gitops_api import REPOSITORY_PATH, FetchGitProjectRequest
-from worker.api.projects.files import ProjectFileStore
-from worker.api.tunnel.pool import NodeTunnelPool
+from common.protocol.gitops_api import (
+    REPOSITORY_DEPLOY_PATH,
+    REPOSITORY_PATH,
+    DeployCommitRequest,
+    PollRepositoryRequest,
+)
+from worker.api.sandbox_socket import SandboxSocket
 from worker.builder.builder import LocalImageBuilder
-from worker.images.distribution.distribution import RegistryOperations
-from worker.images.store import LocalImageStore
-from worker.membership.manager_api import LocalManagerClient
 
 
-def routes(
-    distribution: RegistryOperations,
-    builder: LocalImageBuilder,
-    images: LocalImageStore,
-    manager: LocalManagerClient,
-    pool: NodeTunnelPool,
-    files: ProjectFileStore,
-) -> list[web.RouteDef]:
-    async def load_project(request: web.Request) -> web.Response:
-        from worker.api.projects.cluster_images import ClusterImageLookup
-        from worker.api.projects.repository import fetch_git_deployment
+def routes(builder: LocalImageBuilder, socket: SandboxSocket) -> list[web.RouteDef]:
+    turn = asyncio.Lock()  # the manager requests the next build while a canceled one is still stopping
 
-        body = await http.read_json(request, FetchGitProjectRequest)
-        lookup = ClusterImageLookup(body.stack, images, manager, pool)
-        async with http.interrupt_on_disconnect(request):
-            return http.json_response(await fetch_git_deployment(distribution, builder, body, lookup, files))
+    async def poll(request: web.Request) -> web.Response:
+        from worker.api.projects.repository import poll_repository
 
-    return [web.post(REPOSITORY_PATH, load_project)]
+        body = await http.read_json(request, PollRepositoryRequest)
+        async with http.interrupt_on_disconnect(request), builder.workspace() as directory:
+            return http.json_response(await poll_repository(body, directory))
+
+    async def deploy(request: web.Request) -> web.StreamResponse:
+        from worker.api.commit_deploy import CommitDeploy
+
+        body = await http.read_json(request, DeployCommitRequest)
+        response = http.create_stream_response(request, headers={"Content-Type": "application/json"})
+        async with http.interrupt_on_disconnect(request), turn, builder.workspace() as directory:
+            await response.prepare(request)
+            await CommitDeploy(builder, socket, body, directory, response.write).run()
+        return response
+
+    return [web.post(REPOSITORY_PATH, poll), web.post(REPOSITORY_DEPLOY_PATH, deploy)]

@@ -51,6 +51,7 @@ from worker.builder.sandboxes import BuildNetworkSandboxPool
 from worker.builder.snapshot import BuildSnapshot, LayerStack
 from worker.builder.snapshot_store import BuildSnapshotStore
 from worker.builder.stage import run_stages
+from worker.builder.unattended import limit_if_unattended
 from worker.engine.spec.resources import validate_resource_limits
 from worker.images.catalog import StoredImage
 from worker.images.distribution import platforms
@@ -177,6 +178,7 @@ class LocalImageBuilder:
         if plan.unused_args:
             reporter.warn(f"One or more build-args [{' '.join(plan.unused_args)}] were not consumed")
         request = self._limit_memory(request, reporter, confined=confinement is not None)
+        request = limit_if_unattended(request)
         client = client or StaticBuildClient()
         async with AsyncExitStack() as stack:
             if helpers is None:

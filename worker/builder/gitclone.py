@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import os
+import signal
 from asyncio.subprocess import DEVNULL, PIPE
 from base64 import b64encode
 from collections.abc import Mapping
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
@@ -92,6 +93,16 @@ async def resolve_remote_commit(source: GitSource, directory: Path, environment:
     return commit
 
 
+async def read_head_commit(checkout: Path) -> tuple[str, str]:
+    """Return the hash and the subject of the commit that is checked out. Raises InvalidArgument."""
+    command = ["git", "-C", str(checkout), "log", "-1", "--format=%H %s"]
+    failure, output = await _run_git(command, isolated_git_environment())
+    if failure:
+        raise InvalidArgument(f"failed to read the fetched commit: {failure}")
+    commit, _, subject = output.strip().partition(" ")
+    return commit, subject
+
+
 def _split_credentials(source: GitSource) -> tuple[GitSource, str]:
     """Split name:password off the source's URL, because any local user can read git's arguments."""
     url = urlsplit(source.url)
@@ -155,7 +166,7 @@ async def _run_git(
     """Return the command's error message ("" on success) and its stdout."""
     try:
         process = await asyncio.create_subprocess_exec(
-            *command, stdin=DEVNULL, stdout=PIPE, stderr=PIPE, env=environment
+            *command, stdin=DEVNULL, stdout=PIPE, stderr=PIPE, env=environment, process_group=0
         )
     except FileNotFoundError:
         raise Unsupported(GIT_MISSING) from None
@@ -166,7 +177,8 @@ async def _run_git(
         return f"git timed out after {timeout} seconds", ""
     finally:
         if process.returncode is None:
-            process.kill()
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)  # its helpers would keep the pipes open
             await process.wait()
     failure = stderr.decode(errors="replace").strip() or f"git exited with code {process.returncode}"
     return failure if process.returncode else "", stdout.decode(errors="replace")

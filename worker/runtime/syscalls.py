@@ -221,6 +221,14 @@ def unmount(target: str, flags: int = UMOUNT_NOFOLLOW) -> None:
     _check_errno(_libc.umount2(os.fsencode(target), flags), target)
 
 
+def replace_root(directory: str) -> None:
+    """Make the mount at `directory` the root of this private mount namespace, and drop all mounts outside it."""
+    os.chdir(directory)
+    _check_errno(_libc.pivot_root(b".", b"."), directory)
+    unmount(".", MNT_DETACH)
+    os.chdir("/")
+
+
 def unshare(flags: int) -> None:
     """Unshare the calling thread's working directory (CLONE_FS), mounts (CLONE_NEWNS) or hostname (CLONE_NEWUTS)."""
     _check_errno(_libc.unshare(flags), "")

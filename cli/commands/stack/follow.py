@@ -6,7 +6,8 @@ from collections.abc import Sequence
 
 import click
 
-from cli.api.errors import CliError
+from cli.api.client import DaemonClient
+from cli.api.errors import ApiError, CliError
 from cli.compose.find import stack_name
 from cli.credentials import CredentialStore, RegistryAuth, encode_auth_header, registry_key_for_image
 from cli.flags.command import ShoalCommand
@@ -21,7 +22,7 @@ from cli.stack.request import stack_api_path
     usage="REPOSITORY",
     examples=[
         "shoal stack follow --path deploy/compose.yaml --branch main https://git.example.com/shop.git",
-        "shoal stack follow --secret git-token --every 5m -p shop https://git.example.com/shop.git",
+        "shoal stack follow --secret git-token --user ci --every 5m -p shop https://git.example.com/shop.git",
         "shoal stack follow --registry-auth registry.example.com https://git.example.com/shop.git",
         "shoal stack follow --stop shop",
     ],
@@ -39,9 +40,8 @@ from cli.stack.request import stack_api_path
 @click.option("--every", type=DURATION, default="1m", help="How often to poll for new commits (default 1m)")
 @click.option(
     "--path",
-    default="compose.yaml",
     metavar="FILE",
-    help="Path of the compose file in the repository (default compose.yaml)",
+    help="Compose file in the repository, or its directory (default: the stored COMPOSE_FILE, or compose.yaml)",
 )
 @click.option(
     "-p", "--project-name", "project", default="", metavar="NAME", help="Stack name (default: the repository name)"
@@ -50,6 +50,8 @@ from cli.stack.request import stack_api_path
     "--secret", default="", metavar="NAME", help="Secret that holds [USER:]TOKEN or an SSH key for the repository"
 )
 @click.option("--stop", default="", metavar="STACK", help="Stop following the repository; the stack keeps running")
+@click.option("--timeout", type=DURATION, help="Time limit for fetching and building a commit (default 30m)")
+@click.option("--user", metavar="NAME", help="Build and deploy with the restrictions of this deploy user")
 @click.argument("repository", required=False, default="", metavar="REPOSITORY")
 @click.pass_obj
 def follow(
@@ -57,26 +59,48 @@ def follow(
     registries: Sequence[str],
     branch: str,
     every: int,
-    path: str,
+    path: str | None,
     project: str,
     secret: str,
     stop: str,
+    timeout: int | None,
+    user: str | None,
     repository: str,
 ) -> None:
-    """The leader deploys the latest commit immediately, and then each new commit that it finds."""
+    """The leader builds and deploys the latest commit immediately, and then each new commit that it finds."""
     if bool(stop) == bool(repository):
         raise click.UsageError("specify either a repository or --stop STACK")
+    if user == "":
+        raise click.UsageError("--user is empty: name a deploy user")
     if stop:
         ignored = {"--registry-auth": registries, "--branch": branch, "--project-name": project, "--secret": secret}
-        warn_ignored(ignored, "with --stop")
+        warn_ignored({**ignored, "--path": path, "--timeout": timeout, "--user": user}, "with --stop")
         session.client.delete(stack_api_path(stop, "follow"))
         print(f"Stack {stop} no longer follows a repository")
         return
     name = stack_name(project, repository)
-    request = {"URL": repository, "Branch": branch, "Path": path, "Every": every, "Secret": secret}
+    request = {"URL": repository, "Branch": branch, "Path": "compose.yaml", "Every": every, "Secret": secret}
+    if path is not None:
+        request |= {"Path": path, "ExplicitPath": True}
+    if limits := {key: value for key, value in (("User", user), ("Timeout", timeout)) if value is not None}:
+        _check_builds_supported(session.client, name)
+        request |= limits
     headers = {"X-Registry-Config": encode_auth_header(_require_credentials(registries))} if registries else {}
     session.client.post(stack_api_path(name, "follow"), request, headers)
-    print(f"Stack {name} now follows the repository. Run `shoal stack history {name}` to see its deployments.")
+    print(f"Stack {name} now follows the repository. Run `shoal stack sync {name}` to watch its deployment.")
+
+
+def _check_builds_supported(client: DaemonClient, stack: str) -> None:
+    """Raise CliError if the manager runs version 0.2.0 or earlier, which would deploy without the restrictions."""
+    try:
+        client.get(stack_api_path(stack, "builds"))
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        if not error.reason.startswith("nothing found in stack"):
+            raise CliError(
+                "the cluster runs an older release, which would ignore --user and --timeout: upgrade it first"
+            ) from None
 
 
 def _require_credentials(registries: Sequence[str]) -> dict[str, RegistryAuth]:

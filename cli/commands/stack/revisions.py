@@ -77,7 +77,7 @@ def history(session: CliSession, form: str, no_trunc: bool, name: str | None) ->
     if follow := stack.get("Follow"):
         echo(escape_control_chars(f"Following {follow['Path']} in {follow['URL']}"), err=True)
     if error := stack.get("Trouble"):
-        echo(escape_controls_keep_newlines(f"Deployment failed and will be retried: {error}"), err=True)
+        echo(escape_controls_keep_newlines(f"Deployment failed: {error}"), err=True)
 
 
 @click.command(

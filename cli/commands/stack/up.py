@@ -35,7 +35,7 @@ from cli.stack.options import (
 from cli.stack.plan import Plan, format_deploy_plan, format_variable_sources, print_plan_notes
 from cli.stack.plan_masking import mask_plan_values, show_values_option
 from cli.stack.prefetch import prefetch_deploy_state
-from cli.stack.request import build_deployment
+from cli.stack.prepare import build_images_and_deployment
 from cli.stack.source import read_checkout_source
 from cli.stack.status import warn_about_unreachable_services, warn_once_started
 from cli.stack.target import confirm_project_origin, load_and_announce_project
@@ -175,12 +175,10 @@ def _build_and_deploy(node: DeployTargetNode, project: ComposeProject, options: 
     lines = StatusLines(services, quiet=options.as_json)
     started_at = time.time()
     source = read_checkout_source(project.compose.directory)  # the user may commit during the build
-    built, build_inputs = _prepare_images(node, project, lines, options.build_flags)
 
     body = {
-        **build_deployment(node, project, built),
+        **build_images_and_deployment(node, project, lines, options.build_flags),
         "Source": source,
-        "BuildInputs": build_inputs,
         "RenewVolumes": options.renew_anon_volumes,
     }
     if options.force_recreate:
@@ -255,17 +253,6 @@ def _handle_interrupt(client: DaemonClient, project: ComposeProject, *, remove: 
         remove_stack(client, project.name, scope=_removal_scope(project))
     else:
         echo(f"\nStack {project.name} is still running. Run `shoal down -p {project.name}` to remove it.", err=True)
-
-
-def _prepare_images(
-    node: DeployTargetNode, project: ComposeProject, lines: StatusLines, flags: BuildFlags
-) -> tuple[dict[str, tuple[str, str]], dict[str, str]]:
-    """Return the built (image, digest) and the digest of the build inputs, each by service."""
-    if not any(service.get("build") for service in project.compose["services"].values()):
-        return {}, {}  # importing the build client is slow
-    from cli.stack.image_sources import prepare_project_images
-
-    return prepare_project_images(node, project, lines, flags)
 
 
 def _removal_scope(project: ComposeProject) -> dict[str, str]:

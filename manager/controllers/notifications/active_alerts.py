@@ -16,7 +16,13 @@ from manager.api.doctor import request_node_report
 from manager.api.expiry import find_expiring
 from manager.api.verdict import public_hostnames
 from manager.context import Context
-from manager.controllers.notifications.alert_rules import cluster_alerts, expiry_alerts, node_alerts, service_alerts
+from manager.controllers.notifications.alert_rules import (
+    cluster_alerts,
+    expiry_alerts,
+    node_alerts,
+    service_alerts,
+    stack_alerts,
+)
 from manager.dispatcher.proxy_config import services_with_routes
 from manager.state.health import HEALTHY, assess_health
 from manager.state.lookup import node_name
@@ -35,6 +41,15 @@ class AlertTracker:
         self._service_alerts: dict[str, list[Alert]] = {}  # by ID, for services that need attention
         self._node_alerts: dict[str, list[Alert]] = {}  # by ID, for nodes that responded
         self._expiry_alerts = self._find_expiry_alerts()
+        self._stack_alerts: dict[str, list[Alert]] = {}  # by ID, for stacks whose repository is not deployed
+        for stack in context.store.view().all(Stack):
+            self._evaluate_stack(stack.id)
+
+    def _evaluate_stack(self, id: str) -> None:
+        self._stack_alerts.pop(id, None)
+        stack = self._context.store.view().get(Stack, id)
+        if stack and (alerts := [*stack_alerts(stack)]):
+            self._stack_alerts[id] = alerts
 
     def _find_expiry_alerts(self) -> list[Alert]:
         return expiry_alerts(find_expiring(self._context.store.view(), self._context.vault.unseal_secret))
@@ -43,7 +58,7 @@ class AlertTracker:
         view = self._context.store.view()
         self._evaluate_services(view)
         active = [*cluster_alerts(view, self._context.group.votes), *self._expiry_alerts]
-        for source in (self._service_alerts, self._node_alerts):
+        for source in (self._service_alerts, self._stack_alerts, self._node_alerts):
             active += [alert for alerts in source.values() for alert in alerts]
         # for duplicate keys, the first alert is the most severe and wins
         return {alert.key: alert for alert in reversed(active)}
@@ -67,6 +82,8 @@ class AlertTracker:
 
     def observe(self, change: ObjectChange) -> None:
         self._dirty_service_ids |= dict.fromkeys(_affected_service_ids(self._context.store.view(), change))
+        if isinstance(change.object, Stack):
+            self._evaluate_stack(change.object.id)
 
     async def poll_nodes(self) -> None:
         self._expiry_alerts = self._find_expiry_alerts()

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 from msgspec.structs import replace
 
 from common.model import Alert, Node, Service, Stack, VolumePlacement
-from common.model.stack import DEPLOYING, FAILED, REACHED_STATES, ROLLED_BACK
+from common.model.stack import DEPLOYED, DEPLOYING, FAILED, REACHED_STATES, ROLLED_BACK
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding, sort_findings
 from common.text.commits import format_commit
 from manager.api.cluster_checks import (
@@ -24,6 +24,7 @@ from manager.api.cluster_checks import (
 from manager.api.expiry import ExpiryFinding
 from manager.api.summaries import stack_name_of
 from manager.api.volume_checks import loss_findings, replica_findings
+from manager.stacks.builds import describe_sync_remedy, find_failing_build
 from manager.state.canary import awaits_approval
 from manager.state.health import HEALTHY, assess_health
 from manager.state.lookup import node_name
@@ -59,6 +60,7 @@ _CLUSTER_CHECKS = (
     check_accounts,
     check_cluster_backups,
 )
+_STACK_SUBJECT = "stack "  # the name of a service has no space
 _MAX_TEXT_LENGTH = 500  # characters
 _RESOLUTION_MESSAGES = {
     NODES: "back online",
@@ -113,6 +115,32 @@ def _describe_deploy(view: StoreView, service: Service) -> str:
     return ""
 
 
+def stack_alerts(stack: Stack) -> Iterator[Alert]:
+    """Report why a followed repository is not deployed. Each commit is its own subject, so each is reported once."""
+    name = stack.spec.name
+    failures = {}
+    if stack.sync_error:
+        failures[f"{_STACK_SUBJECT}{name}"] = f"cannot poll its repository: {stack.sync_error}"
+    if build := find_failing_build(stack):
+        subject = f"{_STACK_SUBJECT}{name} at {format_commit(build.source.commit)}"
+        commit = format_commit(build.source.commit, build.source.subject)
+        failures[subject] = f"cannot deploy commit {commit}: {build.error}"
+    for subject, text in failures.items():
+        finding = DoctorFinding(
+            level=WARNING, topic=DEPLOYS, text=f"stack {name} {text}", next=describe_sync_remedy(name)
+        )
+        yield _alert_from_finding(finding, subject, name)
+
+
+def _describe_sync_resolution(view: StoreView, name: str) -> str:
+    stack = next(iter(view.find(Stack, "name", name)), None)
+    if stack is None or stack.follow is None:
+        return f"stack {name} no longer follows a repository"
+    if stack.latest_build and stack.latest_build.status != DEPLOYED:
+        return ""
+    return f"stack {name} has deployed commit {format_commit(stack.commit)}"
+
+
 def expiry_alerts(expiring: Iterable[ExpiryFinding]) -> list[Alert]:
     return [replace(_alert_from_finding(finding, ""), subject=subject) for subject, finding in expiring]
 
@@ -131,6 +159,8 @@ def alert_resolution_message(view: StoreView, alert: Alert, reporting: Collectio
 
     `reporting` holds the names of the nodes that have reported their findings.
     """
+    if alert.topic == DEPLOYS and alert.subject.startswith(_STACK_SUBJECT):
+        return _describe_sync_resolution(view, alert.stack)
     if alert.topic in SERVICE_TOPICS:
         service = next(iter(view.find(Service, "name", alert.subject)), None)
         if service is None:

@@ -69,6 +69,7 @@ class _Generator:
     def __init__(self, seed: int) -> None:
         self._stores_variables = seed % 10 in (7, 8)
         self._random = Random(seed)
+        self._follows = seed % 10 >= 8  # these seeds also deploy from a followed repository
 
     def generate(self, length: int) -> list[str]:
         # Each seed favors some actions and omits others, so that rare pairs meet sooner.
@@ -118,6 +119,8 @@ class _Generator:
             f"twice {delay}": 1,
             f"leader-kill {delay}": 1,
         }
+        if self._follows:
+            variants |= {"push": 8, f"push-twice {delay}": 2, f"push-leader-kill {delay}": 2}
         return self._choose_weighted(variants)
 
     def _edits(self) -> list[str]:

@@ -16,6 +16,7 @@ from cli.api.address import Endpoint
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from examples.lab.hosts import Host, LabError
+from tests.harness.git_server import GitServer, git_server
 from tests.harness.lab import ClusterLab, lab
 from tests.simulation.sequences.checks import require
 from tests.simulation.sequences.project import IMAGE_COUNT, REPOSITORY, Container
@@ -52,7 +53,8 @@ class LabCluster:
     now = staticmethod(time.monotonic)
     wait = staticmethod(time.sleep)
 
-    def __init__(self, cluster_lab: ClusterLab) -> None:
+    def __init__(self, cluster_lab: ClusterLab, git: GitServer) -> None:
+        self._git = git
         self._lab = cluster_lab
         self._first = cluster_lab.hosts[0]
         self._seen: dict[str, Container] = {}  # by container ID
@@ -147,6 +149,11 @@ class LabCluster:
                 return f"{stack}_{container.volume}", set(rows.split())
         return None
 
+    def push(self, stack: str, files: dict[str, str]) -> str:
+        repository = self._git.repository(stack)
+        repository.push(files)
+        return repository.url
+
     def crash(self, stack: str, role: str) -> None:
         if running := next(self._find_running(stack, role), None):
             with suppress(LabError):  # it has just exited
@@ -187,9 +194,9 @@ def _push_images(cluster_lab: ClusterLab, root: Path) -> None:
 
 @contextmanager
 def lab_cluster() -> Iterator[LabCluster]:
-    with lab(managers=3, workers=0) as cluster_lab:
+    with lab(managers=3, workers=0) as cluster_lab, git_server(cluster_lab) as git:
         with TemporaryDirectory() as directory:
             _push_images(cluster_lab, Path(directory) / "image")
         first, *others = cluster_lab.hosts
         first.shoal("volume", "target", "add", BACKUP_TARGET, f"nodes:{','.join(host.name for host in others)}")
-        yield LabCluster(cluster_lab)
+        yield LabCluster(cluster_lab, git)

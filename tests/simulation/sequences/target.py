@@ -58,6 +58,9 @@ class Target(Protocol):
     def read_project_file(self, stack: str) -> str | None:
         """Return the text of ./site/release on the cluster, or None if that is not observed."""
 
+    def push(self, stack: str, files: dict[str, str]) -> str:
+        """Push a commit to the stack's repository, and return its URL."""
+
     def crash(self, stack: str, role: str) -> None: ...
 
     def kill_leader(self) -> None: ...

@@ -4,7 +4,7 @@ import pytest
 
 from cli.stack.progress import RevisionConvergence
 from manager.loops import rollout, updater
-from manager.stacks import partial_deploy, planner, volume_restore
+from manager.stacks import builds, partial_deploy, planner, volume_restore
 from manager.state import dependencies, path_files
 from tests.simulation import volumes
 from tests.simulation.sequences.generate import generate_steps
@@ -36,6 +36,8 @@ SEQUENCES = {
     "forced restart after a rollback": "edit depends restart; up; edit dbenv next; edit fault web-crash; up",
     "abandoned release": f"up; edit replicas 3; {FAILED_MIGRATION}; edit fault none; {NEXT}; up",
     "scale after a stop": "up; stop all; scale 2",
+    "followed stack": f"edit uploads path; up; push; {NEXT}; push; edit fault web-crash; push; rollback; down; heal",
+    "push during a build": f"push; {NEXT}; push-twice 1; {NEXT}; push-leader-kill 1",
     "slow release": "edit uploads web; up; edit fault web-slow; up",
     "deploy during a drain's handover": "edit migrate none; up; "
     + "; ".join(f"{NEXT}; drain {node}; up" for node in range(3)),
@@ -105,6 +107,11 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         "files-match-release",
         "project files after a failed migration",
         (path_files, "find_task_generations", lambda *_: None),
+    ),
+    "older build is not canceled": (
+        "newest-commit-wins",
+        "push during a build",
+        (builds, "cancel_build", lambda stack, *_: stack),
     ),
     "update stops first": (
         "no-downtime",

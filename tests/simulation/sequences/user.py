@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.simulation.sequences.checks import RECOVERY_TIME, StackChecks, require, role_of
+from tests.simulation.sequences.checks import CLUSTER, RECOVERY_TIME, StackChecks, require, role_of
 from tests.simulation.sequences.project import ROLES, Project
 from tests.simulation.sequences.target import BACKUP_TARGET, Disturbance, Result, Target
 
@@ -147,6 +147,44 @@ class StackUser:
         result = self.shoal("up", "--wait", disturbance=Disturbance(float(seconds), self._target.kill_leader))
         if result.code == 0:
             self._check_up(result)
+
+    def _push(self, disturbance: Disturbance | None = None) -> Result:
+        """Push the files, follow the repository if necessary, and wait for the deploy."""
+        if self.checks.has_worked and self._removes_working_service():
+            self.checks.has_worked = False
+        url = self._target.push(self._stack, self.file.files())
+        if "Follow" not in (self._target.get(f"{CLUSTER}/stacks/{self._stack}") or {}):
+            result = self.shoal("stack", "follow", "--every", "24h", url)
+            require(result.code == 0, "follow-is-accepted", result.output)
+        return self.shoal("stack", "sync", disturbance=disturbance)
+
+    def _check_push(self, result: Result) -> None:
+        if not self._stopped_roles():  # unlike `up`, a commit leaves them stopped
+            self._check_up(result)
+
+    def do_push(self) -> None:
+        if self._stopped_roles() - {"migrate"}:
+            self.do_start("all")  # the new tasks would wait for them
+        self._check_push(self._push())
+
+    def do_push_twice(self, seconds: str) -> None:
+        """Push the next release while the first one is built or deployed."""
+
+        def push_again() -> None:
+            self.file = self.file.edit("release", "next").edit("fault", "none")
+            self.do_push()
+
+        self._push(Disturbance(float(seconds), push_again))
+
+    def do_push_leader_kill(self, seconds: str) -> None:
+        """Kill the leader during a build. The next leader must deploy the commit without another command."""
+        if self._stopped_roles() - {"migrate"}:
+            self.do_start("all")
+        result = self._push(Disturbance(float(seconds), self._target.kill_leader))
+        path = f"{CLUSTER}/stacks/{self._stack}/builds"
+        self.checks.eventually(lambda: self._target.get(path)["Builds"][-1]["Status"] == "deployed", "build-resumes")
+        if result.code == 0:
+            self._check_push(result)
 
     def do_rollback(self) -> None:
         contents = {each["Number"]: (each["Project"], each.get("Contents")) for each in self.checks.revisions()}

@@ -2,7 +2,7 @@
 
 import io
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import chdir, closing, contextmanager, redirect_stderr, redirect_stdout
 from pathlib import Path
 from random import Random
@@ -20,6 +20,7 @@ from manager.loops.invariants import find_invariant_violations
 from tests.simulation.sequences.checks import require
 from tests.simulation.sequences.daemon import SimulatedDaemon
 from tests.simulation.sequences.project import STACKS, Container
+from tests.simulation.sequences.repositories import VirtualRepositories
 from tests.simulation.sequences.target import COMMAND_TIMEOUT, Disturbance, Result
 from tests.simulation.sequences.world import NODES, World
 
@@ -34,7 +35,8 @@ class _Killed(BaseException):
 class _CommandClock:
     """Advances the world while a command sleeps, and disturbs the command on time."""
 
-    def __init__(self, world: World, disturbance: Disturbance | None) -> None:
+    def __init__(self, world: World, wait: Callable[[float], None], disturbance: Disturbance | None) -> None:
+        self._wait = wait
         self._world = world
         self._started_at = self.monotonic()
         self.disturbance = disturbance
@@ -49,12 +51,12 @@ class _CommandClock:
         if seconds:
             seconds += self._world.random.uniform(0, MAX_OVERSLEEP)
         if self.disturbance is None or elapsed + seconds < self.disturbance.after:
-            self._world.run(seconds)
+            self._wait(seconds)
             return
 
         after, action = self.disturbance
         self.disturbance = None
-        self._world.run(after - elapsed)
+        self._wait(after - elapsed)
         if action == "INT":
             raise KeyboardInterrupt
         if action == "KILL":
@@ -95,6 +97,7 @@ class VirtualCluster:
     def __init__(self, world: World, daemon: SimulatedDaemon) -> None:
         self._world = world
         self._daemon = daemon
+        self._repositories = VirtualRepositories(world, DaemonClient(ENDPOINT, connect=self._connect))
 
     def _connect(self, endpoint: Endpoint, timeout: float | None) -> DaemonConnection:
         return DaemonConnection(_Socket(self._daemon), endpoint)
@@ -103,10 +106,11 @@ class VirtualCluster:
         return self._world.now.timestamp()
 
     def wait(self, seconds: float) -> None:
+        self._repositories.advance()
         self._world.run(seconds)
 
     def run_command(self, directory: Path, arguments: Sequence[str], disturbance: Disturbance | None) -> Result:
-        clock = _CommandClock(self._world, disturbance)
+        clock = _CommandClock(self._world, self.wait, disturbance)
         client = DaemonClient(ENDPOINT, connect=self._connect, clock=clock)
         output = io.StringIO()
         with chdir(directory), redirect_stdout(output), redirect_stderr(output):
@@ -158,10 +162,14 @@ class VirtualCluster:
     def read_project_file(self, stack: str) -> str | None:
         return self._world.project_files.get(stack)
 
+    def push(self, stack: str, files: dict[str, str]) -> str:
+        return self._repositories.push(stack, files)
+
     def crash(self, stack: str, role: str) -> None:
         self._world.kill(*self._world.find_running(stack, role)[:1])
 
     def kill_leader(self) -> None:
+        self._repositories.term += 1
         self._world.change_leader()
 
     def reboot(self, node: str, seconds: float) -> None:

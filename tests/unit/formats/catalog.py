@@ -202,6 +202,13 @@ import worker.volumes.base
 import worker.volumes.epoch_record
 import worker.volumes.project_record
 
+
+class _GitFetchResponse(common.protocol.gitops_api.PollRepositoryResponse, frozen=True, kw_only=True):
+    """Keeps the body of a deploy frozen. Releases up to 0.2.0 recorded it only in this response, which no longer carries it."""
+
+    deployment: common.model.Deployment | None = None
+
+
 # The objects of the store.
 STORED: dict[str, Any] = {
     "stored cluster": common.model.node.Cluster,
@@ -302,9 +309,12 @@ MESSAGES: dict[str, Any] = {
     "container location": common.net.tunnel_api.ContainerLocation,
     "container lookup response": worker.api.tunnel.listing._ContainerRef,
     "node usage sample": worker.engine.resource_usage.UsageSample,
-    "Git fetch request": common.protocol.gitops_api.FetchGitProjectRequest,
-    "Git fetch response": common.protocol.gitops_api.FetchGitProjectResponse,
     "variables update": common.model.variables.VariablesUpdate,
+    "Git fetch request": common.protocol.gitops_api.PollRepositoryRequest,
+    "Git fetch response": _GitFetchResponse,
+    "Git poll response": common.protocol.gitops_api.PollRepositoryResponse,
+    "Git deploy request": common.protocol.gitops_api.DeployCommitRequest,
+    "Git deploy event": common.protocol.gitops_api.BuildEvent,
     "data loss warnings": common.protocol.node_data.DataLossWarnings,
     "node data report": common.protocol.node_data.NodeDataReport,
     "reference query": common.protocol.references.ReferenceQuery,

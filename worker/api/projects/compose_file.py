@@ -8,11 +8,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-import msgspec
-
 from common.api.parse import convert_json_object
 from common.auth import caller
-from common.composefile.project_paths import ProjectPaths
 from common.errors import InvalidArgument, ShoalError
 from common.host.child_process import kill_process, start_job_process
 from common.limits import MAX_COMPOSE_READER_MEMORY
@@ -49,27 +46,17 @@ async def load_compose_file(
     To limit memory use, each caller runs only one parser process at a time.
     """
     async with _caller_locks[caller.current_caller().name or stack]:
-        result = await _load_in_child(directory, path, stack, deployed, stored, with_paths=False)
+        result = await _load_in_child(directory, path, stack, deployed, stored)
     return convert_json_object(result, Deployment)
 
 
-async def load_compose_file_with_paths(
-    directory: Path, path: str, stack: str, stored: Mapping[str, str] = {}
-) -> tuple[Deployment, ProjectPaths]:
-    """Like `load_compose_file`, but let the services mount paths under `directory`."""
-    async with _caller_locks[stack]:
-        deployment, paths = await _load_in_child(directory, path, stack, (), stored, with_paths=True)
-    return convert_json_object(deployment, Deployment), msgspec.convert(paths, ProjectPaths)
-
-
 async def _load_in_child(
-    directory: Path, path: str, stack: str, deployed: Sequence[str], stored: Mapping[str, str], *, with_paths: bool
+    directory: Path, path: str, stack: str, deployed: Sequence[str], stored: Mapping[str, str]
 ) -> Any:
     job: ReadComposeJob = {
         "folder": str(directory),
         "path": path,
         "stack": stack,
-        "with_paths": with_paths,
         "memory": MAX_COMPOSE_READER_MEMORY,
     }
     process = await start_job_process("worker.api.projects.reading", job)

@@ -7,5 +7,5 @@ class ReadComposeJob(TypedDict):
     folder: str
     path: str
     stack: str
-    with_paths: NotRequired[bool]
+    with_paths: NotRequired[bool]  # set by version 0.2.0 for a followed repository
     memory: int  # the limit, in bytes

@@ -14,7 +14,6 @@ import resource
 import signal
 import sys
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from copy import copy
 from typing import Any
 
 import msgspec
@@ -22,17 +21,16 @@ import msgspec
 from common.compose.errors import ComposeError
 from common.compose.names import is_external_resource
 from common.compose.project import translate_project
-from common.compose.variables import stored_compose_files
-from common.composefile.bind_mounts import bound_device, first_relative_bind_source, resolve_mounts, resolve_volumes
+from common.composefile.bind_mounts import first_relative_bind_source
 from common.composefile.contents import SECTIONS, read_secrets_and_configs
 from common.composefile.load import MergedComposeFiles, load_compose
 from common.composefile.normalize import apply_profiles, legacy_normalized_services, normalize_project
-from common.composefile.project_paths import ProjectPaths, find_project_paths
+from common.composefile.project_paths import find_project_paths
 from common.composefile.project_variables import read_project_variables
 from common.composefile.reader import ProjectFileReader
 from common.composefile.templates import build_variable_templates
 from common.errors import InvalidArgument
-from common.model import Deployment, GitOpsSource
+from common.model import Deployment
 from common.model.stack import VariableTemplate
 from worker.api.projects.job_types import ReadComposeJob
 from worker.runtime.child_job import accept_job
@@ -46,23 +44,9 @@ def read_compose_project(
     path: str, stack: str, deployed: Collection[str] = (), stored: Mapping[str, str] = {}
 ) -> Deployment:
     """Return the deployment that `shoal up` would send, without image digests. Raises InvalidArgument with each error's location."""
-    deployment, _ = _read_project(path, stack, deployed, stored, checkout="")
-    return deployment
-
-
-def _read_project(
-    path: str, stack: str, deployed: Collection[str], stored: Mapping[str, str], *, checkout: str
-) -> tuple[Deployment, ProjectPaths]:
-    """Return the deployment and the paths that it mounts, which are an error without `checkout`.
-
-    `checkout` is where this process's root directory is on the node.
-    """
-    # A path other than the default outranks a stored COMPOSE_FILE, as -f does.
-    stored_files = stored_compose_files(stored) if checkout and path == GitOpsSource().path else []
-    compose_files = stored_files or [path]
     reader = ProjectFileReader()
-    variables = read_project_variables(reader, os.path.dirname(compose_files[0]), stored, shell={})
-    compose = load_compose(compose_files, variables, compose_mode=True, name=stack, reader=reader)
+    variables = read_project_variables(reader, os.path.dirname(path), stored, shell={})
+    compose = load_compose([path], variables, compose_mode=True, name=stack, reader=reader)
     try:
         compose, inactive = apply_profiles(compose, compose.env.get("COMPOSE_PROFILES", ""))
         if not compose["services"]:
@@ -70,9 +54,8 @@ def _read_project(
                 "services",
                 "no service is enabled: all services have profiles, and COMPOSE_PROFILES in the project's .env file selects none of them",
             )
-        _raise_errors([*_build_errors(compose), *([] if checkout else _relative_path_errors(compose))], compose)
-        outside = _seen_from_node(compose, checkout)
-        paths = find_project_paths(outside)
+        _raise_errors([*_build_errors(compose), *_relative_path_errors(compose)], compose)
+        find_project_paths(compose)  # rejects settings for paths, none of which is mounted
         kept = _find_kept_contents(compose, {*deployed})
         sections, files = normalize_project(compose), read_secrets_and_configs(compose, skip=kept)
     except ComposeError as error:
@@ -83,11 +66,10 @@ def _read_project(
         for group in (sections["services"], legacy_normalized_services(compose, sections))
     )
     project = {section: dict(entries) for section, entries in sections.items()} | {"services": services}
-    _locate_project_paths(project, outside, paths)
     _raise_errors(translate_project(stack, project).errors, compose)
     contents = {f"{section}.{name}": data for section, group in files.items() for name, data in group.items()}
     notes = [f"{key} keeps its deployed content: to replace it, set `content` or use `shoal up`" for key in kept]
-    deployment = Deployment(
+    return Deployment(
         project=project,
         contents=contents,
         keep_contents=kept,
@@ -96,25 +78,6 @@ def _read_project(
         inactive=inactive,
         notes=[*compose.warnings, *notes],
     )
-    return deployment, paths
-
-
-def _seen_from_node(compose: MergedComposeFiles, checkout: str) -> MergedComposeFiles:
-    """Return the project with its directory outside the chroot, where ./data and the node's /data are different paths."""
-    outside = copy(compose)
-    outside.directory = os.path.normpath(checkout + compose.directory)
-    return outside
-
-
-def _locate_project_paths(project: dict[str, Any], outside: MergedComposeFiles, paths: ProjectPaths) -> None:
-    """Replace the sources of the project's paths with their locations outside the chroot."""
-    for key, volume in resolve_volumes(outside).items():
-        if bound_device(volume, f"volumes.{key}") in paths.by_source:
-            project["volumes"][key] = {**project["volumes"][key], "driver_opts": volume["driver_opts"]}
-    for name, service in project["services"].items():
-        for index, mount in enumerate(resolve_mounts(name, outside)):
-            if mount.get("source") in paths.by_source:
-                service["volumes"][index] = mount
 
 
 def _find_kept_contents(compose: MergedComposeFiles, deployed: Collection[str]) -> list[str]:
@@ -177,12 +140,10 @@ def _encode_error(message: str) -> bytes:
     return msgspec.json.encode({"error": InvalidArgument.code, "message": message})
 
 
-def _run_job(
-    job: ReadComposeJob, deployed: Collection[str], stored: Mapping[str, str]
-) -> Deployment | tuple[Deployment, ProjectPaths]:
+def _run_job(job: ReadComposeJob, deployed: Collection[str], stored: Mapping[str, str]) -> Deployment:
     path = job["path"].lstrip("/")
-    if job.get("with_paths"):  # a daemon of the previous release, during an upgrade, does not set it
-        return _read_project(path, job["stack"], deployed, stored, checkout=os.path.abspath(job["folder"]))
+    if job.get("with_paths"):
+        raise InvalidArgument("the leader's node is being upgraded: the commit is deployed once shoald has restarted")
     return read_compose_project(path, job["stack"], deployed, stored)
 
 

@@ -1,78 +1,52 @@
-"""Fetches a branch of a git repository and loads the project that its compose file describes."""
+"""Polls and checks out the branch that a stack follows. The functions take an empty directory, and raise InvalidArgument or Unsupported."""
 
 from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from functools import partial
 from pathlib import Path
-
-from msgspec.structs import replace
+from typing import NamedTuple
 
 from common.errors import InvalidArgument
 from common.fs.gitsource import GitSource, isolated_git_environment, uses_ssh
-from common.model import Deployment
-from common.protocol.gitops_api import FetchGitProjectRequest, FetchGitProjectResponse
-from worker.api.projects.cluster_images import ClusterImageLookup
-from worker.api.projects.compose_file import load_compose_file_with_paths
-from worker.api.projects.files import ProjectFileStore
-from worker.api.projects.images import pin_deployment_images
-from worker.api.projects.repository_files import send_checkout_paths
-from worker.builder.builder import LocalImageBuilder
-from worker.builder.gitclone import fetch_git_repository, git_auth_token_env, resolve_remote_commit
-from worker.images.distribution.credentials import CONFIG_HEADER
-from worker.images.distribution.distribution import RegistryOperations
-
-ProjectLoader = Callable[[Path, str, str], Awaitable[Deployment]]  # takes the checkout, the compose file and the stack
+from common.model import GitOpsSource
+from common.model.stack import RevisionSource
+from common.protocol.gitops_api import PollRepositoryRequest, PollRepositoryResponse
+from common.text.commits import MAX_SUBJECT_LENGTH
+from worker.builder.gitclone import fetch_git_repository, git_auth_token_env, read_head_commit, resolve_remote_commit
 
 
-async def fetch_git_deployment(
-    distribution: RegistryOperations,
-    builder: LocalImageBuilder,
-    request: FetchGitProjectRequest,
-    lookup: ClusterImageLookup,
-    files: ProjectFileStore,
-) -> FetchGitProjectResponse:
-    """Fetch the project, send the paths that it mounts, and pin its images. Raises InvalidArgument, Unsupported."""
-    async with builder.workspace() as directory:
-        response = await checkout_git_project(request, directory, partial(_load_checkout, files, request.variables))
-    if response.deployment is None:
-        return response
-    return replace(
-        response,
-        deployment=await pin_deployment_images(
-            distribution, response.deployment, {CONFIG_HEADER: request.credentials}, request.cluster_credentials, lookup
-        ),
-    )
+class Checkout(NamedTuple):
+    directory: Path
+    source: RevisionSource
 
 
-async def _load_checkout(
-    files: ProjectFileStore, stored: Mapping[str, str], checkout: Path, path: str, stack: str
-) -> Deployment:
-    deployment, paths = await load_compose_file_with_paths(checkout, path, stack, stored)
-    return await send_checkout_paths(files, stack, checkout, deployment, paths)
+async def poll_repository(request: PollRepositoryRequest, directory: Path) -> PollRepositoryResponse:
+    source = _branch_source(request.follow)
+    hosts = _write_known_hosts(request, directory)
+    with _git_environment(source, request.key, hosts) as environment:
+        commit = await resolve_remote_commit(source, directory, environment)
+    return PollRepositoryResponse(commit=commit, known_hosts=hosts.read_text())
 
 
-async def checkout_git_project(
-    request: FetchGitProjectRequest, directory: Path, load: ProjectLoader
-) -> FetchGitProjectResponse:
-    """Fetch the project into the empty `directory`, without pinning images. The result has no deployment if the commit is unchanged."""
-    follow = request.follow
-    source = GitSource(follow.url, f"refs/heads/{follow.branch}" if follow.branch else "", submodules=False)
+async def check_out_repository(request: PollRepositoryRequest, directory: Path) -> Checkout:
+    source = _branch_source(request.follow)
+    with _git_environment(source, request.key, _write_known_hosts(request, directory)) as environment:
+        checkout = await fetch_git_repository(source, directory, environment)
+    commit, subject = await read_head_commit(checkout)
+    return Checkout(checkout, RevisionSource(commit=commit, subject=subject[:MAX_SUBJECT_LENGTH]))
+
+
+def _branch_source(follow: GitOpsSource) -> GitSource:
+    return GitSource(follow.url, f"refs/heads/{follow.branch}" if follow.branch else "", submodules=False)
+
+
+def _write_known_hosts(request: PollRepositoryRequest, directory: Path) -> Path:
     hosts = directory / "hosts"
     hosts.write_text(request.known_hosts)
-    with _git_environment(source, request.key, hosts) as environment:
-        if (commit := await resolve_remote_commit(source, directory, environment)) == request.known_commit:
-            return FetchGitProjectResponse(commit=commit, known_hosts=hosts.read_text())
-        checkout = await fetch_git_repository(source, directory, environment)
-    commit = (checkout / ".git" / "HEAD").read_text().strip()  # the branch may have advanced since the check
-    return FetchGitProjectResponse(
-        commit=commit,
-        deployment=await load(checkout, follow.path, request.stack),
-        known_hosts=hosts.read_text(),
-    )
+    return hosts
 
 
 @contextmanager

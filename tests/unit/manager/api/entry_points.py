@@ -16,7 +16,6 @@ from common.errors import ShoalError
 from common.model import (
     Config,
     ConfigSpec,
-    Deployment,
     Node,
     Secret,
     SecretSpec,
@@ -27,9 +26,7 @@ from common.model import (
     UserSpec,
 )
 from common.model.feature_gates import SUPPORTED_FEATURES
-from common.protocol.gitops_api import FetchGitProjectRequest, FetchGitProjectResponse
 from manager.api import stacks
-from manager.controllers import gitops
 from manager.stacks.translate import PreparedDeployment, prepare_deployment
 from manager.state.scoped_view import SHARED_LABEL
 from manager.store.base import DeleteObject, PutObject
@@ -72,8 +69,7 @@ async def cluster_objects(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None
     ):
         await manager.post("/networks/create", {"Driver": "overlay", **network})
     await manager.settle()
-    for module in (stacks, gitops):
-        monkeypatch.setattr(module, "prepare_deployment", prepare_embedded_spec)
+    monkeypatch.setattr(stacks, "prepare_deployment", prepare_embedded_spec)
 
 
 def prepare_embedded_spec(name: str, deployment: Any) -> PreparedDeployment:
@@ -147,17 +143,13 @@ async def roll_back_automatically(manager: Api, user: Caller, before: Json, afte
 
 async def follow_repository(manager: Api, user: Caller, before: Json, after: Json) -> Response:
     """Follow a repository whose only commit holds `after`."""
-
-    class Repository(FakeRepository):
-        async def fetch_project(self, wanted: FetchGitProjectRequest) -> FetchGitProjectResponse:
-            deployment = Deployment(project=project(web={"x-spec": json.dumps(after)}))
-            return FetchGitProjectResponse(commit=self.commit, deployment=deployment)
-
+    repository = FakeRepository(manager)
+    repository.web = {"x-spec": json.dumps(after)}
     if (response := await post(manager, user, f"{STACK_PATH}/follow", {"URL": URL}))[0] >= 300:
         return response
-    await GitOpsHarness(manager, Repository()).poll()
+    await GitOpsHarness(manager, repository).poll()
     (stack,) = manager.store.view().all(Stack)
-    return 200 if stack.commit else 400, stack.sync_error
+    return 200 if stack.commit else 400, stack.latest_build.error
 
 
 UPDATES: tuple[EntryPoint, ...] = (

@@ -3,58 +3,97 @@
 import asyncio
 import base64
 import json
+from collections.abc import Callable
+from random import Random
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from common.auth.caller import DEPLOY, VIEW, Caller
 from common.errors import Unavailable
-from common.model import Deployment, Service, Stack
-from common.protocol.gitops_api import FetchGitProjectRequest, FetchGitProjectResponse
+from common.model import Service, Stack, User, UserSpec
+from common.protocol.gitops_api import BuildEvent, DeployCommitRequest, PollRepositoryRequest, PollRepositoryResponse
 from manager.context import Context
 from manager.controllers.gitops import GitOpsController
 from manager.controllers.members import StandaloneConsensusGroup
+from manager.controllers.notifications.active_alerts import AlertTracker
+from manager.controllers.notifications.alert_rules import alert_resolution_message, stack_alerts
 from manager.controllers.runner import run_controllers
+from manager.controllers.stack_builds import StackBuildController
 from manager.dispatcher.dispatcher import Dispatcher
+from manager.stacks.build_log import MAX_COMPRESSED_SIZE
+from manager.stacks.builds import with_build
+from manager.store.base import DeleteObject, PutObject
 from tests.harness.controllers import SteppedController
 from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 from tests.unit.manager.api.api import NODE, POOLS, Api
+from tests.unit.manager.api.test_stack_isolation import forwarded_headers
 
 PATH = "/shoal/v1/cluster/stacks/shop"
 URL = "https://git.example/shop.git"
 
 
 class FakeRepository:
-    """Fakes the daemon that fetches the repository. It returns a project with `image` at `commit`, or raises `error`."""
+    """Fakes the daemon. It deploys `web` at `commit` through the API, unless polls raise `error` or builds fail with `build_error`."""
 
-    def __init__(self) -> None:
-        self.commit, self.image = "1" * 40, "web:1"
+    def __init__(self, api: Api) -> None:
+        self._api = api
+        self.commit = "1" * 40
+        self.web: dict[str, Any] = {"image": "web:1"}
         self.error: Exception | None = None
-        self.requests: list[FetchGitProjectRequest] = []
+        self.build_error = ""
+        self.log = "hush output\n"
+        self.requests: list[PollRepositoryRequest] = []
+        self.builds: list[DeployCommitRequest] = []
         self.responsive = asyncio.Event()
         self.responsive.set()
 
-    async def fetch_project(self, wanted: FetchGitProjectRequest) -> FetchGitProjectResponse:
-        self.requests.append(wanted)
-        await self.responsive.wait()
+    async def poll(self, request: PollRepositoryRequest) -> PollRepositoryResponse:
+        self.requests.append(request)
         if self.error:
             raise self.error
-        if wanted.known_commit == self.commit:
-            return FetchGitProjectResponse(commit=self.commit)
-        services = {"web": {"image": self.image}} if self.image else {"web": {"image": "x", "tty": "maybe"}}
-        return FetchGitProjectResponse(
-            commit=self.commit, deployment=Deployment(project={"services": services}), known_hosts="key of the host"
-        )
+        return PollRepositoryResponse(commit=self.commit, known_hosts="key of the host")
+
+    async def deploy(self, request: DeployCommitRequest, report: Callable[[BuildEvent], None]) -> None:
+        self.builds.append(request)
+        body = {"Project": {"services": {"web": self.web}}, "BuildAttempt": request.attempt}
+        body["Source"] = {"Commit": self.commit}
+        report(BuildEvent(log=self.log, builds_images=bool(self.build_error)))
+        await self.responsive.wait()
+        if self.build_error:
+            report(BuildEvent(error=self.build_error))
+            return
+        _, response = await self._api.call("POST", PATH, body, forwarded_headers(request.caller))
+        report(BuildEvent(error=response.get("message", "")))
 
 
 class GitOpsHarness:
-    """Runs the leader's GitOps sync on a fake clock."""
+    """Runs the leader's polls on a fake clock, and then any build that is due."""
 
     def __init__(self, api: Api, repository: FakeRepository) -> None:
         self.store = api.store
-        context = Context(api.store, Dispatcher(api.store), api.vault, StandaloneConsensusGroup(NODE), NODE, POOLS)
-        self.controller = GitOpsController(context, repository.fetch_project)
-        self.poll = SteppedController(api.store, self.controller).advance
+        self.poller = GitOpsController(api.store, api.vault, repository.poll)
+        self.builder = StackBuildController(api.store, api.vault, repository.deploy)
+        self._polls = SteppedController(api.store, self.poller)
+
+    async def poll(self, seconds: float = 0) -> int:
+        count = await self._polls.advance(seconds)
+        for key in self.builder.start(self.store.view()):
+            await self.builder.sync(key)
+        return count
+
+    async def poll_after_backoff(self) -> None:
+        build = self.stack.latest_build
+        if build.retry_at:
+            await self.store.commit([PutObject(with_build(self.stack, replace(build, retry_at=build.finished_at)))])
+        await self.poll(600)
+
+    @property
+    def stack(self) -> Stack:
+        (stack,) = self.store.view().all(Stack)
+        return stack
 
     @property
     def image(self) -> str:
@@ -64,8 +103,8 @@ class GitOpsHarness:
 
 
 @pytest.fixture
-def repository() -> FakeRepository:
-    return FakeRepository()
+def repository(manager: Api) -> FakeRepository:
+    return FakeRepository(manager)
 
 
 @pytest.fixture
@@ -85,7 +124,8 @@ async def test_each_commit_is_deployed_once(manager: Api, leader: GitOpsHarness,
     before = leader.store.view().revision
     assert (await leader.poll(59), await leader.poll(1)) == (0, 1)
     assert leader.store.view().revision == before, "an unchanged repository must cause no write"
-    repository.commit, repository.image = "2" * 40, "web:2"
+    repository.commit = "2" * 40
+    repository.web = {"image": "web:2"}
     await leader.poll(60)
     assert leader.image == "web:2"
     stack = await manager.get(PATH)
@@ -94,11 +134,112 @@ async def test_each_commit_is_deployed_once(manager: Api, leader: GitOpsHarness,
         (2, URL, "commit 222222222222"),
     ]
     assert (stack["Commit"], stack["Trouble"]) == ("2" * 40, "")
-    assert [(request.known_commit[:1], request.known_hosts) for request in repository.requests] == [
-        ("", ""),
-        ("1", "key of the host"),
-        ("1", "key of the host"),
-    ]
+    assert [request.known_hosts for request in repository.requests] == ["", "key of the host", "key of the host"]
+    assert len(repository.builds) == 2
+
+
+async def test_failing_build_is_reported_once_and_retried_a_limited_number_of_times(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    await enable_sync(manager)
+    repository.build_error = "exit code 1"
+    await leader.poll()
+    await leader.poll(60)
+    assert len(repository.builds) == 1, "the retry is not due"
+    context = Context(
+        manager.store, Dispatcher(manager.store), manager.vault, StandaloneConsensusGroup(NODE), NODE, POOLS
+    )
+    (alert,) = [each for each in AlertTracker(context).current_alerts().values() if each.stack == "shop"]
+    assert alert.text == "stack shop cannot deploy commit 111111111111: exit code 1"
+
+    for _ in range(5):
+        await leader.poll_after_backoff()
+        assert [*stack_alerts(leader.stack)] == [alert]
+    assert len(repository.builds) == 3
+    assert not alert_resolution_message(leader.store.view(), alert, ())
+
+    repository.build_error = ""
+    await manager.post(f"{PATH}/sync", None)
+    await leader.poll(60)
+    assert not [*stack_alerts(leader.stack)]
+    assert alert_resolution_message(leader.store.view(), alert, ()) == "stack shop has deployed commit 111111111111"
+
+
+async def test_build_that_outlasts_three_leaders_is_not_started_again(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    await enable_sync(manager)
+    repository.build_error = "never reported"
+    repository.responsive.clear()
+    for count in (1, 2, 3):
+        async with background_tasks(GitOpsHarness(manager, repository).poll()):
+            await eventually(lambda count=count: any(build.image_attempts == count for build in leader.stack.builds))
+    await leader.poll()
+    assert len(repository.builds) == 3
+    assert "leader change" in (await manager.get(PATH))["Trouble"]
+
+
+async def test_newer_commit_stops_the_running_build(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    repository.responsive.clear()
+    async with background_tasks(run_controllers(leader.store, lambda: [leader.poller, leader.builder])):
+        await enable_sync(manager)
+        await eventually(lambda: len(repository.builds) == 1)
+        repository.commit = "2" * 40
+        await manager.post(f"{PATH}/sync", None)
+        await eventually(lambda: len(repository.builds) == 2)
+        repository.responsive.set()
+        await eventually(lambda: leader.stack.commit == repository.commit)
+    assert [build.status for build in leader.stack.builds] == ["canceled", "deployed"]
+
+
+async def test_build_with_outdated_variables_starts_again(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    await enable_sync(manager)
+    repository.responsive.clear()
+    poll = asyncio.create_task(leader.poll())
+    await eventually(lambda: bool(repository.builds))
+    await manager.call("POST", f"{PATH}/variables", {"Set": {"PASSWORD": "new"}})
+    repository.responsive.set()
+    await poll
+    assert not leader.stack.revisions
+    await leader.poll()
+    assert leader.image == "web:1"
+
+
+async def test_user_restricts_commits_and_its_removal_stops_them(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    users = {"ci": (DEPLOY, ["shop"]), "other": (DEPLOY, ["blog"]), "viewer": (VIEW, [])}
+    for name, (role, stacks) in users.items():
+        await manager.store.commit([PutObject(User(id=name, spec=UserSpec(name=name, role=role, stacks=stacks)))])
+    for name, status in (("other", 400), ("viewer", 400), ("missing", 404)):
+        assert (await manager.expect_error("POST", f"{PATH}/follow", {"URL": URL, "User": name}))[0] == status
+
+    await enable_sync(manager, User="ci")
+    repository.web = {"image": "web:1", "privileged": True}
+    await leader.poll()
+    assert "privileged" in leader.stack.latest_build.error.lower()
+    await manager.store.commit([DeleteObject(manager.store.view().get(User, "ci"))])
+    await leader.poll_after_backoff()
+    assert "user ci does not exist" in leader.stack.latest_build.error
+    assert not leader.stack.revisions
+
+
+async def test_end_of_the_log_is_kept_for_the_users_of_its_stack(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    await enable_sync(manager)
+    repository.log = Random(0).randbytes(500_000).hex() + "the end"
+    await leader.poll()
+    build = await manager.get(f"{PATH}/builds/1")
+    assert "bytes omitted" in build["Log"]
+    assert (await manager.get(f"{PATH}/builds/1", offset=str(build["LogSize"] - 7)))["Log"] == "the end"
+    assert len(manager.vault.unseal(leader.stack.id, leader.stack.latest_build.log)) <= MAX_COMPRESSED_SIZE
+    for user, status in ((Caller("other", DEPLOY, ("blog",)), 404), (Caller("viewer", VIEW), 403)):
+        assert (await manager.expect_error("GET", f"{PATH}/builds/1", None, forwarded_headers(user)))[0] == status
 
 
 async def test_stale_sync_is_dropped_after_another_leader_deployed(
@@ -107,8 +248,8 @@ async def test_stale_sync_is_dropped_after_another_leader_deployed(
     await enable_sync(manager)
     repository.responsive.clear()
     stale_sync = asyncio.create_task(leader.poll())
-    await eventually(lambda: bool(repository.requests))
-    await GitOpsHarness(manager, FakeRepository()).poll()
+    await eventually(lambda: bool(repository.builds))
+    await GitOpsHarness(manager, FakeRepository(manager)).poll()
     before = leader.store.view().revision
     repository.responsive.set()
     await stale_sync
@@ -124,12 +265,15 @@ async def test_failures_are_reported_and_retried_with_backoff(
     assert await leader.poll() == 1
     assert (await manager.get(PATH))["Trouble"] == "the host is unreachable"
     assert [await leader.poll(60) for _ in range(6)] == [0, 1, 0, 0, 0, 1]
-    repository.error, repository.image = None, ""
+    repository.error = None
+    repository.web = {"image": "x", "tty": "maybe"}
     await leader.poll(600)
     assert "must be true or false" in (await manager.get(PATH))["Trouble"]
     assert not leader.store.view().count(Service)
-    repository.image = "web:1"
-    await leader.poll(600)
+    for _ in range(5):
+        await leader.poll_after_backoff()
+    repository.web = {"image": "web:1"}
+    await leader.poll_after_backoff()
     assert (await manager.get(PATH))["Trouble"] == ""
     assert [await leader.poll(59), await leader.poll(1)] == [0, 1]
 
@@ -138,7 +282,7 @@ async def test_unexpected_exception_is_reported_and_new_settings_are_synced_imme
     manager: Api, leader: GitOpsHarness, repository: FakeRepository
 ) -> None:
     repository.error = KeyError("bug")
-    async with background_tasks(run_controllers(leader.store, lambda: [leader.controller])):
+    async with background_tasks(run_controllers(leader.store, lambda: [leader.poller, leader.builder])):
         await enable_sync(manager, Every=3600 * 10**9)
         await eventually(lambda: any("KeyError" in stack.sync_error for stack in leader.store.view().all(Stack)))
         repository.error = None
@@ -186,6 +330,7 @@ async def test_disabling_sync_removes_empty_stack_and_keeps_deployed_services(
         ({"URL": "ssh://me:hush@git.example/shop"}, "must not contain credentials"),
         ({"Branch": "a:b"}, "invalid branch 'a:b'"),
         ({"Path": ""}, "invalid path ''"),
+        ({"Timeout": 0}, "the build timeout must be at least 1s"),
         ({"Every": 5}, "the polling interval must be at least 1s"),
     ],
 )
@@ -202,9 +347,9 @@ async def test_registry_credentials_are_stored_encrypted(
     status, _ = await manager.call("POST", f"{PATH}/follow", {"URL": URL}, {"X-Registry-Config": header})
     assert status == 204
     await leader.poll()
-    assert repository.requests[-1].credentials == header
+    assert repository.builds[-1].credentials == header
     (stack,) = leader.store.view().all(Stack)
     assert header.encode() not in stack.credentials != b""
     await enable_sync(manager)
     await leader.poll(60)
-    assert repository.requests[-1].credentials == "", "enabling sync again must replace the stored credentials"
+    assert repository.builds[-1].credentials == "", "enabling sync again must replace the stored credentials"

@@ -228,7 +228,8 @@ async def test_paths_accept_objects_of_the_users_own_stack(cluster: TwoStackClus
             status, reply = await cluster.call_as(ALICE, method, re.sub("{.*?}", name, path), body, **params)
             is_conflict = any(text in reply for text in ("is in use by", "awaiting approval", "is not a job"))
             is_removed = "no such service in stack shop" in reply  # by an earlier DELETE route
-            assert status < 300 or is_conflict or is_removed, (method, path, reply)
+            is_not_followed = "stack shop has no build" in reply or "stack shop does not follow" in reply
+            assert status < 300 or is_conflict or is_removed or is_not_followed, (method, path, reply)
 
 
 @pytest.mark.parametrize("action", ["stop", "start"])

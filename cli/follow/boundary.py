@@ -1,0 +1,78 @@
+"""Rejects a followed project that refers to anything outside its checkout.
+
+The sandbox (shoal/checkout_deploy.py) already hides the node's files. Without these checks, a mount of one would become an empty volume.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from contextlib import suppress
+from pathlib import Path
+
+from cli.build.directory import BuildContextDirectory, DockerfileNotFound
+from cli.compose.find import ComposeProject
+from cli.stack.build_config import ServiceImageBuild, plan_builds
+from common.compose.build_contexts import is_local_build_context
+from common.compose.errors import ComposeError
+from common.composefile.project_paths import find_project_paths
+from common.fs.gitsource import is_download_url, parse_git_url
+from common.project_paths import display_path
+
+_LFS_POINTER_START = b"version https://git-lfs"
+_MAX_LFS_POINTER_SIZE = 1024  # bytes
+
+
+def check_inside_checkout(project: ComposeProject, root: Path) -> None:
+    """Check the project's mounts and builds. Raises ComposeError and CliError."""
+    for source, path in find_project_paths(project.compose).by_source.items():
+        if path.startswith("~") or not _is_inside(source, root):
+            message = f"{display_path(path)} is outside the repository: mount a path inside it, or a volume"
+            raise ComposeError("services", message)
+    for name, build in plan_builds(project).items():
+        _check_build(build, f"services.{name}.build", root)
+
+
+def _check_build(build: ServiceImageBuild, where: str, root: Path) -> None:
+    sources = build.sources
+    if sources.agents:
+        raise ComposeError(f"{where}.ssh", "a followed stack has no SSH agent: use a build secret")
+    for location in filter(None, (sources.location, sources.dockerfile, *sources.contexts.values())):
+        is_remote = is_download_url(location) or parse_git_url(location) is not None
+        if is_remote or (is_local_build_context(location) and not _is_inside(location, root)):
+            shown = location if is_remote else os.path.relpath(location, root)
+            raise ComposeError(where, f"{shown} is outside the repository: build from a path inside it")
+
+    if os.path.isdir(sources.location):
+        with suppress(DockerfileNotFound):  # the build reports it
+            _check_fetched(
+                BuildContextDirectory(sources.location, sources.dockerfile, sources.inline_dockerfile), where
+            )
+    for location in filter(os.path.isdir, sources.contexts.values()):
+        if not os.listdir(location):
+            raise ComposeError(where, f"{os.path.relpath(location, root)} is a submodule: deploy with `shoal up`")
+        _check_fetched(BuildContextDirectory(location, None), where)
+
+
+def _check_fetched(context: BuildContextDirectory, where: str) -> None:
+    """Reject submodules and Git LFS files, without whose content the build could succeed and produce a broken site."""
+    for path, name in context.walk():
+        status = os.lstat(path)
+        if stat.S_ISDIR(status.st_mode) and not os.listdir(path) and ".git" not in Path(name).parts:
+            kind = "a submodule"  # git creates no other empty directory
+        elif _is_lfs_pointer(path, status):
+            kind = "a Git LFS file"
+        else:
+            continue
+        remedy = "add it to .dockerignore, or deploy with `shoal up`"
+        raise ComposeError(where, f"{name} is {kind}, which a followed stack does not fetch: {remedy}")
+
+
+def _is_lfs_pointer(path: str, status: os.stat_result) -> bool:
+    has_pointer_size = stat.S_ISREG(status.st_mode) and status.st_size <= _MAX_LFS_POINTER_SIZE
+    return has_pointer_size and Path(path).read_bytes().startswith(_LFS_POINTER_START)
+
+
+def _is_inside(path: str, root: Path) -> bool:
+    location = Path(os.path.realpath(path))
+    return location.is_relative_to(root) and not location.is_relative_to(root / ".git")

@@ -1,0 +1,79 @@
+"""Deploys a followed repository's checkout with the steps of `shoal up`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from contextlib import redirect_stderr, redirect_stdout
+from pathlib import Path
+from typing import TextIO
+
+from cli.api.client import DaemonClient
+from cli.api.errors import CliError
+from cli.compose.diagnostics import reporting_compose_errors
+from cli.compose.find import ComposeProject, ComposeProjectOptions, ProjectLoader
+from cli.credentials import CredentialStore
+from cli.follow.boundary import check_inside_checkout
+from cli.follow.events import EventWriter, LoggedStatusLines
+from cli.stack.build_flags import BuildFlags
+from cli.stack.node import DeployTargetNode
+from cli.stack.plan import format_deploy_plan, print_plan_notes
+from cli.stack.plan_masking import mask_plan_values
+from cli.stack.prepare import build_images_and_deployment
+from cli.stack.request import send_deployment
+from cli.stack.target import confirm_project_origin
+from cli.stack.variables import stored_values_path
+from common.compose.variables import SELECTION_VARIABLES
+from common.protocol.checkout_job import CheckoutJob
+
+DEFAULT_FILE = "compose.yaml"
+
+
+def deploy_checkout(client: DaemonClient, job: CheckoutJob, out: TextIO) -> None:
+    """Deploy the checkout in the working directory, without waiting for its tasks. The events, including any error, go to `out`."""
+    events = EventWriter(out)
+    try:
+        with redirect_stdout(events), redirect_stderr(events):
+            _deploy(client, job, events)
+    except CliError as error:
+        events.send_error(error.message)
+
+
+def _deploy(client: DaemonClient, job: CheckoutJob, events: EventWriter) -> None:
+    for registry, auth in job["credentials"].items():
+        CredentialStore().save(registry, {"username": "", "password": "", **auth})
+    stored = client.get(stored_values_path(job["stack"]))
+    events.hide(value for name, value in stored.items() if name not in SELECTION_VARIABLES)
+
+    root = Path.cwd()
+    project = _load_project(job, stored)
+    with reporting_compose_errors(file=project.compose):
+        check_inside_checkout(project, root)
+    confirm_project_origin(client, project)
+
+    node = DeployTargetNode(client)
+    lines = LoggedStatusLines(project.compose["services"], events)
+    body = build_images_and_deployment(node, project, lines, BuildFlags())
+    # Without a directory, every clone of the repository counts as the same project.
+    body |= {"Source": job["source"], "BuildAttempt": job["attempt"], "Directory": ""}
+    plan = send_deployment(node, project, body)
+
+    print_plan_notes(plan)
+    print(*format_deploy_plan(mask_plan_values(plan, stored.values())), sep="\n")
+
+
+def _load_project(job: CheckoutJob, stored: Mapping[str, str]) -> ComposeProject:
+    """Load the named file, or else the stored COMPOSE_FILE or compose.yaml. A development override is never added."""
+    path = os.path.normpath(job["path"].lstrip("/"))
+    is_directory = os.path.isdir(path)
+    is_named = not is_directory and (job["explicit_path"] or path != DEFAULT_FILE)
+    directory = path if is_directory else "."
+
+    def load(*files: str) -> ComposeProject:
+        options = ComposeProjectOptions(files=files, name=job["stack"])
+        return ProjectLoader(options, shell={}).with_stored(stored).load()
+
+    if is_named:
+        return load(path)
+    os.chdir(directory)
+    return load() if stored.get("COMPOSE_FILE") else load(DEFAULT_FILE)._replace(files_source="")

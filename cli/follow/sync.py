@@ -1,0 +1,87 @@
+"""Requests a poll of a followed repository, and waits for the resulting build."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+from cli.api.client import DaemonClient
+from cli.api.errors import CliError
+from cli.api.urls import object_path
+from cli.escape import echo, escape_controls_keep_newlines
+from cli.show.revision_source import describe_source
+from cli.stack.plan import Plan, Step
+from common.compose.service_names import cluster_service_name
+
+_POLL_INTERVAL = 0.25  # seconds
+_FINAL_LOG_TIMEOUT = 3.0  # seconds; a leader that stops right after the deploy never saves the end of the log
+
+Build = dict[str, Any]
+
+
+def _stack_path(stack: str, action: str = "") -> str:
+    return "/shoal/v1/cluster" + object_path("stacks", stack, action)  # cli/stack/request.py is slow to import
+
+
+def builds_api_path(stack: str) -> str:
+    return _stack_path(stack, "builds")
+
+
+def request_poll(client: DaemonClient, stack: str, *, force: bool) -> Build | None:
+    """Return the build of the latest commit, or None if an earlier release deployed that commit. Raises CliError."""
+    request = client.post(_stack_path(stack, "sync"), force=force)["Request"]
+    while (state := _fetch_state(client, stack))["SyncsServed"] < request:
+        client.clock.sleep(_POLL_INTERVAL)
+    if state["PollError"]:
+        raise CliError(state["PollError"])
+    return state["Builds"][-1] if state["Builds"] else None
+
+
+def wait_for_build(client: DaemonClient, stack: str, number: int) -> Build:
+    """Print the build's log, and that of any newer build that cancels it. Return the one that deployed. Raises CliError."""
+    while (build := _follow_log(client, stack, number))["Status"] == "canceled":
+        message = f"build {number} was canceled: {build['Error']}"
+        latest = _fetch_state(client, stack)["Builds"][-1]["Number"]
+        if latest == number:
+            raise CliError(message)
+        echo(f"WARNING: {message}", err=True)
+        number = latest
+
+    if build["Status"] == "failed":
+        raise CliError(f"commit {describe_source(build)} was not deployed, and stack {stack} is unchanged")
+    return build
+
+
+def _fetch_state(client: DaemonClient, stack: str) -> dict[str, Any]:
+    state: dict[str, Any] = client.get(builds_api_path(stack))
+    if not state["Following"]:
+        raise CliError(f"stack {stack} does not follow a repository: run `shoal stack follow` first")
+    return state
+
+
+def _follow_log(client: DaemonClient, stack: str, number: int) -> Build:
+    offset = 0
+    active_at = client.clock.monotonic()
+    while True:
+        build: Build = client.get(f"{builds_api_path(stack)}/{number}", offset=offset)
+        sys.stderr.write(escape_controls_keep_newlines(build["Log"]))
+        offset = build["LogSize"]
+        if build["Status"] in ("queued", "building"):
+            active_at = client.clock.monotonic()
+        elif build["FinishedAt"] or client.clock.monotonic() - active_at > _FINAL_LOG_TIMEOUT:
+            return build
+        client.clock.sleep(_POLL_INTERVAL)
+
+
+def plan_for_revision(client: DaemonClient, stack: str, number: int) -> Plan:
+    """Return a plan with which a DeploymentMonitor awaits the recorded outcome of the revision's services."""
+    revisions = client.get(_stack_path(stack), projects=0)["Revisions"]
+    keys = [key for revision in revisions if revision["Number"] == number for key in revision.get("Progress", ())]
+    steps: list[Step] = [
+        {"Kind": "service", "Name": cluster_service_name(stack, key), "Key": f"services.{key}", "Action": "keep"}
+        for key in keys
+    ]
+    notes = []
+    if revisions and (current := revisions[-1]["Number"]) != number:
+        notes.append(f"revision {current} has replaced this commit's revision {number}: --force deploys it again")
+    return {"Name": stack, "Revision": number, "Changed": True, "Steps": steps, "Notes": notes}

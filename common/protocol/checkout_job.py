@@ -1,0 +1,22 @@
+"""Defines the job of the child process that deploys a followed repository's checkout (shoal/checkout_deploy.py).
+
+The child reads the job from stdin, because it contains credentials, and writes `BuildEvent` lines (gitops_api.py) to stdout.
+"""
+
+from __future__ import annotations
+
+from typing import Any, TypedDict
+
+SANDBOX_USER_ID = 65534
+
+
+class CheckoutJob(TypedDict):
+    checkout: str
+    sandbox: str  # the directory to create for its root
+    socket: str
+    stack: str
+    path: str
+    explicit_path: bool
+    attempt: str
+    source: dict[str, Any]  # the JSON form of a RevisionSource
+    credentials: dict[str, dict[str, str]]  # by registry

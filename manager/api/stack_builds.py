@@ -1,0 +1,98 @@
+"""Endpoints that request a poll of a followed repository, and return the builds of its commits."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from common.api import http
+from common.auth import caller
+from common.errors import NotFound
+from common.model import Stack
+from common.model.feature_gates import STACK_BUILDS
+from common.model.stack import StackBuild
+from manager.api.base import Endpoints
+from manager.api.stacks import PATH
+from manager.stacks.build_log import BuildLog
+from manager.stacks.gitops import require_followed_stack
+from manager.stacks.revisions import find_stack
+from manager.store.base import Change, PutObject, StoreView
+from manager.validation.confinement import check_stack_access
+from manager.validation.version_skew import check_managers_support
+
+
+class StackBuildsApi(Endpoints):
+    def routes(self) -> list[web.RouteDef]:
+        return [
+            web.post(f"{PATH}/{{name}}/sync", self.request_sync),
+            web.get(f"{PATH}/{{name}}/builds", self.list_builds),
+            web.get(f"{PATH}/{{name}}/builds/{{id}}", self.inspect_build),
+        ]
+
+    async def request_sync(self, request: web.Request) -> web.Response:
+        """Have the leader poll now. It has done so when the list's `SyncsServed` reaches the returned `Request`.
+
+        With `force`, a commit that is already deployed is deployed again.
+        """
+        name = request.match_info["name"]
+        check_stack_access(name, caller.current_caller())
+        force = http.query_bool(request, "force")
+
+        def build(view: StoreView) -> tuple[Sequence[Change], int]:
+            check_managers_support(view, STACK_BUILDS, "`stack sync`")
+            stack = require_followed_stack(view, name)
+            stack = replace(stack, sync_requests=stack.sync_requests + 1, commit="" if force else stack.commit)
+            return [PutObject(stack)], stack.sync_requests
+
+        return http.json_response({"Request": await self._context.transact(build)})
+
+    async def list_builds(self, request: web.Request) -> web.Response:
+        """Return the retained builds, oldest first, and the state of the polling."""
+        stack = self._require_stack(request)
+        return http.json_response(
+            {
+                "Builds": [*map(_build_json, stack.builds)],
+                "Following": stack.follow is not None,
+                "Commit": stack.commit,
+                "PollError": stack.sync_error,
+                "SyncsServed": stack.syncs_served,
+            }
+        )
+
+    async def inspect_build(self, request: web.Request) -> web.Response:
+        """Return a build with its `Log`. To get only what is new, pass an earlier response's `LogSize` as `offset`."""
+        stack = self._require_stack(request)
+        number = request.match_info["id"]
+        builds = {str(build.number): build for build in stack.builds}
+        if number not in builds:
+            raise NotFound(f"stack {stack.spec.name} has no build {number} (available: {', '.join(builds) or 'none'})")
+
+        offset = max(http.query_int(request, "offset") or 0, 0)
+        log = BuildLog(self._context.vault, stack.id, builds[number])
+        return http.json_response({**_build_json(builds[number]), "Log": log.read(offset)})
+
+    def _require_stack(self, request: web.Request) -> Stack:
+        name = request.match_info["name"]
+        stack = find_stack(self._context.view, name)
+        if stack is None:
+            raise NotFound(f"nothing found in stack: {name}", ("stack", name))
+        return stack
+
+
+def _build_json(build: StackBuild) -> dict[str, Any]:
+    return {
+        "Number": build.number,
+        "Source": build.source,
+        "Status": build.status,
+        "Error": build.error,
+        "Revision": build.revision,
+        "Attempts": build.attempts,
+        "QueuedAt": build.queued_at,
+        "StartedAt": build.started_at,
+        "FinishedAt": build.finished_at,
+        "RetryAt": build.retry_at,
+        "LogSize": build.log_size,
+    }

@@ -1,0 +1,146 @@
+"""Runs the queued builds of followed stacks on the leader's node, one at a time, and records their logs and failures.
+
+The build deploys through the API, like any client. manager/stacks/builds.py defines the states.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
+from functools import partial
+
+from msgspec.structs import replace
+
+from common.aio.timeouts import wait_event
+from common.errors import ShoalError, Unavailable
+from common.ids import random_object_id
+from common.model import Stack
+from common.model.stack import CANCELED, StackBuild
+from common.protocol.gitops_api import BuildEvent, DeployCommitRequest
+from manager.controllers.runner import Controller
+from manager.stacks.build_log import BuildLog
+from manager.stacks.builds import find_attempt, finish_attempt, seconds_until_attempt, start_attempt, with_build
+from manager.stacks.gitops import create_deploy_request, read_variables_version
+from manager.state.vault import Vault
+from manager.store.base import ObjectChange, Store, StoreView
+from manager.store.retry import update_object
+
+LOG_SAVE_INTERVAL = 5.0  # seconds
+
+DeployCommit = Callable[[DeployCommitRequest, Callable[[BuildEvent], None]], Awaitable[None]]
+
+
+class StackBuildController(Controller):
+    """Starts the attempts that are due. The keys are stack IDs."""
+
+    name, kinds, max_concurrent = "builds", (Stack,), 1
+
+    def __init__(self, store: Store, vault: Vault, deploy: DeployCommit) -> None:
+        self._store = store
+        self._vault = vault
+        self._deploy = deploy
+        self._running: _Attempt | None = None
+
+    def start(self, view: StoreView) -> Iterable[str]:
+        return [stack.id for stack in view.all(Stack) if stack.follow]
+
+    def keys(self, change: ObjectChange) -> Iterable[str]:
+        if self._running:
+            self._running.stop_if_canceled()
+        return (change.object.id,) if isinstance(change.after, Stack) and change.after.follow else ()
+
+    async def sync(self, key: str) -> float | None:
+        attempt = random_object_id()
+        await update_object(self._store, Stack, key, partial(self._start_attempt, attempt), leading=True)
+        stack = self._store.view().get(Stack, key)
+        if stack and (build := find_attempt(stack, attempt)):
+            self._running = _Attempt(self._store, self._vault, stack, build)
+            try:
+                await self._running.run(self._deploy)
+            finally:
+                self._running = None
+
+        view = self._store.view()
+        stack = view.get(Stack, key)
+        return seconds_until_attempt(stack, view.now) if stack else None
+
+    def _start_attempt(self, attempt: str, stack: Stack) -> Stack:
+        view = self._store.view()
+        return start_attempt(stack, attempt, view.now, read_variables_version(view, stack))
+
+
+class _Attempt:
+    """Runs one attempt, and copies its events into the build's record."""
+
+    def __init__(self, store: Store, vault: Vault, stack: Stack, build: StackBuild) -> None:
+        self._store = store
+        self._vault = vault
+        self._stack = stack
+        self._build = build
+        self._log = BuildLog(vault, stack.id, build)
+        self._source = build.source
+        self._image_attempts = build.image_attempts
+        self._error = "the build stopped without a result: see the daemon log of the leader"
+        self._wakeup = asyncio.Event()
+
+    def stop_if_canceled(self) -> None:
+        if self._is_canceled():
+            self._wakeup.set()
+
+    def _is_canceled(self) -> bool:
+        build = find_attempt(self._store.view().get(Stack, self._stack.id), self._build.attempt)
+        return build is None or build.status == CANCELED
+
+    async def run(self, deploy: DeployCommit) -> None:
+        if self._build.attempts > 1:
+            self._log.append(f"\nAttempt {self._build.attempts}\n")
+
+        async with asyncio.TaskGroup() as group:
+            request = group.create_task(self._request(deploy), name="stack build")
+            request.add_done_callback(lambda _: self._wakeup.set())
+            while not (request.done() or self._is_canceled()):
+                self._wakeup.clear()
+                with suppress(Unavailable):  # the next save includes it
+                    await self._save(self._with_progress)
+                await wait_event(LOG_SAVE_INTERVAL, self._wakeup)
+            request.cancel()
+        await self._save(self._with_result)
+
+    async def _request(self, deploy: DeployCommit) -> None:
+        try:
+            request = create_deploy_request(self._store.view(), self._stack, self._build.attempt, self._vault)
+            await deploy(request, self._receive)
+        except ShoalError as error:
+            self._receive(BuildEvent(error=error.message))
+
+    def _receive(self, event: BuildEvent) -> None:
+        self._log.append(event.log)
+        if event.error:
+            self._error = event.error
+            self._log.append(f"ERROR: {event.error}\n")
+        if event.source:
+            if (
+                event.source.commit != self._source.commit
+            ):  # the next poll must not cancel this build for its own commit
+                self._wakeup.set()
+            self._source = event.source
+        if event.builds_images:
+            self._image_attempts = self._build.image_attempts + 1
+            self._wakeup.set()
+
+    async def _save(self, edit: Callable[[Stack, StackBuild], Stack]) -> None:
+        def edit_stack(stack: Stack) -> Stack:
+            build = find_attempt(stack, self._build.attempt)
+            return edit(stack, build) if build else stack
+
+        await update_object(self._store, Stack, self._stack.id, edit_stack, leading=True)
+
+    def _with_progress(self, stack: Stack, build: StackBuild) -> Stack:
+        build = replace(build, source=self._source, image_attempts=self._image_attempts)
+        return with_build(stack, self._log.store_in(build))
+
+    def _with_result(self, stack: Stack, build: StackBuild) -> Stack:
+        view = self._store.view()
+        stack = self._with_progress(stack, replace(build, finished_at=view.now))
+        return finish_attempt(stack, build.attempt, self._error, view.now, read_variables_version(view, stack))

@@ -1,0 +1,125 @@
+"""Advances the builds of a stack that follows a repository. All functions are pure.
+
+A poll queues a build for each new commit, and cancels the unfinished one before it. Each attempt of a build has a random ID, without
+which its deploy is refused. That fences the attempts of a former leader, of an older commit and of earlier settings.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from common.aio.backoff import backoff_delay
+from common.model import SECOND, Stack
+from common.model.stack import BUILDING, CANCELED, DEPLOYED, FAILED, QUEUED, RevisionSource, StackBuild
+from common.text.commits import format_commit
+
+MAX_BUILDS = 10  # per stack
+MAX_IMAGE_ATTEMPTS = 3  # per build; other attempts are cheap, and often wait for an image or a secret
+BASE_RETRY_DELAY = 30.0  # seconds; doubles with each attempt, including the first
+MAX_RETRY_DELAY = 600.0  # seconds
+MAX_ERROR_LENGTH = 2000  # characters
+
+
+def with_build(stack: Stack, build: StackBuild) -> Stack:
+    return replace(stack, builds=[build if each.number == build.number else each for each in stack.builds])
+
+
+def find_attempt(stack: Stack | None, attempt: str) -> StackBuild | None:
+    return next((build for build in stack.builds if build.attempt == attempt), None) if stack else None
+
+
+def queue_commit(stack: Stack, commit: str, now: datetime, *, retry: bool) -> Stack:
+    """Queue a build for the branch's latest commit, unless it has one. With `retry`, a failed one does not count."""
+    if not _needs_build(stack, commit, retry=retry):
+        return stack
+    stack = cancel_build(stack, f"commit {format_commit(commit)} replaced it", now)
+    number = stack.latest_build.number + 1 if stack.latest_build else 1
+    build = StackBuild(number=number, source=RevisionSource(commit=commit), queued_at=now)
+    return replace(stack, builds=[*stack.builds, build][-MAX_BUILDS:])
+
+
+def _needs_build(stack: Stack, commit: str, *, retry: bool) -> bool:
+    latest = stack.latest_build
+    if latest is None or latest.status in (DEPLOYED, CANCELED):
+        return commit != stack.commit
+    return commit != latest.source.commit or (retry and latest.status == FAILED)
+
+
+def cancel_build(stack: Stack, reason: str, now: datetime) -> Stack:
+    """Cancel the latest build if it is unfinished, or its retry if it has failed."""
+    latest = stack.latest_build
+    if latest is None:
+        return stack
+    if latest.status in (QUEUED, BUILDING):
+        return with_build(stack, replace(latest, status=CANCELED, error=reason, finished_at=now))
+    return with_build(stack, replace(latest, retry_at=None))
+
+
+def seconds_until_attempt(stack: Stack, now: datetime) -> float | None:
+    """Return when the next attempt is due, or None if there is none. Call this only while no attempt runs on this leader."""
+    latest = stack.latest_build
+    if stack.follow is None or latest is None or latest.status in (DEPLOYED, CANCELED):
+        return None
+    if latest.status != FAILED:
+        return 0.0
+    return max((latest.retry_at - now).total_seconds(), 0.0) if latest.retry_at else None
+
+
+def start_attempt(stack: Stack, attempt: str, now: datetime, variables_version: int) -> Stack:
+    """Start an attempt if one is due. The previous attempt's error stays until this one has a result."""
+    latest = stack.latest_build
+    if latest is None or seconds_until_attempt(stack, now) != 0:
+        return stack
+    if latest.variables_version != variables_version:
+        latest = replace(latest, variables_version=variables_version, image_attempts=0)
+    if latest.image_attempts >= MAX_IMAGE_ATTEMPTS:  # the build itself may be what stops the leaders
+        return _fail_build(stack, latest, "its last attempt was interrupted by a leader change", now)
+
+    started = replace(latest, status=BUILDING, attempt=attempt, attempts=latest.attempts + 1)
+    return with_build(stack, replace(started, started_at=now, finished_at=None, retry_at=None))
+
+
+def finish_attempt(stack: Stack, attempt: str, error: str, now: datetime, variables_version: int) -> Stack:
+    """Record the end of an attempt as a failure, unless it has deployed, was canceled or had outdated variables."""
+    build = find_attempt(stack, attempt)
+    if build is None or build.status != BUILDING:
+        return stack
+    if build.variables_version != variables_version:
+        return with_build(stack, replace(build, status=QUEUED, finished_at=None))
+    return _fail_build(stack, build, error, now)
+
+
+def _fail_build(stack: Stack, build: StackBuild, error: str, now: datetime) -> Stack:
+    assert stack.follow is not None
+    retry_at = None
+    if build.image_attempts < MAX_IMAGE_ATTEMPTS:
+        base = min(stack.follow.every / SECOND, BASE_RETRY_DELAY)
+        retry_at = now + timedelta(seconds=backoff_delay(build.attempts, base, MAX_RETRY_DELAY))
+    failed = replace(build, status=FAILED, error=error[:MAX_ERROR_LENGTH], finished_at=now, retry_at=retry_at)
+    return with_build(stack, failed)
+
+
+def find_failing_build(stack: Stack) -> StackBuild | None:
+    """Return the last failure of the latest commit, also while that commit is being retried."""
+    if stack.follow is None:
+        return None
+    for build in reversed(stack.builds):
+        if build.source.commit != stack.builds[-1].source.commit or build.status in (DEPLOYED, CANCELED):
+            break
+        if build.error:
+            return build
+    return None
+
+
+def describe_sync_failure(stack: Stack) -> str:
+    """Return why the repository's latest commit is not deployed, or ""."""
+    build = find_failing_build(stack)
+    if stack.sync_error or build is None:
+        return stack.sync_error
+    return f"commit {format_commit(build.source.commit, build.source.subject)}: {build.error}"
+
+
+def describe_sync_remedy(stack: str) -> str:
+    return f"push a fix, or retry with `shoal stack sync {stack}`; `shoal stack builds --log {stack}` shows the log"

@@ -1,0 +1,44 @@
+"""Tests that a cluster builds the commits on a Git server. tests/projects/test_followed_stacks.py has the longer cases."""
+
+import pytest
+
+from examples.lab.layout import LabError
+from tests.harness.followed_site import FollowedSite
+from tests.harness.git_server import git_server
+from tests.harness.lab import lab
+
+PASSWORD = "hush-hush-hush"
+
+
+def test_commit_is_built_as_its_user_and_deployed_once_despite_a_power_cut_of_the_leader() -> None:
+    with lab(managers=3, workers=0) as hosts, git_server(hosts) as server:
+        site = FollowedSite(hosts, server, "shop", 8080)
+        leader = hosts.cluster.leader()
+        site.host.shoal("env", "set", "-p", "shop", f"TOKEN={PASSWORD}")
+        site.host.shoal("user", "create", "--role", "deploy", "--stack", "shop", "--token", "ci")
+        leader.docker("build", "-q", "-t", "busybox", "-", stdin="FROM busybox\nENV PAUSE=3600")  # only its builds hang
+
+        script = "echo compiling with $TOKEN; sleep ${PAUSE:-0}; echo -n $TOKEN >>/www/index.html"
+        commit = site.push("one ", script, build={"context": ".", "args": ["TOKEN"]})
+        site.follow("--user", "ci")
+        site.until_logged("compiling with ***")
+        leader.kill()
+        site.until_served(f"one {PASSWORD}")
+
+        (build,) = site.builds()
+        (revision,) = site.get()["Revisions"]
+        assert (build["Status"], build["Revision"]) == ("deployed", 1)
+        assert revision["Source"] == {"Commit": commit, "Subject": "Show one", "Uncommitted": False}
+        log = site.host.shoal("stack", "builds", "--log", "shop")
+        assert f"on {leader.name}" in log
+        assert "Attempt 2" in log
+        assert PASSWORD not in log
+
+        site.push("two", privileged=True)
+        with pytest.raises(LabError, match="privileged"):
+            site.sync()
+        site.push("three", "echo syntax error; exit 1")
+        with pytest.raises(LabError, match="syntax error"):
+            site.sync()
+        assert len(site.get()["Revisions"]) == 1
+        assert site.page() == f"one {PASSWORD}"

@@ -1,0 +1,98 @@
+"""Stands in for git and for the leader's controllers of followed stacks. The build states and the deploy code are the real ones."""
+
+import io
+import json
+from contextlib import chdir
+from datetime import datetime, timedelta
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from cli.api.client import DaemonClient
+from cli.follow.checkout import deploy_checkout
+from common.model import Stack
+from manager.stacks.build_log import BuildLog
+from manager.stacks.builds import find_attempt, finish_attempt, queue_commit, start_attempt, with_build
+from manager.stacks.gitops import read_variables_version
+from manager.store.base import PutObject
+from tests.simulation.sequences.checks import require
+from tests.simulation.sequences.world import VAULT, World
+
+BUILD_TIME = timedelta(seconds=6)
+
+
+class _Attempt(NamedTuple):
+    stack: Stack  # at its start
+    id: str
+    ends_at: datetime
+    term: int
+
+
+class VirtualRepositories:
+    """Polls only on request. No attempt is ever stopped, so those of older commits and former leaders still try to deploy."""
+
+    def __init__(self, world: World, client: DaemonClient) -> None:
+        self._world = world
+        self._client = client
+        self._commits: dict[str, dict[str, str]] = {}
+        self._heads: dict[str, str] = {}
+        self._attempts: list[_Attempt] = []
+        self.term = 0
+
+    def push(self, stack: str, files: dict[str, str]) -> str:
+        commit = f"{len(self._commits):012x}"
+        self._commits[commit] = files
+        self._heads[stack] = commit
+        return f"https://git.example/{stack}.git"
+
+    def advance(self) -> None:
+        for stack in [*self._world.view.all(Stack)]:
+            if stack.follow and (started := self._start(self._poll(stack))) != stack:
+                self._world.commit(PutObject(started))
+        for attempt in self._attempts[::-1]:  # the worst order
+            if attempt.ends_at <= self._world.now:
+                self._attempts.remove(attempt)
+                self._finish(attempt)
+
+    def _poll(self, stack: Stack) -> Stack:
+        if stack.syncs_served == stack.sync_requests:
+            return stack
+        stack = queue_commit(stack, self._heads[stack.spec.name], self._world.now, retry=True)
+        return replace(stack, syncs_served=stack.sync_requests)
+
+    def _start(self, stack: Stack) -> Stack:
+        world = self._world
+        if any(each.id == stack.latest_build.attempt and each.term == self.term for each in self._attempts):
+            return stack
+        id = world.new_id()
+        stack = start_attempt(stack, id, world.now, read_variables_version(world.view, stack))
+        if find_attempt(stack, id):
+            self._attempts.append(_Attempt(stack, id, world.now + BUILD_TIME, self.term))
+        return stack
+
+    def _finish(self, attempt: _Attempt) -> None:
+        error = self._deploy(attempt)
+        stack = self._world.view.get(Stack, attempt.stack.id)
+        is_newest = stack and stack.latest_build.number == attempt.stack.latest_build.number
+        require(error or (is_newest and attempt.term == self.term), "newest-commit-wins", attempt.stack.latest_build)
+
+        if build := find_attempt(stack, attempt.id):
+            log = BuildLog(VAULT, stack.id, build)
+            log.append(error)
+            stack = with_build(stack, replace(log.store_in(build), finished_at=self._world.now))
+            version = read_variables_version(self._world.view, stack)
+            self._world.commit(PutObject(finish_attempt(stack, attempt.id, error, self._world.now, version)))
+
+    def _deploy(self, attempt: _Attempt) -> str:
+        """Deploy a fresh checkout, and return the error."""
+        commit = attempt.stack.latest_build.source.commit
+        job = {"stack": attempt.stack.spec.name, "path": "compose.yaml", "explicit_path": False, "credentials": {}}
+        events = io.StringIO()
+        with TemporaryDirectory(dir="/dev/shm") as checkout, chdir(checkout):
+            for name, text in self._commits[commit].items():
+                Path(name).parent.mkdir(exist_ok=True)
+                Path(name).write_text(text)
+            deploy_checkout(self._client, {**job, "attempt": attempt.id, "source": {"Commit": commit}}, events)
+        return "".join(json.loads(line).get("Error", "") for line in events.getvalue().splitlines())
