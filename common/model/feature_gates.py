@@ -80,6 +80,7 @@ PEER_LIVENESS = "peer liveness"  # likewise for `Peer.is_down` and `Peer.is_aban
 CLUSTER_API = "cluster API"  # an older manager would not listen on the cluster's TCP port
 RETAINED_DATA = "retained data"  # an older node would ignore the label that retains a Swarm service's data
 SLOT_HOSTNAMES = "slot hostnames"  # an older node would drop `Task.inherited_hostname`, and its digest would differ
+SLOT_VOLUME_MOVES = "anonymous volume moves"  # an older manager or node would drop `VolumePlacement.owner`
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -126,6 +127,7 @@ SUPPORTED_FEATURES = [
     MANUAL_FAILOVER,
     RETAINED_DATA,
     SLOT_HOSTNAMES,
+    SLOT_VOLUME_MOVES,
 ]
 # assumed for older nodes that join without a feature list
 LEGACY_FEATURES = (

@@ -12,6 +12,7 @@ from common.model.policy import (
     Plain,
     RunsCode,
 )
+from common.model.slot_pin import AnonymousVolume
 
 DEFAULT_FAILOVER_AFTER = 60 * 10**9  # nanoseconds
 FAILOVER_NEVER = 100 * 365 * 86400 * 10**9  # a duration, so that workers of earlier releases do not fence either
@@ -152,6 +153,8 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `released`: tasks may start with an empty volume on another node (manager/loops/reprovision.py).
     - `losses`: the unacknowledged data losses, oldest first (manager/state/volume_losses.py).
     - `former_mounts`: the service key, target and subpath of a project volume's mounts when its stack was last removed.
+    - `owner`: set for an anonymous volume, which has a placement only while it moves (manager/loops/slot_volume_moves.py).
+    - `retired`: that move has ended, and the placement remains only until the other nodes have dropped their copies.
     - `addresses`: the peer host:port of these nodes. It is set only in assignments, never in the store.
     - `tracks_lineage`: the manager adopts the lineages and epochs that nodes report. It is also set only in assignments.
     """
@@ -175,5 +178,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     states: dict[str, VolumeState] = {}
     losses: list[VolumeLoss] = []
     former_mounts: list[tuple[str, str, str]] = []
+    owner: AnonymousVolume | None = None
+    retired: bool = False
     addresses: dict[str, str] = {}
     tracks_lineage: bool = False

@@ -153,7 +153,7 @@ def _service_finding(view: StoreView, service: Service, task: Task, node: Node, 
     pin = find_node_affinity(view, service, task.slot, service.spec.task_template, follows_volumes=has_volumes).required
     if pin and not is_job(service):
         text += f", and would wait for it, because {pin.reason}"
-        hint = off_peak
+        hint = f"{off_peak}. A drain moves anonymous volumes, but not host paths or ports"
     elif volumes := sorted(_single_copy_volumes(view, service, task, node)):
         text += f", and its data exists only here: volume {', '.join(volumes)}"
         hint = f"{off_peak}, or run `shoal volume move {volumes[0]} NODE` first"

@@ -35,6 +35,7 @@ from manager.state.volume_losses import (
     suggest_loss_remedy,
 )
 from manager.state.volumes import (
+    find_volume_owner,
     find_volume_placement,
     is_node_ready,
     is_primary_available,
@@ -105,6 +106,8 @@ class VolumesApi(Endpoints):
 def _remove_volume(view: StoreView, name: str) -> Sequence[Change]:
     if find_volume_placement(view, name) is None and not view.size(Node, "volume", name):
         raise NotFound(f"no such volume: {name}", ("volume", name))
+    if owner := find_volume_owner(view, name):
+        raise Conflict(f"volume {name} is in use by service {owner.service_name}", ("volume", name))
     check_volume_unused(view, name)
     existing = view.find(Volume, "name", name)
     return [] if existing else [PutObject(Volume(id=random_object_id(), spec=VolumeSpec(name=name)))]
@@ -147,6 +150,8 @@ def check_can_move(view: StoreView, placement: VolumePlacement, node: Node, *, n
         raise Conflict(f"volume {placement.spec.name} is switching to {placement.revert_to}: try again later", subject)
     if not is_node_ready(view, placement.primary):
         raise Conflict(f"cannot move volume {placement.spec.name}: its primary node is down", subject)
+    if placement.owner:
+        raise Conflict(f"volume {placement.spec.name} is anonymous, and moves only when its node is drained", subject)
     if not can_host_volumes(node):
         state = node.status.state if node.status.state != "ready" else node.spec.availability
         reason = (
@@ -253,5 +258,7 @@ def _node_state(view: StoreView, id: str) -> str:
 
 
 def _service_names(view: StoreView, volume: str) -> list[str]:
+    if owner := find_volume_owner(view, volume):
+        return [owner.service_name]
     references = find_references(view, "volume", volume)
     return [service.spec.name for service in referencing_services(references, ReferenceReason.SPEC)]

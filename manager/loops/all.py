@@ -31,6 +31,7 @@ from manager.loops.scheduler import Scheduler
 from manager.loops.schedules import CronLoop
 from manager.loops.slot_hostnames import SlotHostnameLoop
 from manager.loops.slot_pins import SlotPinLoop
+from manager.loops.slot_volume_moves import SlotVolumeMoveLoop
 from manager.loops.socket_groups import SocketGroupLoop
 from manager.loops.stack_gc import StackGarbageCollector
 from manager.loops.traefik_middlewares import TraefikMiddlewareLoop
@@ -55,6 +56,7 @@ def create_control_loops(
     return [
         ClockRepairLoop(),
         SlotPinLoop(),
+        SlotVolumeMoveLoop(),
         NodeWaitLoop(),
         SlotHostnameLoop(),
         VolumeLineageLoop(),

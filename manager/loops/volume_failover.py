@@ -149,6 +149,8 @@ class VolumePlacementLoop:
             return
         promoted: dict[str, str] = {}  # by volume name
         for placement in _placements_for_key(view, kind, id):
+            if placement.retired:
+                continue
             if placement.id not in done and placement.id not in self._converged:
                 group = colocated_volumes(view, placement)
                 done |= {member.id for member in group}

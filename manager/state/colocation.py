@@ -3,7 +3,7 @@
 A hard link joins tasks that use the same files, and therefore must share a node:
 
 - VOLUME: both mount a volume that has a primary node.
-- SLOT_VOLUME: the same, for a volume that is named after a slot. It links only that slot, and not the service's other replicas.
+- SLOT_VOLUME: the same, for a volume that is named after a slot, or an anonymous one that is moving. It links only that slot.
 - HOST_PATH: one writes to a host path that the other mounts, even read-only, or as a parent or subdirectory.
 
 A soft link joins services of one stack that work better on one node. It is a preference, and never keeps a task from starting:
@@ -29,6 +29,7 @@ from common.model import Network, Service, Task, VolumePlacement
 from common.one_off import ONE_OFF_LABEL
 from common.specs.volume_labels import SLOT_TEMPLATE
 from manager.state.slot_pins import is_pinnable, mounted_local_paths, paths_overlap, written_local_paths
+from manager.state.slot_volumes import slot_volume_names
 from manager.state.slots import desired_replicas, should_task_run
 from manager.state.volumes import (
     find_volume_placement,
@@ -73,7 +74,7 @@ def find_group(view: StoreView, service: Service, links: Collection[Link], slot:
 
 def _may_have_links(view: StoreView, service: Service, stack: str) -> bool:
     container = service.spec.task_template.container_spec
-    if container and container.mounts:
+    if (container and container.mounts) or view.size(VolumePlacement, "owner", service.id):
         return True
     return bool(view.size(Service, "loopback", stack) or view.size(Service, "docker_socket", stack))
 
@@ -86,7 +87,7 @@ def colocated_volumes(view: StoreView, placement: VolumePlacement) -> list[Volum
         return [placement]
 
     service, mount = user
-    group = find_group(view, service, VOLUME_LINKS, slot_of_volume(mount.source, own_name))
+    group = find_group(view, service, VOLUME_LINKS, slot_of_volume(view, mount.source, own_name))
     placements = {name: find_volume_placement(view, name) for name in sorted(group.volumes)}
     placements[own_name] = placement
     return [found for found in placements.values() if found]
@@ -148,7 +149,7 @@ class _GroupSearch:
                 continue
             self._volumes[name] = None
             for other, mount in services_pinned_to_volume(self._view, name):
-                other_slot = slot_of_volume(mount.source, name)
+                other_slot = slot_of_volume(self._view, mount.source, name)
                 if other_slot == _ALL_SLOTS or Link.SLOT_VOLUME in self._links:
                     self._add(other, other_slot)
 
@@ -161,6 +162,8 @@ class _GroupSearch:
             elif Link.SLOT_VOLUME in self._links:
                 slots = _running_slots(self._view, service) if slot == _ALL_SLOTS else [slot]
                 yield from (SLOT_TEMPLATE.sub(each, source) for each in slots)
+        if Link.SLOT_VOLUME in self._links:
+            yield from slot_volume_names(self._view, service.id, None if slot == _ALL_SLOTS else int(slot))
 
 
 def _running_slots(view: StoreView, service: Service) -> list[str]:

@@ -46,12 +46,12 @@ def describe_data_lost_with_cluster(view: StoreView) -> list[str]:
 
 
 def primary_volumes(view: StoreView, node: Node) -> list[VolumePlacement]:
-    """Return the volumes whose primary is the node, except those that are being removed or are allowed to start empty."""
+    """Return the volumes whose primary is the node, except those that are anonymous, being removed or allowed to start empty."""
     placements = (
         placement for placement in view.find(VolumePlacement, "node", node.id) if placement.primary == node.id
     )
     return sorted(
-        (p for p in placements if not (p.pending_removal or p.released or p.spec.reprovision)),
+        (p for p in placements if not (p.pending_removal or p.released or p.owner or p.spec.reprovision)),
         key=lambda placement: placement.spec.name,
     )
 

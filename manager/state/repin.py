@@ -21,6 +21,7 @@ from manager.state.slot_pins import (
     pin_id,
     without_shared_paths,
 )
+from manager.state.slot_volumes import find_slot_placements, retire_placement
 from manager.state.slots import is_job, should_task_run, shut_down_task
 from manager.state.volumes import placed_volume_names
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
@@ -130,6 +131,8 @@ def move_pin(view: StoreView, pin: SlotPin, target: Node) -> Iterator[Change]:
     moved = replace(pin, node_id=target.id, node_name=node_name(target), volume_paths=[], repinned_at=view.now)
     if pin.service_name:
         yield PutObject(replace(moved, id=pin.id or pin_id(pin.spec.name)))
+        for placement in find_slot_placements(view, pin.service_id, pin.slot):
+            yield PutObject(retire_placement(placement))
         return
     yield DeleteObject(pin)
     record = new_path_record(moved, pin.host_paths[0])

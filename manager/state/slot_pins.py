@@ -31,6 +31,7 @@ from common.model.slot_pin import AnonymousVolume, slot_pin_name
 from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import is_within, mounted_host_paths, writable_host_paths
 from manager.state.lookup import node_name
+from manager.state.slot_volumes import find_slot_placements
 from manager.state.specs import host_mode_ports, task_spec
 from manager.store.base import StoreView
 from manager.store.host_path_keys import overlap_keys
@@ -132,7 +133,10 @@ def current_slot_pin(view: StoreView, service: Service, slot: int) -> SlotPin | 
     """
     stored = find_stored_pin(view, service.spec.name, slot)
     task = _last_started_task(view, service, slot, stored)
-    if task is not None:
+    placements = find_slot_placements(view, service.id, slot)
+    if placements:
+        node_id = placements[0].primary
+    elif task is not None:
         node_id = task.node_id
     elif stored is not None:
         node_id = stored.node_id
@@ -146,10 +150,12 @@ def current_slot_pin(view: StoreView, service: Service, slot: int) -> SlotPin | 
         pin = replace(pin, node_id=node_id, node_name=node_id, host_paths=[], volume_paths=[], has_ports=False)
     if pin.service_id != service.id:
         pin = replace(pin, service_id=service.id, volume_paths=[])
-    if task is not None:
+    if task is not None and task.node_id == node_id:
         pin = _with_task_usage(view, pin, service, task)
     if node := view.get(Node, node_id):
         pin = replace(pin, node_name=node_name(node), volume_paths=_volumes_with_data(service, slot, node))
+    if moved_paths := {each.owner.path for each in placements if each.owner and each.owner.has_data}:
+        pin = replace(pin, volume_paths=sorted({*pin.volume_paths, *moved_paths}))  # the node reports them later
     return pin
 
 
@@ -201,13 +207,18 @@ def find_node_with_anonymous_volumes(view: StoreView, service_name: str, slot: i
 
 def inherited_volumes(service: Service, slot: int, node: Node) -> list[AnonymousVolume]:
     """Return the anonymous volumes that the slot's next task on the node would mount."""
+    return select_inheritable(service, (volume for volume in _reported_volumes(node) if volume.slot == slot))
+
+
+def select_inheritable(service: Service, volumes: Iterable[AnonymousVolume]) -> list[AnonymousVolume]:
+    """Return the volumes of the service that neither `up -V` nor another mount has replaced."""
     renewed = service.spec.labels.get(VOLUMES_RENEWED_LABEL, "")
     first_version = int(renewed) if renewed.isdecimal() else 0
     replaced = {mount.target.rstrip("/") for mount in _mounts(service) if not mount.anonymous}
     return [
         volume
-        for volume in _reported_volumes(node)
-        if volume.service_id == service.id and volume.slot == slot
+        for volume in volumes
+        if volume.service_id == service.id
         if volume.spec_version >= first_version and volume.path not in replaced
     ]
 

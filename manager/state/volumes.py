@@ -30,6 +30,7 @@ from common.model import (
 )
 from common.model.list_index import find_entries
 from common.model.shared import Mount
+from common.model.slot_pin import AnonymousVolume
 from common.model.volume_copy import VOLUME
 from common.project_paths import stack_of_project_volume
 from common.specs.project_mounts import is_unpinned_project_file
@@ -42,6 +43,7 @@ from common.specs.volume_labels import (
 )
 from common.specs.volume_placement import has_volume_affinity, is_global, is_placeable_volume, single_writer_mounts
 from manager.state.lookup import node_name
+from manager.state.slot_volumes import slot_volume_names
 from manager.state.slots import should_task_run
 from manager.state.specs import retained_versions, task_spec, task_template_at_version
 from manager.state.volume_lineage import (
@@ -62,7 +64,8 @@ NO_ELIGIBLE_NODE = frozenset(("",))  # matches no node: the volume is unavailabl
 def pinned_volume_names(view: StoreView, service: Service, task: Task, spec: TaskSpec) -> list[str]:
     """Return the names of the task's volumes that pin it to a primary node."""
     mounts = spec.container_spec.mounts if spec.container_spec else ()
-    return _resolve_names(task, (mount for mount in mounts if _is_pinned(view, service.spec, mount)))
+    named = _resolve_names(task, (mount for mount in mounts if _is_pinned(view, service.spec, mount)))
+    return [*named, *slot_volume_names(view, service.id, task.slot)]
 
 
 def shared_volume_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
@@ -95,6 +98,8 @@ def _resolve_names(task: Task, mounts: Iterable[Mount]) -> list[str]:
 
 
 def task_mounts_volume(view: StoreView, task: Task, name: str) -> bool:
+    if name in slot_volume_names(view, task.service_id, task.slot):
+        return True
     spec = task_spec(view, task)
     return spec is not None and name in _resolve_names(task, filter(is_placeable_volume, _matching_mounts(spec, name)))
 
@@ -163,6 +168,11 @@ def data_volume_names(view: StoreView, task: Task, spec: TaskSpec) -> list[str]:
 
 def services_pinned_to_volume(view: StoreView, name: str) -> Iterator[tuple[Service, Mount]]:
     """Yield each service that is pinned to the volume with its mount, ordered by service name."""
+    owner = find_volume_owner(view, name)
+    if owner and (service := view.get(Service, owner.service_id)):
+        yield service, Mount(type="volume", source=name, target=owner.path)
+        return
+
     services = {service.id: service for key in (name, TEMPLATE_KEY) for service in view.find(Service, "volume", key)}
     for service in sorted(services.values(), key=lambda service: service.spec.name):
         for mount in _matching_mounts(service.spec.task_template, name):
@@ -200,8 +210,16 @@ def pinned_volume_sources(view: StoreView, spec: ServiceSpec) -> list[str]:
     return [mount.source for mount in mounts if _is_pinned(view, spec, mount)]
 
 
-def slot_of_volume(source: str, name: str) -> str:
+def find_volume_owner(view: StoreView, name: str) -> AnonymousVolume | None:
+    """Return the slot and path of an anonymous volume that is being moved, or None for any other volume."""
+    placement = find_volume_placement(view, name)
+    return placement.owner if placement and not placement.retired else None
+
+
+def slot_of_volume(view: StoreView, source: str, name: str) -> str:
     """Return the slot in which a mount source resolves to the volume, or "" if the source does not depend on the slot."""
+    if owner := find_volume_owner(view, name):
+        return str(owner.slot)
     pattern = _slot_name_pattern(source)
     match = pattern.fullmatch(name) if pattern else None
     return match[1] if match else ""
@@ -247,7 +265,7 @@ def desired_placement_spec(view: StoreView, name: str) -> VolumePlacementSpec | 
     A project path follows the replicated volumes of its services by default, because they could not fail over without it.
     """
     users = [*services_pinned_to_volume(view, name)]
-    if not users:
+    if not users or find_volume_owner(view, name):
         return None
 
     labels: dict[str, str] = {}
@@ -325,6 +343,8 @@ def explain_volume_pinning(view: StoreView, name: str, ids: Iterable[str]) -> st
     placement = find_volume_placement(view, name)
     if ids == NO_ELIGIBLE_NODE and (conflict := find_volume_conflict(view, name)):
         return conflict
+    if placement is not None and placement.owner:
+        name = f"{placement.owner.path} (anonymous)"
     if placement is not None and (placement.closed or _is_copying_for_move(view, placement)):
         return f"volume {name} is moving to {describe_nodes(view, (placement.move_target,))}"
     if placement is not None and has_replica(view, placement) and view.get(Node, placement.primary) is None:
@@ -452,7 +472,9 @@ def awaits_volume_move(view: StoreView, service: Service, task: Task) -> bool:
 
 
 def _may_have_volume(node: Node, name: str) -> bool:
-    return node.description.volumes is None or name in node.description.volumes
+    if node.description.volumes is None or name in node.description.volumes:
+        return True
+    return any(volume.name == name for volume in node.description.anonymous_volumes or ())
 
 
 def _has_task_using_volume(view: StoreView, node: Node, name: str) -> bool:

@@ -167,7 +167,7 @@ class StoreView(Protocol):
         * RegistryManifest and RegistryBlob: "digest", "content".
         * RegistryContent: "node" (desired and actual holders), "count" (number of desired holders).
         * VolumePlacement: "primary", "node" (nodes that have, had or will have the data), "short" ("true" if replicas are missing),
-          "lost" ("true" if a data loss is unacknowledged).
+          "lost" ("true" if a data loss is unacknowledged), "owner" (the service ID of an anonymous volume).
         * SlotPin: "service" (its name), "stack", "node". Node: "anonymous_volume" (service names).
         * Service: "loopback" (its stack, if it publishes a port on a loopback address), "docker_socket" (its stack, if it
           mounts Docker's socket).

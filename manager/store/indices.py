@@ -317,6 +317,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
             lambda placement: _optional_key(stack_of_project_volume(placement.spec.name))
         ),
         "primary": _index_on("primary")(lambda placement: _optional_key(placement.primary)),
+        "owner": _index_on("owner")(lambda placement: (placement.owner.service_id,) if placement.owner else ()),
         "lost": _index_on("losses")(lambda placement: ("true",) if placement.losses else ()),
         "short": _index_on("spec.copies", "replicas")(
             lambda placement: ("true",) if len(placement.replicas) < placement.spec.copies else ()

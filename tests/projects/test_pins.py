@@ -28,34 +28,45 @@ def test_host_path_is_found_by_every_service_and_after_down(project: Project) ->
     assert project.exec("db", "cat /data/rows") == "row"
 
 
-def test_volume_of_an_image_waits_for_a_drained_node_until_it_is_repinned(project: Project) -> None:
-    project.write({"compose.yaml": "services: {db: {image: example/database}}"})
+def drain_until_moved(project: Project) -> None:
+    service = f"{project.name}_db"
+    source = project.host_of("db").name
+
+    def runs_elsewhere() -> bool:
+        tasks = project.shoal("service", "ps", "--format", "{{.Node}} {{.CurrentState}}", service).splitlines()
+        return any(" Running" in task and not task.startswith(f"{source} ") for task in tasks)
+
+    project.shoal("node", "update", "--availability", "drain", source)
+    try:
+        until(runs_elsewhere, "the task has moved")
+    finally:
+        project.shoal("node", "update", "--availability", "active", source)
+
+
+def test_volume_of_an_image_moves_on_a_drain_but_not_on_a_repin(project: Project) -> None:
+    compose_file = """
+        services:
+          db:
+            image: example/database
+            stop_signal: SIGTERM
+            entrypoint: [sh, -c, "trap 'echo saved >>/data/dump; exit' TERM; sleep 9999 & wait"]
+    """
+    project.write({"compose.yaml": compose_file})
     project.up()
-    service, home = f"{project.name}_db", project.host_of("db").name
+    service = f"{project.name}_db"
     assert service not in project.shoal("service", "pins")
-    project.exec("db", "echo row >/data/rows")
+
+    drain_until_moved(project)  # the volume is empty until the task stops
+    assert project.exec("db", "cat /data/dump") == "saved"
+    drain_until_moved(project)
+    assert project.exec("db", "cat /data/dump").split() == ["saved", "saved"]
     until(lambda: "anonymous volume /data" in project.shoal("service", "pins"), "the node reports the data")
 
-    def drain_and_wait() -> None:
-        project.shoal("node", "update", "--availability", "drain", home)
-        until(
-            lambda: f"shoal service repin {service}" in project.shoal("service", "ps", "--no-trunc", service),
-            "it waits",
-        )
-
-    try:
-        drain_and_wait()
-        project.shoal("node", "update", "--availability", "active", home)
-        project.up()
-        assert project.exec("db", "cat /data/rows") == "row"
-
-        drain_and_wait()
-        other = next(host.name for host in project.target.hosts if host.name != home)
-        project.shoal("service", "repin", service, other)
-        project.up()
-        assert (project.host_of("db").name, project.exec("db", "ls /data")) == (other, "")
-    finally:
-        project.shoal("node", "update", "--availability", "active", home)
+    home = project.host_of("db").name
+    other = next(host.name for host in project.target.hosts if host.name != home)
+    project.shoal("service", "repin", service, other)
+    project.up()
+    assert (project.host_of("db").name, project.exec("db", "ls /data")) == (other, "")
 
 
 def test_shared_path_does_not_pin(project: Project) -> None:

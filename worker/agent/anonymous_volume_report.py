@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
 from common.model import NodeDescription
 from common.model.slot_pin import AnonymousVolume
-from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
-from worker.engine.container.container import SERVICE_NAME_LABEL
+from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL, last_run_key
+from worker.engine.container.container import SERVICE_NAME_LABEL, Container
 from worker.engine.spec.mounts import MOUNT_PATH_LABEL
 from worker.volumes.base import VolumeInfo
 from worker.volumes.local import LocalVolumeStore
@@ -19,8 +19,9 @@ _ENTRY_SIZE = 40  # bytes, apart from the name and the path
 
 
 class AnonymousVolumeReporter:
-    def __init__(self, volumes: LocalVolumeStore) -> None:
+    def __init__(self, volumes: LocalVolumeStore, find_writers: Callable[[str], Sequence[Container]]) -> None:
         self._volumes = volumes
+        self._find_writers = find_writers
         self._listing: Sequence[VolumeInfo] = ()  # cache key for `_by_name`
         self._by_name: dict[str, AnonymousVolume] = {}
 
@@ -36,16 +37,35 @@ class AnonymousVolumeReporter:
         return self._by_name != before
 
     def describe(self, node: NodeDescription) -> NodeDescription:
-        """Add the volumes. If they do not all fit, those with data come first, and among them the newest."""
+        """Add the volumes. If they do not all fit, those with data come first, and among them the newest. Names come last."""
         self.refresh()
-        volumes = [replace(volume, has_data=not self._volumes.is_empty(name)) for name, volume in self._by_name.items()]
+        volumes = {
+            name: replace(volume, has_data=not self._volumes.is_empty(name)) for name, volume in self._by_name.items()
+        }
         reported, size = [], 0
-        for volume in sorted(dict.fromkeys(volumes), key=lambda volume: not volume.has_data):
+        for volume in sorted(dict.fromkeys(volumes.values()), key=lambda volume: not volume.has_data):
             size += _ENTRY_SIZE + len(volume.service_name) + len(volume.path.encode())
             if size > MAX_REPORT_SIZE:
                 break
             reported.append(volume)
+
+        names = {volumes[name]: name for name in self._current_names()}
+        for index, volume in enumerate(reported):
+            name = names.get(volume, "")
+            size += len(name)
+            if size <= MAX_REPORT_SIZE:
+                reported[index] = replace(volume, name=name)
         return replace(node, anonymous_volumes=reported)
+
+    def _current_names(self) -> list[str]:
+        """Return the volume that each slot last used at each path, or else its newest one."""
+        by_mount: dict[tuple[str, int, str], list[str]] = {}
+        for name, volume in self._by_name.items():
+            by_mount.setdefault((volume.service_id, volume.slot, volume.path), []).append(name)
+        return [max(names, key=self._last_use) if len(names) > 1 else names[0] for names in by_mount.values()]
+
+    def _last_use(self, name: str) -> tuple[bool, float]:
+        return max(map(last_run_key, self._find_writers(name)), default=(False, 0.0))
 
 
 def _parse_labels(info: VolumeInfo) -> AnonymousVolume | None:

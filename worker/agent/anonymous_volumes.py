@@ -13,7 +13,7 @@ from contextlib import suppress
 from common.compose.names import STACK_LABEL, VOLUMES_RENEWED_LABEL
 from common.compose.runtime_policy import runtime_policy
 from common.errors import Conflict, NotFound
-from common.model import Task, TaskState
+from common.model import Task, TaskState, VolumePlacement
 from common.protocol.wire import Assignments
 from worker.agent.naming import TASK_NAME_LABEL
 from worker.agent.slot_hostname import derive_slot_hostname
@@ -21,7 +21,7 @@ from worker.agent.templates import service_name
 from worker.engine.container.container import SERVICE_LABEL, SERVICE_NAME_LABEL, TASK_LABEL, Container
 from worker.engine.containers import ContainerManager
 from worker.engine.spec.mounts import MOUNT_PATH_LABEL, InheritedStorage
-from worker.volumes.base import ANONYMOUS_LABEL
+from worker.volumes.base import ANONYMOUS_LABEL, FIRST_CREATED
 from worker.volumes.local import LocalVolumeStore
 
 # the owning slot, and the service version at creation
@@ -57,7 +57,8 @@ class SlotAnonymousVolumes:
         has_live_predecessor = any(_keeps_running(container, assignments) for container in previous)
         if has_live_predecessor and task.desired_state is not TaskState.READY:
             return InheritedStorage(labels, hostname=hostname)
-        names = self._inheritable_volumes(slot, previous, int(annotations.get(VOLUMES_RENEWED_LABEL, 0)))
+        names = self._inheritable_volumes(slot, previous, _first_version(task))
+        names |= find_moved_volumes(task, assignments.homes.values())
         root = "" if has_live_predecessor else _find_same_spec_container(previous, task, assignments)
         if root:  # that container may have a hostname that was never reported
             return InheritedStorage(labels, names, root, task.inherited_hostname)
@@ -85,7 +86,7 @@ class SlotAnonymousVolumes:
         """Return the slot's containers, with the one that ran most recently last."""
         service, _, number = slot.partition(".")
         matches = (c for c in self._containers.list() if c.labels.get(SERVICE_LABEL) == service)
-        return sorted((c for c in matches if c.labels[TASK_NAME_LABEL].split(".")[-2] == number), key=_last_run_key)
+        return sorted((c for c in matches if c.labels[TASK_NAME_LABEL].split(".")[-2] == number), key=last_run_key)
 
     async def remove_container(self, container: Container) -> None:
         """Remove the container, and any of its volumes that a later task replaced. The latest volumes stay, as in Compose."""
@@ -94,9 +95,31 @@ class SlotAnonymousVolumes:
         later = {(p.destination, p.name) for other in slot[slot.index(container) + 1 :] for p in other.record.mounts}
         await self._containers.remove(container.id, force=True, volumes=True)
         for point in slot_mounts:
-            if any(path == point.destination and name != point.name for path, name in later):
+            successors = {name for path, name in later if path == point.destination} - {point.name}
+            if any(not self._was_moved_here(name) for name in successors):
                 with suppress(NotFound, Conflict):
                     await self._volumes.remove(point.name)
+
+    def _was_moved_here(self, name: str) -> bool:
+        """Return whether a drain has brought the volume, which is no reason to delete what the slot left here earlier."""
+        with suppress(NotFound):
+            return {FIRST_CREATED, SLOT_LABEL} <= (self._volumes.get(name).labels or {}).keys()
+        return False
+
+
+def find_moved_volumes(task: Task, placements: Iterable[VolumePlacement]) -> dict[str, str]:
+    """Return, by mount path, the slot's volumes that a drain is moving. They supersede any that the slot left here earlier."""
+    return {
+        owner.path: placement.spec.name
+        for placement in placements
+        if (owner := placement.owner) and not placement.retired
+        if (owner.service_id, owner.slot) == (task.service_id, task.slot) and owner.spec_version >= _first_version(task)
+    }
+
+
+def _first_version(task: Task) -> int:
+    """Return the service version before which `up -V` has replaced all volumes."""
+    return int((task.service_annotations or {}).get(VOLUMES_RENEWED_LABEL, 0))
 
 
 def _find_same_spec_container(previous: Iterable[Container], task: Task, assignments: Assignments) -> str:
@@ -106,7 +129,7 @@ def _find_same_spec_container(previous: Iterable[Container], task: Task, assignm
     return max(same, key=lambda container: container.record.created).id if same else ""
 
 
-def _last_run_key(container: Container) -> tuple[bool, float]:
+def last_run_key(container: Container) -> tuple[bool, float]:
     finished = container.state.finished_at
     return container.running, finished.timestamp() if finished else 0.0
 

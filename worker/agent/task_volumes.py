@@ -24,6 +24,7 @@ from common.protocol import wire
 from common.specs.bind_mounts import can_hold_data
 from common.specs.volume_labels import SLOT_TEMPLATE, mount_placement_labels
 from worker.agent.anonymous_volume_report import AnonymousVolumeReporter
+from worker.agent.anonymous_volumes import find_moved_volumes
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.waiters import RecurringEvent
 from worker.storage.replication.free_space import FreeSpaceReporter, available_replica_space
@@ -64,7 +65,7 @@ class TaskVolumes:
         self._wake_waiters: RecurringEvent[None] = RecurringEvent()
         self._completed_handovers: dict[str, int] = {}  # `close_count` of each volume's last completed handover
         self._handover_errors: dict[str, str] = {}
-        self.anonymous_volumes = AnonymousVolumeReporter(volumes)
+        self.anonymous_volumes = AnonymousVolumeReporter(volumes, quiescer.find_writers)
         self.free_space = FreeSpaceReporter(lambda: available_replica_space(volumes.replicas_dir.parent))
 
     def set_desired(self, assignments: wire.Assignments) -> wire.Assignments:
@@ -91,6 +92,7 @@ class TaskVolumes:
                 await self._wait_for_cutover(name)
         placed = [(name, self._placements[name]) for name in volumes if name in self._placements]
         names = [name for name, placement in placed if name in pinned or placement.primary == self._node_id()]
+        names += find_moved_volumes(task, self._placements.values()).values()
         if not names:
             return  # the task must start even while replication is failing
         await self._replicator.ensure_ready(names)

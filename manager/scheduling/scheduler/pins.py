@@ -1,6 +1,6 @@
 """Decides to which node a task of a `shoal up` service is pinned. The first rule that applies wins:
 
-1. The node on which its slot has written to a host path or an anonymous volume.
+1. The node on which its slot has written to a host path or an anonymous volume. A drain turns the latter into case 2.
 2. The node of its named volumes, which `VolumeLocalityFilter` enforces. They can move and fail over, and the task follows them.
 3. The node of the services with which it shares a host path, unless its placement excludes that node.
 4. The node on which its slot has published a node-local port, unless that node was removed or its placement excludes it.
@@ -14,12 +14,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import compose_service_key
-from common.model import Node, Service, SlotPin, SlotPinSpec, Task, TaskSpec
+from common.model import Node, Service, SlotPin, SlotPinSpec, Task, TaskSpec, VolumePlacement
 from common.model.service import NodePin
 from common.specs.bind_mounts import mounted_host_paths
-from common.specs.volume_labels import SLOT_TEMPLATE
 from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
 from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.colocation import SERVICE_LINKS, ColocationGroup, Link, find_group, has_constraints, has_socket_link
@@ -37,8 +38,9 @@ from manager.state.slot_pins import (
     node_local_ports,
     repin_command,
 )
+from manager.state.slot_volumes import slot_volume_paths
 from manager.state.slots import should_task_run
-from manager.state.volumes import find_volume_placement, services_pinned_to_volume
+from manager.state.volumes import find_volume_placement, is_node_ready, services_pinned_to_volume, slot_of_volume
 from manager.store.base import StoreView
 
 
@@ -64,6 +66,7 @@ def has_slot_affinity(view: StoreView, service: Service) -> bool:
         or any(mount.anonymous for mount in (container.mounts if container else ()))
         or view.size(SlotPin, "service", service.spec.name)
         or view.size(Node, "anonymous_volume", service.spec.name)
+        or view.size(VolumePlacement, "owner", service.id)
         or has_socket_link(view, service)
     )
 
@@ -86,7 +89,7 @@ def find_node_affinity(
         return NO_AFFINITY
 
     pin = current_slot_pin(view, service, slot) if has_slot_affinity(view, service) else None
-    if pin and (data := describe_pinned_data(view, pin, template)):
+    if pin and (data := _describe_immovable_data(view, pin, template)):
         return _require_data(view, service, pin, data)
     if follows_volumes:
         return NO_AFFINITY
@@ -109,13 +112,22 @@ def find_node_affinity(
 def find_volume_anchor(view: StoreView, volume: str, node_id: str) -> SlotPin | None:
     """Return a pin that keeps a user of the volume on a node other than `node_id`, which therefore cannot be its primary."""
     for service, mount in services_pinned_to_volume(view, volume):
+        slot = slot_of_volume(view, mount.source, volume)
         for stored in view.find(SlotPin, "service", service.spec.name):
-            if stored.node_id == node_id or SLOT_TEMPLATE.sub(str(stored.slot), mount.source) != volume:
+            if slot not in ("", str(stored.slot)):
                 continue
             pin = current_slot_pin(view, service, stored.slot)
-            if pin and describe_pinned_data(view, pin, service.spec.task_template):
+            if pin and pin.node_id != node_id and _describe_immovable_data(view, pin, service.spec.task_template):
                 return pin
     return None
+
+
+def _describe_immovable_data(view: StoreView, pin: SlotPin, template: TaskSpec) -> str:
+    """Name the pin's data, except for anonymous volumes that their node is able to send elsewhere."""
+    if is_node_ready(view, pin.node_id):
+        moving = slot_volume_paths(view, pin.service_id, pin.slot)
+        pin = replace(pin, volume_paths=[path for path in pin.volume_paths if path not in moving])
+    return describe_pinned_data(view, pin, template)
 
 
 def without_excluded_services(view: StoreView, group: ColocationGroup) -> ColocationGroup:

@@ -10,12 +10,13 @@ from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 
-from common.model import EPOCH, Node, VolumePlacement, VolumeState
-from common.model.feature_gates import VOLUME_PLACEMENTS
+from common.model import EPOCH, Node, Service, Task, VolumePlacement, VolumeState
+from common.model.feature_gates import SLOT_VOLUME_MOVES, VOLUME_PLACEMENTS
 from common.text.sizes import format_size
-from manager.scheduling.scheduler.filters import node_satisfies_placement
+from manager.scheduling.scheduler.filters import node_filters_for_task, node_satisfies_placement
 from manager.scheduling.scheduler.pins import find_volume_anchor
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
+from manager.scheduling.scheduler.usage import compute_node_load
 from manager.scheduling.scheduler.volume_topology import find_sole_manager
 from manager.state.colocation import SERVICE_LINKS, Link, colocated_volumes, find_group
 from manager.state.group_locations import find_socket_group_volumes
@@ -43,6 +44,8 @@ def can_host_volumes(node: Node | None) -> bool:
 
 def satisfies_constraints(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
     """Return whether the node satisfies the placement constraints of all services that use the volume."""
+    if placement.owner and SLOT_VOLUME_MOVES not in node.description.features:
+        return False
     return all(
         node_satisfies_placement(node, service.spec.task_template)
         for service, _ in services_pinned_to_volume(view, placement.spec.name)
@@ -157,10 +160,27 @@ def select_next_primary(view: StoreView, group: Sequence[VolumePlacement], exclu
         *_rank_candidates(view, group[0], (), preferred),
     ):
         if node.id not in excluded and all(
-            can_be_primary(view, p, node) and (p.primary == node.id or has_free_space(p, node)) for p in group
+            can_be_primary(view, p, node) and (p.primary == node.id or _can_receive(view, p, node)) for p in group
         ):
             return node.id
     return ""
+
+
+def _can_receive(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
+    """Return whether the node has room for the volume and, if it is anonymous, for the task that will be pinned to it."""
+    if not has_free_space(placement, node):
+        return False
+    owner = placement.owner
+    if owner is None:
+        return True
+
+    service = view.get(Service, owner.service_id)
+    tasks = view.find(Task, "slot", f"{owner.service_id}.{owner.slot}")
+    if service is None or not tasks:
+        return True
+    newest = max(tasks, key=lambda task: task.created_at)
+    load = compute_node_load(view, node)
+    return all(each.accepts_node(load) for each in node_filters_for_task(newest, service.spec.task_template, service))
 
 
 def _shared_destinations(view: StoreView, placement: VolumePlacement) -> list[Node]:

@@ -91,11 +91,11 @@ class NodeLoadCache:
     def _cached_load(self, view: StoreView, node: Node) -> NodeLoad:
         load = self._loads.get(node.id)
         if load is None:
-            load = self._loads[node.id] = _compute_load(view, node)
+            load = self._loads[node.id] = compute_node_load(view, node)
         return load
 
 
-def _compute_load(view: StoreView, node: Node) -> NodeLoad:
+def compute_node_load(view: StoreView, node: Node) -> NodeLoad:
     load = NodeLoad(node)
     for task in view.find(Task, "node", node.id):
         if holds_resources(task):

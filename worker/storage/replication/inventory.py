@@ -48,7 +48,7 @@ class VolumeInventory:
     def report(self) -> dict[str, list[VolumeCopy]] | None:
         """Return the copies by volume name, or None if there are too many. Volumes with nothing but a name are omitted."""
         named = (info.name for info in self._volumes.list() if ANONYMOUS_LABEL not in (info.labels or {}))
-        names = sorted({*named, *self._replicas.get_all(), *self._volumes.deleted_lineages()})
+        names = sorted({*named, *self._volumes.epochs(), *self._replicas.get_all(), *self._volumes.deleted_lineages()})
         if sum(len(name) + _COPY_SIZE for name in names) > MAX_REPORT_SIZE:
             return None
         return {name: copies for name in names if (copies := self.find_copies(name)) not in ([], [VolumeCopy()])}

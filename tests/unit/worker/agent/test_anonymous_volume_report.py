@@ -29,7 +29,7 @@ class FakeVolumes:
 
 
 def report(volumes: Any) -> Any:
-    return AnonymousVolumeReporter(volumes).describe(NodeDescription()).anonymous_volumes
+    return AnonymousVolumeReporter(volumes, lambda name: ()).describe(NodeDescription()).anonymous_volumes
 
 
 def test_only_volumes_of_numbered_slots_are_reported() -> None:
@@ -38,8 +38,8 @@ def test_only_volumes_of_numbered_slots_are_reported() -> None:
         volumes.add(name, slot)
     volumes.populated.add("a")
     assert msgspec.to_builtins(report(volumes)) == [
-        ["id", "db", 1, 3, "/data", True],
-        ["id", "db", 2, 3, "/data", False],
+        ["id", "db", 1, 3, "/data", True, "a"],
+        ["id", "db", 2, 3, "/data", False, "b"],
     ]
 
 
@@ -55,8 +55,17 @@ def test_volumes_with_data_are_kept_in_a_full_report() -> None:
 
 def test_refresh_reports_only_changes_of_anonymous_volumes() -> None:
     volumes: Any = FakeVolumes()
-    reporter = AnonymousVolumeReporter(volumes)
+    reporter = AnonymousVolumeReporter(volumes, lambda name: ())
     volumes.add("named", None)
     assert not reporter.refresh()
     volumes.add("a", "1")
     assert (reporter.refresh(), reporter.refresh()) == (True, False)
+
+
+def test_volume_in_use_is_named_instead_of_a_newer_one() -> None:
+    volumes: Any = FakeVolumes()
+    volumes.add("a", "1")
+    volumes.add("b", "1")  # left by a failed update
+    running: Any = SimpleNamespace(running=True, state=SimpleNamespace(finished_at=None))
+    reporter = AnonymousVolumeReporter(volumes, lambda name: [running] if name == "a" else [])
+    assert [volume.name for volume in reporter.describe(NodeDescription()).anonymous_volumes] == ["a"]
