@@ -93,6 +93,7 @@ class ComposeProject(NamedTuple):
     keeps_deployed_files: bool = False  # the command does not change the files of deployed project paths
     files_source: str = ""  # "--file" or the source of COMPOSE_FILE; empty for the default files
     options: ComposeProjectOptions = ComposeProjectOptions()
+    pulls_always: bool = False  # services with data follow their tags too
 
 
 class ProjectLoader:

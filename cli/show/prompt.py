@@ -13,14 +13,16 @@ def is_interactive() -> bool:
     return sys.stdin is not None and sys.stdin.isatty() and sys.stdout.isatty()
 
 
+def ask_yes_or_no(question: str) -> bool:
+    try:
+        answer = input(f"{question} [y/N] ")
+    except EOFError:
+        return False
+    return answer.strip().lower() in ("y", "yes")
+
+
 def confirm(force: bool, warning: str, declined: str = "Nothing was removed.") -> None:
     """Prompt for confirmation, unless `force`. Raises SilentExit if the user declines."""
-    if force:
-        return
-    try:
-        answer = input(f"WARNING! {warning}\nAre you sure you want to continue? [y/N] ")
-    except EOFError:
-        answer = ""
-    if answer.strip().lower() not in ("y", "yes"):
+    if not force and not ask_yes_or_no(f"WARNING! {warning}\nAre you sure you want to continue?"):
         echo(declined, err=True)
         raise SilentExit(1)

@@ -25,6 +25,7 @@ from cli.stack.project_files import ProjectFileSender
 from cli.stack.shared_images import find_image_building_services, with_built_image_mounts
 from cli.stack.source import read_checkout_source
 from common.compose.errors import ComposeError
+from common.compose.images import FOLLOW_ALL, KEEP_OFFICIAL
 from common.compose.names import STACK_LABEL, Sections
 from common.composefile.contents import Contents, read_secrets_and_configs
 from common.composefile.normalize import legacy_normalized_services, normalize_project
@@ -74,6 +75,7 @@ def build_deployment(
     prepared = {**sections, "services": prepare_services(sections["services"])}
     origin = {
         "Directory": project.files.directory,
+        "MovedTags": FOLLOW_ALL if project.pulls_always else KEEP_OFFICIAL,
         "KeepOrphans": project.keep_orphans,
         "Origin": describe_origin(project),
         "Templates": build_variable_templates(project.compose),

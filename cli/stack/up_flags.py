@@ -41,14 +41,14 @@ def _can_be_awaited(health: ServiceHealth) -> bool:
 
 
 def override_pull_policy(project: ComposeProject, policy: str) -> ComposeProject:
-    """Set the `pull_policy` of services that are not built. "always" is the default, so it only replaces an explicit policy."""
+    """Set the `pull_policy` of services that are not built. "always" only replaces an explicit one, because a change restarts tasks."""
 
     def override(service: dict[str, Any]) -> dict[str, Any]:
         is_default = policy == "always" and "pull_policy" not in service
         return service if is_default or service.get("build") else {**service, "pull_policy": policy}
 
     services = {name: override(service) for name, service in project.compose["services"].items()}
-    return project._replace(compose=project.compose.with_services(services))
+    return project._replace(compose=project.compose.with_services(services), pulls_always=policy == "always")
 
 
 def deploy_project(

@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
 # With these policies, tasks run the image that their node has under the tag, so the tag is not pinned.
 LOCAL_PULL_POLICIES = ("never", "missing")
 UNBUILT_DIGEST = "sha256:" + "0" * 64  # stands for an image that a planned deploy has yet to build
+# The values of `Deployment.moved_tags`, which apply to services with data.
+FOLLOW_ALL: Final = "follow"
+KEEP_OFFICIAL: Final = "keep official"  # keep Docker Official Images, and follow other tags
+ASK_FOR_DATA: Final = "ask"  # keep those too, and reject the deploy instead of following another tag
+KEEP_FOR_DATA: Final = "keep"
 
 
 def pinned_image_from_distribution(distribution: Mapping[str, Any]) -> dict[str, Any]:

@@ -34,6 +34,7 @@ class SlotPin(Object, frozen=True, kw_only=True):
     - `node_name`: names the node after its removal.
     - `host_paths`: the host directories that the slot writes to.
     - `volume_paths`: the container paths of its anonymous volumes that are not empty.
+    - `writer_image`: the Docker Official Image that last wrote to the host paths, with its digest.
     - `has_ports`: it publishes a fixed port only on its own node.
     - `repinned_at`: when a user last chose the node. Tasks that were created before then do not change it back.
     """
@@ -47,6 +48,7 @@ class SlotPin(Object, frozen=True, kw_only=True):
     node_name: str = ""
     host_paths: list[str] = []
     volume_paths: list[str] = []
+    writer_image: str = ""
     has_ports: bool = False
     repinned_at: datetime = EPOCH
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
@@ -99,6 +99,8 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `build_attempt`: the attempt of a followed stack's build that sends this deployment.
     - `no_start`: services that are not running are stored as stopped.
     - `recreate`: the services whose tasks are replaced even if nothing has changed.
+    - `moved_tags`: whether services with data follow a tag that has moved (common/compose/images.py).
+    - `resolved_tags`: the services whose tags the daemon resolved, with the time at which a user pulled that image to it, or EPOCH.
     """
 
     project: Project = {}
@@ -124,6 +126,8 @@ class Deployment(Spec, frozen=True, kw_only=True):
     build_attempt: str = ""
     no_start: bool = False
     recreate: list[str] = []
+    moved_tags: Literal["follow", "keep official", "ask", "keep"] = "follow"
+    resolved_tags: dict[str, datetime] = {}
 
 
 class ServiceProgress(Spec, frozen=True, kw_only=True):

@@ -153,6 +153,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `released`: tasks may start with an empty volume on another node (manager/loops/reprovision.py).
     - `losses`: the unacknowledged data losses, oldest first (manager/state/volume_losses.py).
     - `former_mounts`: the service key, target and subpath of a project volume's mounts when its stack was last removed.
+    - `writer_images`: the Docker Official Images that last wrote to it, with their digests. Nodes do not receive them.
     - `owner`: set for an anonymous volume, which has a placement only while it moves (manager/loops/slot_volume_moves.py).
     - `retired`: that move has ended, and the placement remains only until the other nodes have dropped their copies.
     - `addresses`: the peer host:port of these nodes. It is set only in assignments, never in the store.
@@ -178,6 +179,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     states: dict[str, VolumeState] = {}
     losses: list[VolumeLoss] = []
     former_mounts: list[tuple[str, str, str]] = []
+    writer_images: list[str] = []
     owner: AnonymousVolume | None = None
     retired: bool = False
     addresses: dict[str, str] = {}

@@ -29,6 +29,7 @@ from manager.stacks.builds import describe_sync_failure
 from manager.stacks.capacity import add_capacity_errors_to_plan
 from manager.stacks.gitops import disable_gitops_sync, enable_gitops_sync, plan_commit_deploy, validate_gitops_settings
 from manager.stacks.history import build_stack_history
+from manager.stacks.moved_tags import UnconfirmedTags
 from manager.stacks.no_start import without_starting_services
 from manager.stacks.one_off import OneOffOptions
 from manager.stacks.plan import DeployPlan, DeployRejected
@@ -222,6 +223,10 @@ class StacksApi(Endpoints):
         except DeployRejected as rejection:
             errors = [{"Where": error.where, "Message": error.message} for error in rejection.errors]
             return http.json_response({"message": rejection.message, "Faults": errors}, rejection.status)
+        except UnconfirmedTags as question:
+            return http.json_response(
+                {"message": question.message, "MovedTags": question.descriptions}, question.status
+            )
 
     async def _commit_when_volumes_match(
         self, build: Callable[[StoreView], tuple[Sequence[Change], DeployPlan]]

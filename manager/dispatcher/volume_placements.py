@@ -26,7 +26,13 @@ def volume_placement_for_node(view: StoreView, id: str, node_id: str) -> VolumeP
     }
     replicas = dict.fromkeys(sorted(find_replica_states(view, placement)), VolumeState(epoch=1))
     return replace(
-        placement, states=replicas, addresses=addresses, tracks_lineage=True, version=Version(), updated_at=EPOCH
+        placement,
+        states=replicas,
+        addresses=addresses,
+        tracks_lineage=True,
+        writer_images=[],
+        version=Version(),
+        updated_at=EPOCH,
     )
 
 

@@ -40,6 +40,7 @@ from manager.scheduling.scheduler.replicas import (
     select_replica_nodes,
 )
 from manager.state.colocation import colocated_volumes
+from manager.state.data_images import find_writer_images, merge_writer_images
 from manager.state.disruption import find_unhealthy_sibling_task
 from manager.state.group_locations import find_socket_group_volumes
 from manager.state.lookup import node_name
@@ -197,7 +198,8 @@ class VolumePlacementLoop:
         if placement.pending_removal:
             return
         states = {id: state for id, state in placement.states.items() if view.get(Node, id)}
-        updated = replace(placement, spec=_next_spec(view, placement), states=states)
+        images = merge_writer_images(placement.writer_images, find_writer_images(view, placement.spec.name))
+        updated = replace(placement, spec=_next_spec(view, placement), states=states, writer_images=images)
         has_conflict = bool(describe_placement_conflict(view, updated))
         successor, delay = NO_FAILOVER if has_conflict else self._failover_target(view, updated, ranks)
         if successor:

@@ -8,6 +8,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from common.auth.caller import DEPLOY, Caller
+from common.compose.images import KEEP_OFFICIAL
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.fs.gitsource import normalize_git_url
 from common.ids import random_object_id
@@ -138,7 +139,8 @@ def plan_commit_deploy(view: StoreView, prepared: PreparedDeployment, vault: Vau
     find_build_caller(view, prepared.name, stack.follow)  # the user may have lost access during the build
 
     source = deployment.source or build.source
-    prepared = prepared._replace(deployment=replace(deployment, author=stack.follow.url, source=source))
+    deployment = replace(deployment, author=stack.follow.url, source=source, moved_tags=KEEP_OFFICIAL)
+    prepared = prepared._replace(deployment=deployment)
     note = f"commit {format_commit(source.commit)}"
     plan_commit = partial(plan_deploy, view, prepared, vault, note=note, start_stopped=False)
     planned = plan_commit(rerun_exited=False)

@@ -22,6 +22,7 @@ from manager.stacks import volume_warnings
 from manager.stacks.bind_mounts import keep_services_with_bind_mounts
 from manager.stacks.initial_progress import close_replaced_progress, start_progress
 from manager.stacks.legacy import STACK_DEPLOY_NOTE, keep_legacy_service_specs
+from manager.stacks.moved_tags import apply_moved_tag_policy
 from manager.stacks.networks import plan_network
 from manager.stacks.object_plan import ObjectDeployPlan
 from manager.stacks.one_off import OneOffOptions, derive_one_off_spec
@@ -79,6 +80,7 @@ def plan_deploy(
     if prepared.deployment.only and not prepared.translated.errors:
         prepared = select_services(view, prepared)
     prepared = keep_inactive_services(view, prepared)
+    prepared = apply_moved_tag_policy(view, prepared)
     name, deployment, translated, *_ = prepared
     skipped = find_migrations(restored, prepared.services) if restored else set()
     if keeps_release:
@@ -139,6 +141,7 @@ def plan_one_off(view: StoreView, prepared: PreparedDeployment, vault: Vault, op
     if len(prepared.deployment.only) != 1 or (key := prepared.deployment.only[0]) not in prepared.services:
         raise InvalidArgument("a one-off command requires exactly one service of the project in Only")
     prepared = restrict_to_selected_services(keep_services_with_bind_mounts(view, prepared))
+    prepared = apply_moved_tag_policy(view, prepared)
     prepared = prepared._replace(
         deployment=replace(prepared.deployment, keep_networks=True),
         services={key: derive_one_off_spec(prepared.services[key], options)},

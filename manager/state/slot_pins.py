@@ -30,6 +30,7 @@ from common.model.shared import Mount
 from common.model.slot_pin import AnonymousVolume, slot_pin_name
 from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import is_within, mounted_host_paths, writable_host_paths
+from common.specs.official_images import pinned_official_image
 from manager.state.lookup import node_name
 from manager.state.slot_volumes import find_slot_placements
 from manager.state.specs import host_mode_ports, task_spec
@@ -252,7 +253,9 @@ def _with_task_usage(view: StoreView, pin: SlotPin, service: Service, task: Task
     template = task_spec(view, task) or service.spec.task_template
     has_served = pin.has_ports or task.status.up_since is not None  # until then, the port may be taken on this node
     has_ports = has_served and bool(node_local_ports(service.spec))
-    return replace(pin, host_paths=written_local_paths(view, template), has_ports=has_ports)
+    paths = written_local_paths(view, template)
+    image = pinned_official_image(template) if paths else ""
+    return replace(pin, host_paths=paths, writer_image=image, has_ports=has_ports)
 
 
 def _reported_volumes(node: Node) -> Iterable[AnonymousVolume]:

@@ -23,8 +23,11 @@ def start_mirror(lab: Lab, archives: Mapping[str, bytes]) -> None:
     (directory / "config.yml").write_text(json.dumps(config))
     lab.outside("sh", "-c", f"setsid --fork docker-registry serve {directory}/config.yml >{directory}/log 2>&1")
     until(lambda: _is_listening(lab), "the mirror is listening")
+    publish_images(lab, archives)
 
-    file = directory / "image.tar"
+
+def publish_images(lab: Lab, archives: Mapping[str, bytes]) -> None:
+    file = lab.folder.path / "mirror" / "image.tar"
     for name, archive in archives.items():
         file.write_bytes(archive)
         options = ["--insecure-policy", "--dest-tls-verify=false", "--dest-compress-level=1"]

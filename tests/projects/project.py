@@ -46,14 +46,16 @@ class Project:
             if content.startswith("#!"):
                 path.chmod(0o755)
 
-    def try_shoal(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+    def try_shoal(self, *arguments: str, terminal: int | None = None) -> subprocess.CompletedProcess[str]:
+        """Run `shoal`. `terminal` is a file descriptor for its standard input and output."""
         settings = {"HOME": str(self.home), "PWD": str(self.directory), "PYTHONPATH": str(self.client_source)}
         return subprocess.run(
             [sys.executable, "-m", "shoal", "-H", self.target.hosts[0].url, *arguments],
             cwd=self.directory,
             env={**os.environ, **settings, "COMPOSE_PROJECT_NAME": self.name},
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
+            stdin=terminal or subprocess.DEVNULL,
+            stdout=terminal or subprocess.PIPE,
+            stderr=subprocess.PIPE,
             text=True,
             timeout=_COMMAND_TIMEOUT * load_factor(),
             check=False,

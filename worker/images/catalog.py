@@ -34,6 +34,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     """Holds the image metadata that is not in its config. `manifest` is a blob digest and `parent` is an image id.
 
     `collection` is set while only deploys and tasks have pulled, built, tagged or pushed the image (worker/disk/image_collector.py).
+    `pulled_at` is when a user last pulled it by tag, which lets a service with data switch to it (manager/stacks/moved_tags.py).
     `authorized_stacks` have proved their access to a private image (worker/agent/image_access.py).
     """
 
@@ -41,6 +42,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     manifest: str
     parent: str = ""
     tagged_at: datetime | None = None
+    pulled_at: datetime | None = None
     commit_source: ImageCommitSource | None = msgspec.field(name="committed", default=None)
     collection: ImageCollectionState | None = None
     authorized_stacks: tuple[str, ...] = ()
@@ -178,6 +180,11 @@ class ImageCatalog:
         self._index_reference(str(reference), image)
         self._images[image].record = record
         self._write_record(record)
+
+    def record_pull(self, image: str) -> None:
+        record = msgspec.structs.replace(self._images[image].record, pulled_at=now())
+        self._write_record(record)
+        self._images[image].record = record
 
     def untag(self, reference: ImageReference) -> None:
         self._write_tags({name: image for name, image in self._tags.items() if name != str(reference)})

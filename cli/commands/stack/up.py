@@ -7,6 +7,7 @@ import math
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
@@ -24,6 +25,7 @@ from cli.stack.build_flags import BuildFlags
 from cli.stack.failure_report import format_failure_report
 from cli.stack.logs import StackLogs
 from cli.stack.monitor import SHORT_MONITOR_PERIOD, DeployFailed, DeploymentMonitor
+from cli.stack.moved_tags import deploy_confirming_moved_tags
 from cli.stack.node import DeployTargetNode
 from cli.stack.options import (
     origin_yes_option,
@@ -183,7 +185,8 @@ def _build_and_deploy(node: DeployTargetNode, project: ComposeProject, options: 
     }
     if options.force_recreate:
         body["Recreate"] = [*(options.names or services)]
-    plan = deploy_project(node, project, body, no_recreate=options.no_recreate, no_start=options.no_start)
+    deploy = partial(deploy_project, node, project, no_recreate=options.no_recreate, no_start=options.no_start)
+    plan = deploy_confirming_moved_tags(deploy, body, yes=options.yes)
     if options.force_recreate:
         recreate_unchanged_tasks(node.client, plan, options.names or services)
 

@@ -6,6 +6,7 @@ import asyncio
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
@@ -14,6 +15,7 @@ import msgspec
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name
 from common.errors import NotFound, ShoalError
+from common.model import EPOCH
 from common.model.shared import Platform as PlacementPlatform
 from common.net.tunnel_api import LOCATE_PATH, NodeLocation
 from common.text.image_reference import ImageReference, parse_reference
@@ -87,6 +89,18 @@ class ClusterImageLookup:
             return platform_of(self.images.find(str(reference)).config)
         except NotFound:
             return None
+
+    def find_pull_time(self, tag: ImageReference, digest: str) -> datetime:
+        """Return when a user last pulled `tag` to this node and got `digest`, or EPOCH. Pulls of tasks do not count."""
+        catalog = self.images.components.catalog
+        try:
+            tagged = catalog.find(str(tag))
+            pulled = catalog.find(str(tag._replace(tag="", digest=digest)))
+        except NotFound:
+            return EPOCH
+        if tagged.id != pulled.id:
+            return EPOCH
+        return tagged.record.pulled_at or EPOCH
 
     async def may_any_node_have(self, name: str) -> bool:
         """Return False if every node that is up lacks the image. A node that does not respond, or is too old to, may have it."""

@@ -74,6 +74,11 @@ async def pin_deployment_images(
 
     pins = await asyncio.gather(*(resolver.resolve(request, lookup) for request in requests))
     resolved = {request.key: pin for request, pin in zip(requests, pins, strict=True) if pin}
+    pull_times = {
+        request.key: lookup.find_pull_time(request.image.reference, pin.digest)
+        for request, pin in zip(requests, pins, strict=True)
+        if lookup and pin and pin.digest and request.given is None
+    }
     client_auth = {
         request.key: encode_auth_header(request.image.credentials)
         for request in requests
@@ -82,6 +87,7 @@ async def pin_deployment_images(
     return replace(
         deployment,
         images=deployment.images | resolved,
+        resolved_tags=pull_times,
         credentials=client_auth | deployment.credentials,
         notes=[*deployment.notes, *sorted(resolver.notes)],
     )

@@ -127,6 +127,7 @@ class _ImagePull:
         if digest := await self._digest_if_up_to_date(local, wanted):
             up_to_date = self._images.find(str(_digest_reference(reference, digest)))
             self._components.catalog.record_use(up_to_date.id, collectible=self._collectible)
+            self._record_user_pull(up_to_date.id)
             self._progress.report_status(f"Pulling from {reference.path}", reference.tag or reference.digest)
             self._report_result(digest, newer=False)
             return
@@ -137,6 +138,7 @@ class _ImagePull:
             self._progress.report_status(f"Pulling from {reference.path}", reference.tag or reference.digest)
             stored = await self._fetch_image(pins, resolved.manifest, wanted)
             self._add_references(stored, resolved.digest)
+            self._record_user_pull(stored.id)
             if self._origin.is_public:
                 layers = (layer.digest for layer in stored.manifest.layers)
                 self._components.blobs.mark_public([resolved.digest, resolved.manifest.digest, stored.id, *layers])
@@ -236,6 +238,10 @@ class _ImagePull:
         self._components.catalog.tag(
             _digest_reference(self._reference, digest), stored.id, collectible=self._collectible
         )
+
+    def _record_user_pull(self, image_id: str) -> None:
+        if self._reference.tag and not self._collectible:
+            self._components.catalog.record_pull(image_id)
 
     def _report_result(self, digest: str, *, newer: bool) -> None:
         self._progress.report_status(f"Digest: {digest}")

@@ -1,0 +1,30 @@
+"""Asks on a terminal before a moved tag gives a service with data another image (manager/stacks/moved_tags.py)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from cli.api.errors import ApiError
+from cli.escape import escape_control_chars
+from cli.show.prompt import ask_yes_or_no, is_interactive
+from cli.stack.plan import Plan
+from cli.stack.request import DeploymentBody
+from common.compose.images import ASK_FOR_DATA, KEEP_FOR_DATA, KEEP_OFFICIAL
+
+_QUESTION = """A new image may convert the service's data, which a rollback does not undo.
+Use the new image? Otherwise, the deploy continues with the current one."""
+
+
+def deploy_confirming_moved_tags(deploy: Callable[[DeploymentBody], Plan], body: DeploymentBody, *, yes: bool) -> Plan:
+    """Call `deploy`, and again with the user's answer if the managers have a question."""
+    if yes or not is_interactive() or body["MovedTags"] != KEEP_OFFICIAL:
+        return deploy(body)
+    try:
+        return deploy({**body, "MovedTags": ASK_FOR_DATA})
+    except ApiError as error:
+        moved = error.response_body.get("MovedTags") if isinstance(error.response_body, dict) else None
+        if not moved:
+            raise
+
+    is_accepted = ask_yes_or_no("\n".join((*map(escape_control_chars, moved), _QUESTION)))
+    return deploy(body if is_accepted else {**body, "MovedTags": KEEP_FOR_DATA})
