@@ -14,11 +14,11 @@ CONSTRAINTS := PIP_CONSTRAINT=packaging/constraints.txt
 
 # The directories of `make test`, and those with a target of their own. `make test-integration` runs all others.
 QUICK_SUITES := smoke lint simulation unit
-SEPARATE_SUITES := dashboard databases projects release servers vms
+SEPARATE_SUITES := apps dashboard databases projects release servers vms
 
 .PHONY: setup update-constraints demo demo-single dashboard lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-integration test-dashboard test-wheel test-vm-smoke
-.PHONY: test-release test-alerts test-ansible test-arm64 test-compose test-databases test-deploys test-debian test-haproxy test-node test-platforms test-postgres-ha test-projects test-s3 test-sequences test-servers test-traefik test-windows test-workflow test-vms
+.PHONY: test-release test-alerts test-ansible test-apps test-arm64 test-compose test-databases test-deploys test-debian test-haproxy test-node test-platforms test-postgres-ha test-projects test-s3 test-sequences test-servers test-traefik test-windows test-workflow test-vms
 # The targets share .venv, apt and the processors.
 .NOTPARALLEL:
 
@@ -63,7 +63,7 @@ test-all: test test-remainder
 test-remainder: test-integration test-dashboard test-wheel test-vm-smoke
 
 # Run before a release, in addition to test-all.
-test-release: test-platforms test-arm64 test-compose test-node test-ansible test-alerts test-debian test-haproxy test-databases test-postgres-ha test-deploys test-projects test-s3 test-sequences test-servers test-traefik test-windows test-workflow test-vms
+test-release: test-platforms test-arm64 test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-s3 test-sequences test-servers test-traefik test-windows test-workflow test-vms
 
 # Compiles changed tests once, half of them on each processor. Otherwise every xdist worker would compile all of them.
 COMPILED := .venv/compiled
@@ -130,6 +130,11 @@ test-servers: setup
 test-projects:
 	@packaging/setup databases
 	$(PYTEST) tests/projects
+
+# Takes real applications through updates and failures. APPS="django sqlite" selects some.
+test-apps:
+	@packaging/setup apps
+	$(PYTEST) tests/apps
 
 test-traefik: setup
 	$(PYTEST) tests/release/traefik

@@ -16,8 +16,6 @@ from examples.lab.processes import load_factor
 from tests.harness.lab import call_host_api
 from tests.harness.wait import until
 
-_COMMAND_TIMEOUT = 120  # seconds
-
 
 @dataclass(frozen=True)
 class Target:
@@ -36,6 +34,7 @@ class Project:
     directory: Path
     home: Path
     client_source: Path = REPO
+    command_timeout: float = 120  # seconds
 
     def write(self, files: Mapping[str, str]) -> None:
         """Write files by relative path. Those that start with #! are executable."""
@@ -57,7 +56,7 @@ class Project:
             stdout=terminal or subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
-            timeout=_COMMAND_TIMEOUT * load_factor(),
+            timeout=self.command_timeout * load_factor(),
             check=False,
         )
 

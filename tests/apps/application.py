@@ -1,0 +1,117 @@
+"""Deploys an application, and tracks the notes that its visitors are entitled to find."""
+
+import shutil
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from itertools import count
+from pathlib import Path
+
+from examples.lab.host import Host
+from tests.apps.visitors import REQUEST_ERRORS, CeleryVisitor, Visitor, WebSocketVisitor, WordPressVisitor
+from tests.harness.lab import ClusterLab
+from tests.harness.netns import run_in_netns
+from tests.harness.wait import until
+from tests.projects.project import Project, Target
+
+# Covers a failover, but not the 15 minutes after which Linux gives up a dead connection.
+RECOVERY_TIMEOUT = 150  # seconds
+_PROJECTS = Path(__file__).parent / "projects"
+_serial_numbers = count(1000)
+
+
+@dataclass(frozen=True)
+class Definition:
+    """Names a project. Port 80 stands for its route, and a syntax error in `source_file` breaks its release."""
+
+    project: str
+    port: int
+    visitor: type[Visitor] = Visitor
+    source_file: str = "app.py"
+    variables: dict[str, str] = field(default_factory=dict)
+
+
+DEFINITIONS = {
+    "wordpress": Definition("wordpress", 80, WordPressVisitor, source_file="site.conf"),
+    "django": Definition("django", 8001),
+    "redis": Definition("celery", 8002, CeleryVisitor, variables={"BROKER": "redis", "BROKER_URL": "redis://broker"}),
+    "rabbitmq": Definition(
+        "celery", 8003, CeleryVisitor, variables={"BROKER": "rabbitmq", "BROKER_URL": "amqp://broker"}
+    ),
+    "sqlite": Definition("sqlite", 8004),
+    "websocket": Definition("websocket", 80, WebSocketVisitor),
+}
+
+
+class Application:
+    def __init__(self, lab: ClusterLab, name: str, home: Path) -> None:
+        definition = DEFINITIONS[name]
+        self._outside = Path(f"/proc/{lab.rack.require_init().pid}/ns/net")
+        self._visitor = definition.visitor(lambda: self.project.target.hosts[0].ip, f"{name}.internal", definition.port)
+        self.project = Project(Target(lab.hosts, is_local=False), name, home / name, home, command_timeout=600)
+        self.source_file = self.project.directory / definition.source_file
+        self.release = ""
+        self.notes: set[str] = set()
+
+        shutil.copytree(_PROJECTS / definition.project, self.project.directory)
+        variables = {"PORT": definition.port, **definition.variables}
+        self.project.write({".env": "".join(f"{key}={value}\n" for key, value in variables.items())})
+
+    def close(self) -> None:
+        self._visitor.close()
+
+    def connect_through(self, host: Host) -> None:
+        self.project = replace(self.project, target=Target([host], is_local=False))
+
+    def write_next_release(self) -> str:
+        release = f"release-{next(_serial_numbers)}"
+        self.project.write({"release": release})
+        return release
+
+    def deploy_next_release(self) -> None:
+        release = self.write_next_release()
+        self.project.up()
+        self.release = release
+
+    def set_up(self) -> None:
+        self.deploy_next_release()
+        self._retry(self._visitor.set_up)
+        self.check_works()
+
+    def queue_note(self) -> None:
+        self._submit(self._visitor.queue_note)
+
+    def check_works(self) -> str:
+        """Check that the right release stores a new note and has all earlier ones. Return its page."""
+        self._submit(self._visitor.add_note)
+        self._retry(self._visitor.resume_queue)
+        return self._retry(self._read_complete_page)
+
+    def _submit(self, send: Callable[[str], None]) -> None:
+        note = f"note-{next(_serial_numbers)}"
+        self._retry(lambda: send(note))
+        self.notes.add(note)
+
+    def _read_complete_page(self) -> str:
+        page = self._visitor.read_page()
+        missing = [text for text in (self.release, *self.notes) if text not in page]
+        assert not missing, f"the page lacks {missing}: {page}"
+        return page
+
+    def _retry(self, visit: Callable[[], object]):
+        errors = []
+
+        def attempt() -> list:
+            try:
+                return [run_in_netns(self._outside, visit)]
+            except (*REQUEST_ERRORS, AssertionError) as error:
+                errors.append(error)
+                return []
+
+        (result,) = until(attempt, lambda: self._describe_failure(errors[-1]), timeout=RECOVERY_TIMEOUT, every=1)
+        return result
+
+    def _describe_failure(self, error: Exception) -> str:
+        name = self.project.name
+        commands = (("status",), ("stack", "ps", "--no-trunc", name), ("compose", "logs", "--tail", "15"))
+        results = [self.project.try_shoal(*command) for command in commands]
+        return "\n".join([f"{name} works: {error!r}", *(result.stdout + result.stderr for result in results)])

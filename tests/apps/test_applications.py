@@ -1,0 +1,167 @@
+"""Takes real applications through updates and failures on three managers with default settings.
+
+They share the cluster, so each event reaches all of them. APPS selects some, as in APPS="django sqlite".
+"""
+
+import os
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from datetime import UTC, datetime
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from examples.lab.host import Host
+from tests.apps.application import DEFINITIONS, RECOVERY_TIMEOUT, Application
+from tests.apps.base_image import BASE_IMAGE, base_image
+from tests.harness.lab import ClusterLab, call_host_api, tasks_on
+from tests.harness.lab import lab as start_lab
+from tests.projects.mirror import MIRROR_URL, start_mirror
+
+NODES = ["manager1", "manager2", "manager3"]
+
+
+def run_for_each(apps: list[Application], action: Callable[[Application], object]) -> None:
+    with ThreadPoolExecutor(max_workers=3) as pool:
+        list(pool.map(action, apps))
+
+
+@pytest.fixture(scope="module")
+def lab() -> Iterator[ClusterLab]:
+    with start_lab(len(NODES), 0, "--registry-mirrors", MIRROR_URL, disk=12 << 30) as hosts:
+        start_mirror(hosts, {BASE_IMAGE: base_image()})
+        hosts.hosts[0].shoal("volume", "target", "add", "spare", f"nodes:{NODES[-1]}")
+        yield hosts
+
+
+@pytest.fixture(scope="module")
+def deployed(lab: ClusterLab) -> Iterator[list[Application]]:
+    names = os.environ.get("APPS", "").split() or DEFINITIONS
+    with TemporaryDirectory(dir="/dev/shm") as home, ExitStack() as stack:  # the nodes cannot see this directory
+        apps = [stack.enter_context(closing(Application(lab, name, Path(home)))) for name in names]
+        run_for_each(apps, Application.set_up)
+        yield apps
+
+
+@pytest.fixture
+def apps(deployed: list[Application]) -> list[Application]:
+    """Provide the applications, each with a new note that the test must not lose."""
+    run_for_each(deployed, Application.queue_note)
+    return deployed
+
+
+def list_volumes(lab: ClusterLab) -> list[dict]:
+    return [volume for volume in call_host_api(lab.hosts[0], "/shoal/v1/cluster/volumes") if volume.get("Wanted")]
+
+
+def wait_for_replication(lab: ClusterLab) -> None:
+    """Wait until all writes so far are replicated, because a failover loses later ones."""
+    now = datetime.now(UTC)
+
+    def is_replicated(volume: dict) -> bool:
+        times = [datetime.fromisoformat(copy["Taken"]) for copy in volume["Copies"] if copy["Taken"]]
+        return len(times) == volume["Wanted"] and min(times) > now
+
+    lab.cluster.until(
+        lambda: all(map(is_replicated, list_volumes(lab))), "replicas are current", timeout=RECOVERY_TIMEOUT
+    )
+
+
+def avoid_host(lab: ClusterLab, apps: list[Application], name: str) -> Host:
+    """Send the visitors to another node, as DNS or a load balancer would, and return that node."""
+    other = next(host for host in lab.hosts if host.name != name)
+    for app in apps:
+        app.connect_through(other)
+    return other
+
+
+def test_update_and_rollback(apps: list[Application]) -> None:
+    def update_and_roll_back(app: Application) -> None:
+        previous = app.release
+        app.deploy_next_release()
+        app.check_works()
+
+        app.queue_note()
+        app.project.shoal("rollback")
+        app.release = previous
+        app.check_works()
+
+    run_for_each(apps, update_and_roll_back)
+
+
+def test_broken_update_is_rolled_back(apps: list[Application]) -> None:
+    def deploy_syntax_error(app: Application) -> None:
+        source = app.source_file.read_text()
+        app.write_next_release()
+        app.source_file.write_text(f"this is a syntax error\n{source}")
+        result = app.project.try_shoal("up", "--wait")
+        app.source_file.write_text(source)
+
+        assert result.returncode == 1, result.stdout + result.stderr
+        assert "rolled back" in result.stdout + result.stderr
+        app.check_works()
+
+    run_for_each(apps, deploy_syntax_error)
+
+
+@pytest.mark.parametrize("node", NODES)
+def test_short_partition(lab: ClusterLab, apps: list[Application], node: str) -> None:
+    observer = avoid_host(lab, apps, node)
+    lab.cut(node)
+    try:
+        lab.cluster.until(lambda: call_host_api(observer, f"/nodes/{node}")["Status"]["State"] == "down", "it is down")
+    finally:
+        lab.heal()
+    lab.cluster.until_ready()
+    run_for_each(apps, Application.check_works)
+
+
+@pytest.mark.parametrize("node", NODES)
+def test_power_failure(lab: ClusterLab, apps: list[Application], node: str) -> None:
+    avoid_host(lab, apps, node)
+    wait_for_replication(lab)
+    lab.host(node).kill()
+    try:
+        run_for_each(apps, Application.check_works)
+    finally:
+        lab.host(node).start()
+        lab.cluster.until_ready()
+    run_for_each(apps, Application.check_works)
+
+
+@pytest.mark.parametrize("node", NODES)
+def test_drain(lab: ClusterLab, apps: list[Application], node: str) -> None:
+    lab.cluster.ask("node", "update", "--availability", "drain", node)
+    try:
+        lab.cluster.until(lambda: not tasks_on(lab.host(node)), "the node is empty", timeout=RECOVERY_TIMEOUT)
+        run_for_each(apps, Application.check_works)
+    finally:
+        lab.cluster.ask("node", "update", "--availability", "active", node)
+
+
+def test_reboot_of_all_nodes(lab: ClusterLab, apps: list[Application]) -> None:
+    for host in lab.hosts:
+        host.kill()
+    for host in lab.hosts:
+        host.start()
+    lab.cluster.until_ready()
+    run_for_each(apps, Application.check_works)
+
+
+def test_restore(lab: ClusterLab, apps: list[Application]) -> None:
+    def back_up_and_restore(app: Application) -> None:
+        volumes = [volume["Name"] for volume in list_volumes(lab) if volume["Name"].startswith(f"{app.project.name}_")]
+        for volume in volumes:
+            app.project.shoal("volume", "backup", volume, "--to", "spare")
+        backed_up = app.notes.copy()
+        app.check_works()
+        (later_note,) = app.notes - backed_up
+
+        for volume in volumes:
+            app.project.shoal("volume", "restore", volume, "--from", "spare", "--in-place")
+        app.notes = backed_up
+        assert later_note not in app.check_works()
+
+    run_for_each(apps, back_up_and_restore)
