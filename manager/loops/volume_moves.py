@@ -37,6 +37,7 @@ from manager.state.disruption import find_unhealthy_sibling_task
 from manager.state.lookup import node_name
 from manager.state.slots import should_task_run
 from manager.state.volume_losses import SetAsideVolume, find_abandoned_data
+from manager.state.volume_restores import active_restores
 from manager.state.volumes import (
     find_stable_version_volumes,
     is_primary_available,
@@ -49,7 +50,7 @@ MAX_REPLICA_AGE = timedelta(minutes=3)  # a replica this recent catches up quick
 CATCH_UP_TIMEOUT = timedelta(minutes=10)  # then cut over even if the replica is or appears stale
 CUTOVER_TIMEOUT = timedelta(minutes=5)  # for a final sync that keeps failing, or cannot start
 FINAL_SYNC_TIMEOUT = timedelta(hours=6)  # for one that is running; the primary detects a stalled transfer itself
-DISRUPTION_POLL_INTERVAL = timedelta(seconds=5)  # while waiting for the service's other tasks to be up
+DISRUPTION_POLL_INTERVAL = timedelta(seconds=5)  # while waiting for the service's other tasks, or for a restore
 MOVE_RETRY_DELAY = timedelta(minutes=30)  # before an automatic move tries a failed target again
 TARGET_POLL_INTERVAL = timedelta(seconds=10)  # while a volume must move but no node can take it
 
@@ -248,7 +249,7 @@ def next_volume_move_check(view: StoreView, placement: VolumePlacement) -> datet
         placement.move_target
         and not placement.closed
         and (_target_has_data(placement) or _reported_phase(placement) == MOVE_NEEDS_STOP)
-        and is_disruption_blocked(view, placement)
+        and _is_cutover_postponed(view, placement)
     ):
         return view.now + DISRUPTION_POLL_INTERVAL
     if not can_host_volumes(view.get(Node, placement.move_target)) and must_evacuate_volume(view, placement):
@@ -288,7 +289,12 @@ def _target_has_data(placement: VolumePlacement) -> bool:
 
 
 def _can_cut_over(view: StoreView, placement: VolumePlacement) -> bool:
-    return placement.closed or (_can_start_final_sync(view, placement) and not is_disruption_blocked(view, placement))
+    return placement.closed or (_can_start_final_sync(view, placement) and not _is_cutover_postponed(view, placement))
+
+
+def _is_cutover_postponed(view: StoreView, placement: VolumePlacement) -> bool:
+    is_being_restored = any(restore.volume == placement.spec.name for restore in active_restores(view))
+    return is_being_restored or is_disruption_blocked(view, placement)
 
 
 def _can_start_final_sync(view: StoreView, placement: VolumePlacement) -> bool:

@@ -22,7 +22,7 @@ from manager.state.references import ReferenceReason, find_references, referenci
 from manager.state.slots import is_task_stopped
 from manager.state.stop_order import is_stopping, mark_stopped_in_order
 from manager.state.volume_restores import active_restores
-from manager.state.volumes import find_volume_placement, task_mounts_volume
+from manager.state.volumes import describe_nodes, find_volume_placement, is_primary_available, task_mounts_volume
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.slot_pins import check_host_paths_located
 
@@ -31,7 +31,7 @@ MAX_FINISHED_RESTORES = 20  # kept for the clients that wait for them
 
 def begin_restore(view: StoreView, restore: VolumeRestore) -> list[Change]:
     """Return the changes that record a restore and stop its services. Raises Conflict."""
-    _check_volume_idle(view, restore.volume)
+    _check_volume_idle(view, restore.volume, restore.node_id)
     references = find_references(view, "volume", restore.volume)
 
     services = []
@@ -47,7 +47,7 @@ def begin_restore(view: StoreView, restore: VolumeRestore) -> list[Change]:
     return [store_restore(view, restore), *map(PutObject, mark_stopped_in_order(view, services))]
 
 
-def _check_volume_idle(view: StoreView, name: str) -> None:
+def _check_volume_idle(view: StoreView, name: str, node_id: str) -> None:
     placement = find_volume_placement(view, name)
     if any(other.volume == name for other in active_restores(view)):
         problem = f"is being restored from another backup: wait, or run `shoal volume restore {name} --cancel`"
@@ -55,6 +55,8 @@ def _check_volume_idle(view: StoreView, name: str) -> None:
         problem = "is being removed: restore it once all nodes have deleted it"
     elif placement and (placement.move_target or placement.revert_to):
         problem = "is moving to another node: restore it once the move has finished"
+    elif placement and placement.primary != node_id and is_primary_available(view, placement):
+        problem = f"is now on {describe_nodes(view, [placement.primary])}: run the command again, without --on"
     else:
         return
     raise Conflict(f"volume {name} {problem}", ("volume", name))

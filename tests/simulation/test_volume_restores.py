@@ -3,6 +3,8 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from pathlib import Path
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -25,6 +27,8 @@ from manager.validation.operations import check_operations_undisturbed
 from tests.harness.serving import background_tasks
 from tests.harness.virtual_time import VirtualTimeLoop, run
 from tests.simulation.cluster import Simulation
+from tests.simulation.sequences.runner import SequenceRunner
+from tests.simulation.sequences.virtual import VirtualCluster, virtual_cluster
 from tests.simulation.test_leader_lease_expiry import LeasedLog
 from tests.simulation.test_ordered_stop import SHOP, deploy_shop, down, running, service, stop
 from tests.simulation.test_stopped_services import definition, deploy
@@ -96,6 +100,33 @@ def test_service_waits_for_the_restores_of_all_its_volumes() -> None:
     assert running(cluster) == {*SHOP} - {"worker"}
     finish(cluster, "shop_own")
     assert running(cluster) == {*SHOP}
+
+
+def deploy_replicated_database(target: VirtualCluster, directory: Path) -> VolumeRestore:
+    """Deploy a stack on three nodes, and return a request to restore its volume on the current primary."""
+    runner = SequenceRunner(target, directory, lambda text: None)
+    for step in ("edit copies 2", "up"):
+        runner.run_step(step)
+    return replace(new_restore("shop_data"), node_id=target.world.volumes["shop_data"].placement.primary)
+
+
+def test_drain_moves_the_volume_only_after_its_restore(tmp_path: Path) -> None:
+    with virtual_cluster() as target:
+        world = target.world
+        restore = deploy_replicated_database(target, tmp_path)
+        volume = world.volumes["shop_data"]
+        world.commit(*begin_restore(world.view, restore))
+        with patch.object(world, "finish_restores"):
+            world.set_node(restore.node_id, availability="drain")
+            world.run(120)
+        assert volume.placement.primary == restore.node_id
+
+        world.run(60)
+        assert volume.placement.primary != restore.node_id
+        assert volume.read_rows(volume.placement.primary) == volume.backup
+        assert world.find_running("shop", "db")
+        with pytest.raises(Conflict, match="is now on node"):
+            begin_restore(world.view, restore)
 
 
 def test_requests_cannot_use_or_delete_the_volume_but_can_remove_its_services() -> None:

@@ -309,7 +309,8 @@ class StackUser:
         if self._interruption:
             self._target.wait(5)  # the request may be under way
         if self._target.get(path) == earlier:
-            require(self._interruption or "is moving" in result.output, "restore-is-accepted", result.output)
+            met_move = re.search("is moving|is now on node", result.output)
+            require(self._interruption or met_move, "restore-is-accepted", result.output)
             return
         self.checks.eventually(lambda: self._target.get(path)["State"] == "restored", "restore-finishes", RECOVERY_TIME)
         self.checks.rows[volume] = dict.fromkeys(self._backups[volume], self._target.now())

@@ -99,6 +99,10 @@ class VirtualCluster:
         self._daemon = daemon
         self._repositories = VirtualRepositories(world, DaemonClient(ENDPOINT, connect=self._connect))
 
+    @property
+    def world(self) -> World:
+        return self._world
+
     def _connect(self, endpoint: Endpoint, timeout: float | None) -> DaemonConnection:
         return DaemonConnection(_Socket(self._daemon), endpoint)
 

@@ -211,7 +211,7 @@ class World(Simulation):
         self.settle()
         if self._sync_at and self._sync_at <= self.now:
             self._sync_volumes()
-        self._finish_restores()
+        self.finish_restores()
         while due := [pair for pair in self._possible_transitions() if pair[1].is_due(self.now)]:
             self.commit(*(PutObject(transition.apply(task, self.now)) for task, transition in due))
             self.settle()
@@ -232,7 +232,7 @@ class World(Simulation):
             is_unfinished |= volume.placement.epoch != before.epoch
         self._sync_at = self.now + SYNC_TIME if is_unfinished else None
 
-    def _finish_restores(self) -> None:
+    def finish_restores(self) -> None:
         for restore in active_restores(self.view):
             if not find_restore_blockers(self.view, restore):
                 volume = self.volumes[restore.volume]
