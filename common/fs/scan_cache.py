@@ -45,7 +45,9 @@ class ScanCache(Generic[T]):
     def get(self, path: str, status: os.stat_result) -> T:
         # On Windows, a directory scan reports no inodes, and ctime is the creation time.
         stamp = (status.st_size, status.st_mtime_ns, status.st_ctime_ns, status.st_ino or path)
-        result = self._previous.get(stamp)
+        result = self._previous.pop(stamp, None)  # frees the memory that the next stamp takes
+        if result is None:
+            result = self._current.get(stamp)  # a hard link
         if result is None:
             result = self._compute(path, status.st_size)
             changed_at = status.st_mtime_ns if sys.platform == "win32" else status.st_ctime_ns

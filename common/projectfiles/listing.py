@@ -5,7 +5,9 @@ from __future__ import annotations
 import hashlib
 import os
 import stat
+import sys
 from collections.abc import Collection, Iterator, Mapping
+from functools import cache
 from typing import NamedTuple
 
 from common.fs.local_files import archive_permissions, open_scanned_file, to_posix_path
@@ -98,9 +100,10 @@ class _Scanner:
         self._contents = ScanCache(cache_directory, f"project path {source} {skip_databases}", self._read_file)
         self._excluded = excluded
         self._skip_databases = skip_databases
-        self._limits = limits
+        self._max_files, self._max_size = limits or (sys.maxsize, sys.maxsize)
         self._result = ScannedPath(listing={}, databases=[])
         self._total_size = 0
+        self._permissions = cache(_permissions)
         self._pending_directories: list[tuple[str, str, os.stat_result]] = []
 
     def scan(self) -> ScannedPath:
@@ -115,14 +118,14 @@ class _Scanner:
         return self._result
 
     def _add(self, name: str, path: str, status: os.stat_result) -> None:
-        if self._limits and len(self._result.listing) >= self._limits.files:
+        if len(self._result.listing) >= self._max_files:
             raise LimitExceeded
-        if stat.S_ISDIR(status.st_mode):
+        if stat.S_ISREG(status.st_mode):
+            self._add_file(name, path, status)
+        elif stat.S_ISDIR(status.st_mode):
             self._pending_directories.append((name, path, status))
         elif stat.S_ISLNK(status.st_mode):
             self._result.listing[name] = FileEntry(SYMLINK, 0o777, content=to_posix_path(os.readlink(path)))
-        elif stat.S_ISREG(status.st_mode):
-            self._add_file(name, path, status)
 
     def _add_directory(self, name: str, path: str, status: os.stat_result) -> None:
         try:
@@ -137,7 +140,7 @@ class _Scanner:
             self._result.databases.append(name)
             return
 
-        self._result.listing[name] = FileEntry(DIRECTORY, _permissions(status))
+        self._result.listing[name] = FileEntry(DIRECTORY, self._permissions(status.st_mode))
         for child in children:
             child_name = f"{name}/{child.name}"
             if child_name in self._excluded or child.name in SKIPPED_DIRECTORIES:
@@ -153,13 +156,11 @@ class _Scanner:
             self._result.databases.append(name)
             return
 
-        self._check_size(status.st_size)
         self._total_size += status.st_size
-        self._result.listing[name] = FileEntry(kind, _permissions(status), status.st_size, content)
-
-    def _check_size(self, size: int) -> None:
-        if self._limits and self._total_size + size > self._limits.size:
+        if self._total_size > self._max_size:
             raise LimitExceeded
+        fields = (kind, self._permissions(status.st_mode), status.st_size, content)
+        self._result.listing[name] = tuple.__new__(FileEntry, fields)  # skips a Python call for each file
 
     def _read_file(self, path: str, size: int) -> tuple[str, str]:
         """Return the kind and the digest of a regular file."""
@@ -169,7 +170,8 @@ class _Scanner:
             if self._skip_databases and head.startswith(_SQLITE_HEADER):
                 return _DATABASE, ""
 
-            self._check_size(size)
+            if self._total_size + size > self._max_size:
+                raise LimitExceeded
             digest = hashlib.sha256(head)
             while size > len(head) and (chunk := os.read(descriptor, CHUNK_SIZE)):
                 digest.update(chunk)
@@ -185,8 +187,8 @@ def _is_database_directory(names: set[str]) -> bool:
     return not names.isdisjoint(_REDIS_NAMES) and all(name.endswith(_REDIS_DIRECTORY_SUFFIXES) for name in names)
 
 
-def _permissions(status: os.stat_result) -> int:
-    return archive_permissions(status.st_mode) & 0o1777  # without setuid and setgid, because the owner changes
+def _permissions(mode: int) -> int:
+    return archive_permissions(mode) & 0o1777  # without setuid and setgid, because the owner changes
 
 
 def format_digest(digest: hashlib._Hash) -> str:
@@ -194,7 +196,10 @@ def format_digest(digest: hashlib._Hash) -> str:
 
 
 def listing_digest(listing: Listing) -> str:
-    lines = (f"{name}\0{kind} {mode} {content}\0" for name, (kind, mode, _, content) in sorted(listing.items()))
+    lines = []
+    for name in sorted(listing):
+        kind, mode, _, content = listing[name]
+        lines.append(f"{name}\0{kind} {mode} {content}\0")
     return format_digest(hashlib.sha256("".join(lines).encode(errors="surrogateescape")))
 
 
