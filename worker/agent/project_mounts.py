@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-import stat
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -31,8 +30,15 @@ from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint
 from worker.images.layout import translate_disk_full
 from worker.images.store import LocalImageStore
+from worker.runtime.capabilities import resolve_capabilities
 from worker.runtime.users import resolve_user
 from worker.volumes.local import LocalVolumeStore
+from worker.volumes.project_access import (
+    find_application_accounts,
+    grant_image_access,
+    grant_volume_access,
+    is_root_only_target,
+)
 from worker.volumes.project_content import (
     ROOT,
     Owner,
@@ -41,6 +47,7 @@ from worker.volumes.project_content import (
     is_delivered,
     prepare_mount_source,
 )
+from worker.volumes.project_tree import read_manifest
 
 log = structlog.get_logger()
 
@@ -72,19 +79,26 @@ class ProjectMountPreparer:
         if container.state.status != "created" or not (volumes or image_roots):
             return
 
-        user = await self._find_user(container)
+        user, accounts = await self._find_users(container)
         for point in volumes:
-            await self._prepare_volume(container, point, user if point.rw else ROOT)
-        for root in image_roots if user.uid != ROOT.uid else ():
+            root_accounts = _accounts_at(point, accounts) if user.uid == ROOT.uid else None
+            await self._prepare_volume(container, point, user if point.rw else ROOT, root_accounts)
+        for root in image_roots:
+            point = container.record.image_mounts[root]
             async with self._mounted(root) as directory:
-                await asyncio.to_thread(_give_private_files, directory, user)
+                await asyncio.to_thread(_prepare_image_mount, directory, user, _accounts_at(point, accounts))
 
-    async def _find_user(self, container: Container) -> Owner:
+    async def _find_users(self, container: Container) -> tuple[Owner, list[Owner]]:
+        """Return the container's user and, if that is root, the accounts that can be given its files."""
         async with self._mounted(container.id) as rootfs:
             user = resolve_user(rootfs, container.config.user)
-        return Owner(user.uid, user.gid)
+            is_full_root = user.uid == ROOT.uid and _can_root_use_any_file(container)
+            accounts = find_application_accounts(rootfs) if is_full_root else []
+        return Owner(user.uid, user.gid), accounts
 
-    async def _prepare_volume(self, container: Container, point: MountPoint, writer: Owner) -> None:
+    async def _prepare_volume(
+        self, container: Container, point: MountPoint, writer: Owner, root_accounts: Sequence[Owner] | None = None
+    ) -> None:
         image = point.labels.get(FILES_IMAGE_LABEL, "")
         try:
             async with self._volumes.lock_volume(point.name):
@@ -96,6 +110,8 @@ class ProjectMountPreparer:
                     elif generation and not generation.image:
                         await asyncio.to_thread(deliver_no_files, volume, is_rollback=generation.is_rollback)
                     await asyncio.to_thread(prepare_mount_source, volume, point.subpath, writer)
+                    if root_accounts is not None:
+                        await asyncio.to_thread(grant_volume_access, volume, root_accounts, is_writer=point.rw)
         except OSError as error:
             raise Unavailable(f"failed to copy the project's files to volume {point.name}: {error}") from None
 
@@ -133,14 +149,17 @@ def _needs_delivery(volume: Path, point: MountPoint, generation: FilesGeneration
     return not os.path.lexists(volume / CONTENT_NAME)
 
 
-def _give_private_files(image_root: Path, user: Owner) -> None:
-    """Make the user the owner of the files that others cannot read, such as keys. This changes only the container's own layer."""
-    paths = [image_root / CONTENT_NAME]
-    while paths:
-        path = paths.pop()
-        mode = path.lstat().st_mode
-        if stat.S_ISDIR(mode):
-            paths += path.iterdir()
-        owner_access = mode >> 6 & 0o5
-        if owner_access & ~mode:
-            os.chown(path, *user, follow_symlinks=False)
+def _can_root_use_any_file(container: Container) -> bool:
+    host = container.host_config
+    return "CAP_DAC_OVERRIDE" in resolve_capabilities(host.cap_add, host.cap_drop, host.privileged)
+
+
+def _accounts_at(point: MountPoint, accounts: list[Owner]) -> list[Owner]:
+    return [] if is_root_only_target(point.destination) else accounts
+
+
+def _prepare_image_mount(image_root: Path, user: Owner, accounts: Sequence[Owner]) -> None:
+    if user.uid != ROOT.uid:
+        grant_image_access(image_root, [user])
+    elif accounts and not read_manifest(image_root).has_owners:
+        grant_image_access(image_root, accounts)

@@ -28,7 +28,7 @@ class ContainerUser(NamedTuple):
     home: str
 
 
-class _PasswdEntry(NamedTuple):
+class PasswdEntry(NamedTuple):
     name: str
     uid: int
     gid: int
@@ -56,6 +56,10 @@ def resolve_user(rootfs: Path, user: str, group_add: Sequence[str] = ()) -> Cont
     return ContainerUser(entry.uid, gid, list(dict.fromkeys((gid, *member_of, *added))), entry.home or "/")
 
 
+def list_users(rootfs: Path) -> list[PasswdEntry]:
+    return _parse_passwd(read_in_rootfs(rootfs, "etc/passwd"))
+
+
 def read_in_rootfs(rootfs: Path, path: str) -> str:
     """Return the text of a file under `rootfs`, or "" if there is none. Symlinks cannot escape `rootfs`."""
     try:
@@ -79,14 +83,14 @@ def open_in_rootfs(rootfs: Path, path: str) -> int:
         os.close(root)
 
 
-def _find_user(users: Iterable[_PasswdEntry], name: str) -> _PasswdEntry:
+def _find_user(users: Iterable[PasswdEntry], name: str) -> PasswdEntry:
     for user in users:
         if user.name == name:
             return user
     number = _parse_id(name)
     if number is None:
         raise InvalidArgument(f"unable to find user {name}: no matching entries in passwd file")
-    return next((user for user in users if user.uid == number), _PasswdEntry("", number, 0, ""))
+    return next((user for user in users if user.uid == number), PasswdEntry("", number, 0, ""))
 
 
 def _find_group(groups: Iterable[_GroupEntry], name: str) -> _GroupEntry:
@@ -108,10 +112,10 @@ def _parse_id(text: str) -> int | None:
     return number
 
 
-def _parse_passwd(text: str) -> list[_PasswdEntry]:
+def _parse_passwd(text: str) -> list[PasswdEntry]:
     rows = (line.strip().split(":") for line in text.splitlines() if not line.startswith("#"))
     return [
-        _PasswdEntry(row[0], int(row[2]), int(row[3]), row[5] if len(row) > 5 else "")
+        PasswdEntry(row[0], int(row[2]), int(row[3]), row[5] if len(row) > 5 else "")
         for row in rows
         if len(row) >= 4 and row[2].isdigit() and row[3].isdigit()
     ]

@@ -129,6 +129,8 @@ class _Delivery:
         syncfs(self._root)
 
         record = read_record(self._root)
+        if not (self._manifest.has_owners or record.checkout_uid):  # owners from an earlier checkout stay
+            record = record._replace(has_owners=False)
         write_record(self._root, record._replace(files=self._settle_ownership(record.files, plan), is_complete=True))
         _remove_staging(self._root)
         return plan
@@ -208,13 +210,17 @@ def prepare_mount_source(volume: Path, subpath: str, writer: Owner) -> None:
         if status.st_uid not in (ROOT.uid, record.checkout_uid):
             return
 
-        names = {*record.files.written, *record.files.offered, subpath, CONTENT_NAME}
-        for name in sorted(names, reverse=True):  # CONTENT_NAME is last, so an interrupted change is repeated
-            with suppress(OSError), open_parent(root, name) as (parent, base):
-                if os.stat(base, dir_fd=parent, follow_symlinks=False).st_uid == status.st_uid:
-                    os.chown(base, *writer, dir_fd=parent, follow_symlinks=False)
+        change_owner(root, {*record.files.written, *record.files.offered, subpath}, status.st_uid, writer)
         if record.checkout_uid:
             write_record(root, record._replace(checkout_uid=ROOT.uid))
+
+
+def change_owner(root: int, names: set[str], old_uid: int, owner: Owner) -> None:
+    """Give `owner` the path itself, and those of the named files that belong to `old_uid`."""
+    for name in sorted({*names, CONTENT_NAME}, reverse=True):  # the path is last, so an interrupted change is repeated
+        with suppress(OSError), open_parent(root, name) as (parent, base):
+            if os.stat(base, dir_fd=parent, follow_symlinks=False).st_uid == old_uid:
+                os.chown(base, *owner, dir_fd=parent, follow_symlinks=False)
 
 
 def _clear_staging(root: int) -> None:

@@ -48,6 +48,8 @@ class StoredDeliveryRecord(msgspec.Struct, frozen=True):
     is_complete: bool = True
     checkout_uid: int = 0
     retained: list[str] = []
+    has_owners: bool = True
+    is_root_only: bool = False
 
 
 class DeliveryJournal(msgspec.Struct, frozen=True):
@@ -66,6 +68,8 @@ class DeliveryRecord(NamedTuple):
     is_complete: bool = True
     checkout_uid: int = 0
     retained: Sequence[str] = ()  # the encoded names of the files that the last generation without an image kept
+    has_owners: bool = True  # false once files from macOS or Windows were delivered as root's
+    is_root_only: bool = False  # a container cannot use the files unless root owns them
 
 
 def read_record(root: int) -> DeliveryRecord:
@@ -77,7 +81,15 @@ def read_record(root: int) -> DeliveryRecord:
         files = DeliveredFiles(
             decode_listing(stored.files), decode_listing(stored.offered), {*map(decode_name, unverified)}
         )
-        record = DeliveryRecord(stored.image, files, stored.is_complete, stored.checkout_uid, stored.retained)
+        record = DeliveryRecord(
+            stored.image,
+            files,
+            stored.is_complete,
+            stored.checkout_uid,
+            stored.retained,
+            stored.has_owners,
+            stored.is_root_only,
+        )
         return _apply_journal(root, record, journal) if journal else record
     except ValueError:
         return DeliveryRecord()
@@ -110,6 +122,8 @@ def write_record(root: int, record: DeliveryRecord) -> None:
         is_complete=record.is_complete,
         checkout_uid=record.checkout_uid,
         retained=list(record.retained),
+        has_owners=record.has_owners,
+        is_root_only=record.is_root_only,
     )
     write_json(root, RECORD_NAME, stored)
 

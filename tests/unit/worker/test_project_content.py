@@ -15,6 +15,7 @@ from common.projectfiles.gitignore import IgnoreRules
 from common.projectfiles.manifest import FilesManifest
 from tests.harness.project_volume import ProjectVolume, read_files, write_files
 from worker.volumes import project_content
+from worker.volumes.project_access import NOBODY, find_application_accounts, grant_volume_access
 from worker.volumes.project_content import Owner, prepare_mount_source
 from worker.volumes.project_record import has_application_data
 
@@ -241,3 +242,45 @@ def test_every_user_can_write_to_the_directories_of_a_client_without_owners(volu
     monkeypatch.setattr(generation, "sys", SimpleNamespace(platform=platform))
     volume.deploy({"storage/a": "1"})
     assert (volume.content / "storage").stat().st_mode & 0o777 == 0o777
+
+
+@pytest.mark.parametrize(
+    ("users", "expected"),
+    [
+        ({"root": 0, "www-data": 33, "postgres": 999, "messagebus": 100, "systemd-network": 998}, [999]),
+        ({"root": 0, "www-data": 33, "nobody": 65534}, [33]),
+        ({"root": 0, "daemon": 2}, [65534]),
+        ({"nginx": 101, "app": 1000}, [101, 1000]),
+    ],
+)
+def test_application_accounts_exclude_those_of_the_distribution(tmp_path, users, expected):
+    write_files(tmp_path, {"etc/passwd": "\n".join(f"{name}:x:{uid}:{uid}" for name, uid in users.items())})
+    assert [account.uid for account in find_application_accounts(tmp_path)] == expected
+
+
+@needs_root
+@pytest.mark.parametrize(
+    ("platform", "uids", "expected"),
+    [
+        ("linux", [70], (0, 0o600)),
+        ("darwin", [70], (70, 0o600)),
+        ("darwin", [NOBODY.uid, 70, NOBODY.uid], (70, 0o600)),
+        ("darwin", [70, 33], (70, 0o644)),
+        ("darwin", [70, 0, 33], (0, 0o600)),
+    ],
+)
+def test_a_private_file_without_an_owner_is_shared_only_among_several_accounts(
+    volume, monkeypatch, platform, uids, expected
+):
+    monkeypatch.setattr(generation, "sys", SimpleNamespace(platform=platform))
+    volume.check_out({"key": "secret"})
+    (volume.checkout / "key").chmod(0o600)
+    volume.send()
+    volume.start_task()
+    for uid in uids:
+        grant_volume_access(volume.root, [Owner(uid, uid)] if uid else [], is_writer=True)
+    status = (volume.content / "key").stat()
+    assert (status.st_uid, status.st_mode & 0o777) == expected
+
+    prepare_mount_source(volume.root, "content", Owner(999, 999))
+    assert (volume.content / "key").stat().st_uid == 999
