@@ -61,7 +61,7 @@ class Blob(RegistryMessage, frozen=True, kw_only=True):
 
 
 class FindManifest(RegistryMessage, frozen=True, kw_only=True):
-    """Looks up a manifest by tag or digest."""
+    """Looks up a manifest by tag or digest. Without a `reference`, the response describes only the repository."""
 
     repository: str
     reference: str
@@ -81,9 +81,10 @@ class Manifest(RegistryMessage, frozen=True, kw_only=True):
 
 
 class FoundManifest(RegistryMessage, frozen=True, kw_only=True):
-    """Holds the manifest, if found."""
+    """Holds the manifest, if found. `has_builds` means that deploys have pushed to the repository; it needs an empty reference."""
 
     manifest: Manifest | None = None
+    has_builds: bool = False
     repository_exists: bool = msgspec.field(name="known", default=False)
 
 

@@ -25,6 +25,10 @@ REFERRERS_PAGE_SIZE = 200
 
 
 def find_manifest(view: StoreView, request: FindManifest) -> FoundManifest:
+    if not request.reference:
+        has_builds = any(each.collection for each in view.find(RegistryManifest, "repository", request.repository))
+        return FoundManifest(repository_exists=repository_exists(view, request.repository), has_builds=has_builds)
+
     tag = view.get(RegistryTag, tag_id(request.repository, request.reference))
     digest = tag.digest if tag is not None else request.reference
     manifest = view.get(RegistryManifest, repository_object_id(request.repository, digest))

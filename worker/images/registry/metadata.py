@@ -38,6 +38,10 @@ class RegistryMetadataClient:
         request = registry_api.FindManifest(repository=repository, reference=reference)
         return await self._call(registry_api.FIND_MANIFEST, request, FoundManifest)
 
+    async def has_builds(self, repository: str) -> bool:
+        """Return whether the repository has an image that a deploy built."""
+        return (await self.find_manifest(repository, "")).has_builds
+
     async def find_blob(self, repository: str, digest: str) -> FoundBlob:
         request = registry_api.FindBlob(repository=repository, digest=digest)
         return await self._call(registry_api.FIND_BLOB, request, FoundBlob)

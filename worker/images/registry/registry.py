@@ -19,6 +19,7 @@ from worker.images.registry.base import PeerBlobs, RegistryManagerClient
 from worker.images.registry.blobs import RegistryBlobEndpoints
 from worker.images.registry.content import RegistryContentStore
 from worker.images.registry.listings import RegistryListingEndpoints
+from worker.images.registry.local_accounts import restrict_builds_to_root
 from worker.images.registry.loopback import is_port_assigned
 from worker.images.registry.manifests import RegistryManifestEndpoints
 from worker.images.registry.metadata import RegistryMetadataClient
@@ -89,7 +90,10 @@ class ClusterRegistryServer:
         """
         async with asyncio.TaskGroup() as group:
             group.create_task(self.run_background_tasks(), name="registry maintenance")
-            server = serve_registry(self.routes(), self._settings, notes, users, sockets, self._is_port_assigned)
+            checks = [restrict_builds_to_root(self.metadata.has_builds)]
+            server = serve_registry(
+                self.routes(), self._settings, notes, users, sockets, self._is_port_assigned, checks
+            )
             group.create_task(server, name="registry")
 
     def _is_port_assigned(self, port: int) -> bool:

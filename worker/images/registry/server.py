@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -89,6 +89,7 @@ async def serve_registry(
     users: UserAuthenticator | None,
     sockets: RegistrySockets,
     is_port_assigned: Callable[[int], bool],
+    loopback_checks: Sequence[Middleware] = (),
 ) -> None:
     """Listen on all configured addresses until canceled."""
     async with asyncio.TaskGroup() as group:
@@ -99,6 +100,7 @@ async def serve_registry(
         for address in registry_listen_addresses(settings.registry):
             if address.is_loopback:
                 app = create_registry_app(routes, None, observers)
+                app.middlewares.extend(loopback_checks)
                 listen = _listen_on_loopback(app, address, sockets, is_port_assigned)
             else:
                 app = create_registry_app(routes, RegistryAuthenticator(settings.registry_users, users), observers)

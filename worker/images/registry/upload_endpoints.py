@@ -12,6 +12,7 @@ from common.protocol.registry_api import Blob
 from worker.images.registry import names
 from worker.images.registry.content import RegistryContentStore
 from worker.images.registry.errors import RegistryError
+from worker.images.registry.local_accounts import DECLINES_MOUNT_KEY
 from worker.images.registry.metadata import RegistryMetadataClient
 from worker.images.registry.pull_through import PullThroughCache
 from worker.images.registry.uploads import BlobUpload, BlobUploadStore
@@ -55,7 +56,8 @@ class BlobUploadEndpoints:
 
     async def start_upload(self, request: web.Request) -> web.Response:
         repository = self._writable_repository(request)
-        if mount := request.query.get("mount"):
+        mount = request.query.get("mount")
+        if mount and not request.get(DECLINES_MOUNT_KEY):
             source = request.query.get("from", "")
             blob = await self._metadata.mount_blob(
                 repository, names.validate_digest(mount), source and names.validate_repository_name(source)

@@ -1,4 +1,4 @@
-"""Aborts TCP connections whose peer has stopped responding, through sock_diag(7). All calls block, so run them in a thread."""
+"""Inspects and aborts TCP connections through sock_diag(7). All calls block, so run them in a thread."""
 
 from __future__ import annotations
 
@@ -57,6 +57,20 @@ def abort_unresponsive_connections(address: str, port: int, uid: int) -> None:
             if owner == uid and unanswered > MAX_UNANSWERED_PACKETS
         ]
         _destroy_sockets(sock, unresponsive)
+
+
+def find_connection_owner(ends: TcpEnds) -> int | None:
+    """Return the UID of the established local socket that is the source of `ends`, if there is one."""
+    with NetlinkSocket(NETLINK_SOCK_DIAG) as sock:
+        for family in (socket.AF_INET, socket.AF_INET6):
+            _, source_port, _, destination_port = ends
+            ports = _SOCKET_ID.pack(source_port, destination_port, b"", b"")  # the kernel filters only by port
+            request = _REQUEST.pack(family, socket.IPPROTO_TCP, 0, _ESTABLISHED_MASK, ports)
+            for payload in sock.dump(NetlinkMessage(_LIST, request)):
+                if _parse_socket(payload).ends == ends:
+                    _, _, owner = _SOCKET.unpack_from(payload)
+                    return int(owner)
+    return None
 
 
 def list_waiting_sockets() -> list[TcpSocket]:
