@@ -16,6 +16,9 @@ from common.protocol.content_transfer import (
     END_RECORD,
     MISSING_CONTENT_PATH,
     PREFIX_SIZE,
+    RECOVER_CONTENT_PATH,
+    SIZE_MODULUS,
+    SIZED_PREFIX,
     compress_chunks,
     encode_tree_entry,
     is_bit_set,
@@ -23,17 +26,23 @@ from common.protocol.content_transfer import (
 from common.protocol.context_transfer import encode_transfer_record
 
 ProgressDisplay = Callable[[Iterable[bytes], int], Iterable[bytes]]  # passes on chunks of the given total size
+_MIN_RECOVERED_SIZE = 256 << 10  # bytes; less is sent sooner than an image is searched
 
 
 @dataclass(eq=False)
 class ContentUpload:
-    """Sends one version of the tree `name`. Only an admin's build can have an empty `stack`."""
+    """Sends one version of the tree `name`. Only an admin's build can have an empty `stack`.
+
+    The daemon can take content from `image`, which was made from an earlier version, and from the stages of the service `stages`.
+    """
 
     client: DaemonClient
     stack: str
     name: str
     tree: LocalTree
     show_progress: ProgressDisplay | None = None
+    image: str = ""
+    stages: str = ""
 
     def post(
         self, path: str, query: Mapping[str, Any], headers: Mapping[str, str] | None = None, preamble: bytes = b""
@@ -61,7 +70,21 @@ class ContentUpload:
 
     def _find_missing(self, contents: Sequence[TreeEntry], scope: dict[str, str]) -> list[TreeEntry]:
         prefixes = b"".join(entry.digest[:PREFIX_SIZE] for entry in contents)
-        with self.client.stream("POST", MISSING_CONTENT_PATH, query=scope, body=prefixes) as response:
+        missing = self._query_missing(MISSING_CONTENT_PATH, scope, prefixes, contents)
+        if not self.image or sum(entry.size for entry in missing) < _MIN_RECOVERED_SIZE:
+            return missing
+
+        request = b"".join(SIZED_PREFIX.pack(entry.size % SIZE_MODULUS, entry.digest) for entry in missing)
+        query = {**scope, "image": self.image, "stages": self.stages}
+        try:
+            return self._query_missing(RECOVER_CONTENT_PATH, query, request, missing)
+        except ApiError:  # the image may have been lost with a node, and this upload replaces it
+            return missing
+
+    def _query_missing(
+        self, path: str, query: dict[str, str], body: bytes, contents: Sequence[TreeEntry]
+    ) -> list[TreeEntry]:
+        with self.client.stream("POST", path, query=query, body=body) as response:
             bitmap = base64.b64decode(response.json()["Missing"])
         return [entry for index, entry in enumerate(contents) if is_bit_set(bitmap, index)]
 

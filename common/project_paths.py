@@ -25,6 +25,7 @@ FILES = "files"
 
 CONTENT_NAME = "content"  # the file or directory, in a volume or an image, that containers mount
 FILES_REPOSITORY_SUFFIX = "/project-files"
+STAGE_TAG_SUFFIX = ".stage"  # of the build stages in that repository (worker/builder/stage_images.py)
 VOLUME_KEY_PREFIX = "path."
 
 _SEPARATOR = ".."

@@ -398,7 +398,7 @@ class WorkerDaemon:
             *backup_targets.BackupTargetEndpoints(operations, manager, self._membership).routes(),
             *self._cluster_recovery_routes(),
             *project_files.routes(files),
-            *content.routes(self._builder, files),
+            *content.routes(self._builder, files, DeployRoleImageAccess(self._settings, manager)),
         ]
 
     def _cluster_recovery_routes(self) -> list[web.RouteDef]:

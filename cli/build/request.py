@@ -46,6 +46,7 @@ class ContextUpload:
     """Describes how to send a scanned context. `was_used` stays False if the build had to send an archive instead.
 
     `cache_image` is an earlier result of the same build. Daemons up to 0.2.0 do not get it, because they would reuse stale steps.
+    `stages` names the service if other managers should be able to reuse its stages.
     """
 
     tree: ContextTree
@@ -53,6 +54,7 @@ class ContextUpload:
     stack: str = ""
     cache_image: str = ""
     show_progress: ProgressDisplay | None = None
+    stages: str = ""
     was_used: bool = False
 
 
@@ -112,9 +114,13 @@ def _start_from_content(
         return None
 
     query = {**query, "partial": tree.is_partial, "contexts": json.dumps(named.locations | tree.locations)}
+    if upload.stages:
+        query["stages"] = upload.stages
     if upload.cache_image:
         query["cachefrom"] = json.dumps([upload.cache_image, *json.loads(query.get("cachefrom", "[]"))])
-    content = ContentUpload(client, upload.stack, upload.name, tree.files, upload.show_progress)
+    content = ContentUpload(
+        client, upload.stack, upload.name, tree.files, upload.show_progress, upload.cache_image, upload.stages
+    )
     try:
         response = content.post(BUILD_FROM_CONTENT_PATH, query, headers, encode_transfer_record(tree.dockerfile))
     except FileChanged:

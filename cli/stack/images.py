@@ -124,7 +124,8 @@ class _ProjectBuilder:
         if tree := self.inputs.scan(name, scope):
             cache_image = "" if build.query.get("nocache") else self._find_cache_image(image)
             tree_name = f"{scope} context of {name}"
-            upload = ContextUpload(tree, tree_name, self.project.name, cache_image, display.show_upload)
+            stages = name if self.node.has_other_managers else ""
+            upload = ContextUpload(tree, tree_name, self.project.name, cache_image, display.show_upload, stages)
 
         id = _build_image(self.node.client, build, image, display, upload)
         if upload and upload.was_used:

@@ -51,6 +51,10 @@ class DeployTargetNode:
         return ((self._info.get("Swarm") or {}).get("Nodes") or 1) <= 1
 
     @property
+    def has_other_managers(self) -> bool:
+        return ((self._info.get("Swarm") or {}).get("Managers") or 1) > 1
+
+    @property
     def is_standalone(self) -> bool:
         """Whether the node has neither created nor joined a cluster. Only then does its own cluster have no CA."""
         cluster = (self._info.get("Swarm") or {}).get("Cluster")

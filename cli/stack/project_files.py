@@ -14,6 +14,7 @@ from cli.escape import echo, escape_control_chars
 from cli.show.progress import with_progress_bar
 from cli.stack.node import DeployTargetNode
 from cli.stack.plan import FieldChange, Plan, Step
+from cli.stack.renamed_directory import check_directory_not_renamed
 from common.compose.names import Sections
 from common.composefile.project_paths import find_project_paths
 from common.fs.file_tree import stream_tar
@@ -48,6 +49,7 @@ class ProjectFileSender:
 
         with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
             paths = find_project_paths(project.compose)
+            check_directory_not_renamed(node, project, paths.writable)
             self._plan = plan_project_paths(
                 project.name,
                 sections,
@@ -106,7 +108,9 @@ class ProjectFileSender:
 
         with reporting_compose_errors():
             tree = listing_to_tree(delivery.location, delivery.listing, delivery.manifest)
-            upload = ContentUpload(self._client, self._stack, f"path {delivery.path}", tree, show_progress)
+            upload = ContentUpload(
+                self._client, self._stack, f"path {delivery.path}", tree, show_progress, delivery.deployed_image
+            )
             response = upload.post(FILES_FROM_CONTENT_PATH, query)
             if response is None:  # 0.2.0
                 archive = show_progress(stream_tar(tree.entries, tree.read), 0)

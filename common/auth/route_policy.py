@@ -248,6 +248,7 @@ POST   /shoal/v1/build/agent                         deploy
 POST   /shoal/v1/content/build                       deploy
 POST   /shoal/v1/content/files                       deploy
 POST   /shoal/v1/content/missing                     deploy
+POST   /shoal/v1/content/recover                     deploy
 POST   /shoal/v1/checkup                                    view
 GET    /shoal/v1/containers                          deploy view         lists
 POST   /shoal/v1/doctor

@@ -18,12 +18,16 @@ MAX_REFERENCES = 4096  # per manifest; keeps store log entries small
 
 
 class RegistryTag(Object, frozen=True, kw_only=True):
-    """Maps a tag to a manifest `digest`. `node` pushed it last, and is empty for an image cached from another registry."""
+    """Maps a tag to a manifest `digest`. `node` pushed it last, and is empty for an image cached from another registry.
+
+    `former_paths` has the DeployedContent of each project path that used this image when its stack was removed.
+    """
 
     repository: str
     tag: str
     digest: str
     node: str = ""
+    former_paths: dict[str, tuple[str, str, str]] = {}
 
 
 class RegistryManifest(Object, frozen=True, kw_only=True):

@@ -41,6 +41,7 @@ class DeployedPaths(NamedTuple):
     - `tags`: the tags of the stack's file images that need no upload.
     - `host_paths`: the directories on nodes in which the stack's services have kept data, also after `shoal down`.
     - `former_mounts`: the mounts before `shoal down`, of the services that have not been deployed since.
+    - `former_contents`: the files before `shoal down`, of the paths without a volume that have not been deployed since.
     - `outdated_manager`: the name of a manager that does not support project paths, if any.
     """
 
@@ -51,6 +52,7 @@ class DeployedPaths(NamedTuple):
     outdated_manager: str = ""
     unplaced: Collection[str] = ()
     former_mounts: Collection[DataMount] = ()
+    former_contents: Mapping[str, DeployedContent] = {}
 
     @classmethod
     def from_json(cls, body: Mapping[str, Any]) -> DeployedPaths:
@@ -62,6 +64,7 @@ class DeployedPaths(NamedTuple):
             body["OutdatedManager"],
             body["Unplaced"],
             [DataMount(*mount) for mount in body.get("FormerMounts", ())],  # 0.2.0 omits it
+            {path: DeployedContent(*content) for path, content in body.get("FormerContents", {}).items()},
         )
 
     def to_json(self) -> dict[str, Any]:
@@ -73,13 +76,14 @@ class DeployedPaths(NamedTuple):
             "OutdatedManager": self.outdated_manager,
             "Unplaced": sorted(self.unplaced),
             "FormerMounts": sorted(self.former_mounts),
+            "FormerContents": self.former_contents,
         }
 
     def contents(self) -> dict[str, DeployedContent]:
         """Return the deployed content by path."""
         contents = {}
         for _, mount in service_mounts(self.project):
-            if PATH_KEY not in mount:
+            if not is_path_mount(mount):
                 continue
             if mount["type"] == "image":
                 contents[mount[PATH_KEY]] = DeployedContent(image=mount["source"])
@@ -99,6 +103,15 @@ def service_mounts(project: Sections) -> Iterator[tuple[str, Mount]]:
         for mount in service.get("volumes") or ():
             if isinstance(mount, dict):
                 yield name, mount
+
+
+def is_path_mount(mount: Mount) -> bool:
+    """Return whether mounts.py wrote the mount. A compose file can put PATH_KEY on any other."""
+    if not isinstance(mount.get(PATH_KEY), str) or "source" not in mount:
+        return False
+    labels = (mount.get("volume") or {}).get("labels")
+    is_volume = mount.get("type") == "volume" and isinstance(labels, dict) and PATH_KIND_LABEL in labels
+    return is_volume or mount.get("type") == "image"
 
 
 def data_mounts(project: Sections) -> Iterator[DataMount]:

@@ -39,9 +39,13 @@ class FileDelivery(NamedTuple):
     manifest: FilesManifest
     tag: str
     combination: dict[str, str]
-    is_new: bool
+    deployed_image: str
     is_changed: bool
     needs_upload: bool
+
+    @property
+    def is_new(self) -> bool:
+        return not self.deployed_image
 
 
 @dataclass
@@ -121,7 +125,7 @@ class GenerationPlanner:
             manifest=files.manifest,
             tag=_tag(uploaded),
             combination=combination if combined_digest else {},
-            is_new=not source.deployed.image,
+            deployed_image=source.deployed.image,
             is_changed=image != source.deployed.image,
             needs_upload=not self._is_stored(image),
         )

@@ -211,7 +211,7 @@ class _MountPlanner:
             message = f"{display_path(path)} cannot have propagation {propagation}: mount an absolute path on the nodes"
             raise ComposeError(where, message)
         must_exist = not as_bool(options.get("create_host_path", True), where)
-        is_deployed = path in self._deployed_contents or path in self._deployed.volumes
+        is_deployed = path in {*self._deployed_contents, *self._deployed.former_contents, *self._deployed.volumes}
         if must_exist and not is_deployed and not os.path.exists(self._locations[path]):
             raise ComposeError(where, f"{display_path(path)} does not exist: create it, or set bind.create_host_path")
 
@@ -256,7 +256,8 @@ class _MountPlanner:
         That is the case if nothing is sent for the directory, or if it is the whole project, whose files change with every deploy.
         """
         if root == "." and path not in self._paths.writable:
-            return path in self._deployed_contents or is_config_file(self._locations[path])
+            was_sent = path in self._deployed_contents or path in self._deployed.former_contents
+            return was_sent or is_config_file(self._locations[path])
         if path in self._deployed_contents or path in self._deployed.unplaced:
             return not self._choose_content(root, where, is_volume=True).image
         has_volume = root in self._deployed.volumes and path in self._paths.writable
@@ -310,7 +311,7 @@ class _MountPlanner:
             where=where,
             policy=self._paths.settings.get(path, {}).get("content") or AUTOMATIC,
             nested=self._find_mount_points(path),
-            deployed=self._deployed_contents.get(path, DeployedContent()),
+            deployed=self._find_last_content(path, is_volume=is_volume),
             volume=self._volume_name(path),
             cache_directory=self._cache_directory,
         )
@@ -326,6 +327,12 @@ class _MountPlanner:
             self._plan.notes.append(f"{display_path(path)} has a volume, so it is copied only if that volume is empty")
         self._contents[path] = content
         return content
+
+    def _find_last_content(self, path: str, *, is_volume: bool) -> DeployedContent:
+        if path in self._deployed_contents:
+            return self._deployed_contents[path]
+        former = self._deployed.former_contents.get(path, DeployedContent())
+        return former if is_volume == bool(former.kind) else DeployedContent()
 
     def _with_image(self, source: PathSource, content: PathContent, *, is_volume: bool) -> PathContent:
         deployed = source.deployed

@@ -8,6 +8,9 @@ that content. It then posts a transfer to the endpoint that uses the tree:
 
 Records are those of context_transfer.py. Every request has the parameters `stack`, which selects the content store, and `tree`, which
 names the tree across its versions. If content was evicted between the two requests, the second fails with 409 and changes nothing.
+
+A daemon that lacks much of the content, such as a new manager, may find it in the stack's images. The client then posts the size and the
+prefix of each missing file to RECOVER_CONTENT_PATH, and receives the bits again.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from common.fs.file_tree import CHUNK_SIZE, TreeEntry
 
 MISSING_CONTENT_PATH = "/shoal/v1/content/missing"
+RECOVER_CONTENT_PATH = "/shoal/v1/content/recover"  # searches `image`, and the stages of the service `stages`
 FILES_FROM_CONTENT_PATH = "/shoal/v1/content/files"  # stores the tree as the stack's files image `tag`
 BUILD_FROM_CONTENT_PATH = "/shoal/v1/content/build"  # like POST /build; the body is record(Dockerfile) and a transfer
 
@@ -30,6 +34,8 @@ TREE_CONTEXT_SCHEME = "tree:"  # precedes the directory of a named context
 WHOLE_CONTEXT_NEEDED = "the base image has ONBUILD triggers, which need the whole build context"
 
 PREFIX_SIZE = 6  # a collision only causes a 409 response
+SIZED_PREFIX = struct.Struct(f">I{PREFIX_SIZE}s")  # the size is modulo SIZE_MODULUS
+SIZE_MODULUS = 1 << 32
 MAX_TREE_ENTRIES = 2_000_000
 MAX_RECORD_SIZE = 16 << 10
 END_RECORD = bytes(4)

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from common.model import RegistryManifest, RegistryTag, Service, Stack, TaskSpec
 from common.model.image_collection import ImageRetentionPolicy
 from common.model.registry import repository_object_id
-from common.project_paths import is_files_repository
+from common.project_paths import files_repository, is_files_repository
 from manager.loops.base import Requeue
 from manager.registry.garbage_collection import delete_manifest_and_blobs, has_needed_successor, is_manifest_needed
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
@@ -25,10 +25,14 @@ from manager.store.resource_keys import (
 )
 
 MANIFEST_PREFIX = "manifest:"
+REPOSITORY_PREFIX = "repository:"
 
 
 class ManifestGarbageCollector:
-    """Keys are "manifest:<id>", and the resource keys of image digests and unpinned tags. Without a `policy`, it is idle."""
+    """Keys are "manifest:<id>", "repository:<name>", and the resource keys of image digests and unpinned tags.
+
+    Without a `policy`, it is idle.
+    """
 
     name = "unused images"
     serial = True  # manifests share blobs
@@ -47,7 +51,10 @@ class ManifestGarbageCollector:
         if isinstance(before, Service | None) and isinstance(after, Service | None):
             return [*_service_change_keys(before, after)]
         old, new = (stack.revisions if isinstance(stack, Stack) else [] for stack in (before, after))
-        return _changed_image_keys(map(revision_image_keys, old), map(revision_image_keys, new)) if old != new else ()
+        keys = _changed_image_keys(map(revision_image_keys, old), map(revision_image_keys, new)) if old != new else []
+        if isinstance(change.object, Stack) and (before is None or after is None):
+            keys.append(REPOSITORY_PREFIX + files_repository(change.object.spec.name))
+        return keys
 
     def start(self, view: StoreView) -> Iterable[str]:
         return [MANIFEST_PREFIX + manifest.id for manifest in view.all(RegistryManifest) if manifest.collection]
@@ -87,6 +94,8 @@ def _manifest_change_keys(manifest: RegistryManifest, *, is_deleted: bool) -> li
 def _manifests_named_by(view: StoreView, key: str) -> Iterator[RegistryManifest]:
     if key.startswith(IMAGE_DIGEST_PREFIX):
         yield from view.find(RegistryManifest, "digest", key.removeprefix(IMAGE_DIGEST_PREFIX))
+    elif key.startswith(REPOSITORY_PREFIX):
+        yield from view.find(RegistryManifest, "repository", key.removeprefix(REPOSITORY_PREFIX))
     elif (tag := view.get(RegistryTag, key.removeprefix(UNPINNED_TAG_PREFIX))) and (
         manifest := view.get(RegistryManifest, repository_object_id(tag.repository, tag.digest))
     ):

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 
-from common.model import RegistryBlob, RegistryManifest, RegistryTag
+from common.model import RegistryBlob, RegistryManifest, RegistryTag, Stack
 from common.model.registry import repository_object_id
+from common.project_paths import FILES_REPOSITORY_SUFFIX, STAGE_TAG_SUFFIX, is_files_repository
 from common.protocol.registry_api import CollectGarbage, GarbageCollectionResult
 from manager.registry.mutations import delete_manifests
 from manager.registry.replication import registry_content_references
@@ -46,14 +47,21 @@ def collect_garbage(view: StoreView, request: CollectGarbage) -> tuple[Sequence[
 
 
 def is_manifest_needed(view: StoreView, manifest: RegistryManifest) -> bool:
-    """Return whether a service or a revision names the manifest, or an index or a signature refers to it."""
+    """Return whether a service, a revision or the next deploy needs the manifest, or an index or a signature refers to it."""
     tags = view.find(RegistryTag, "manifest", manifest.id)
     return bool(
         find_references(view, "image", f"@{manifest.digest}")
         or any(is_tag_needed(view, UNPINNED_TAG_PREFIX + tag.id) for tag in tags)
+        or any(tag.former_paths or _is_stage_of_existing_stack(view, tag) for tag in tags)
         or view.find(RegistryManifest, "names", manifest.id)
         or view.find(RegistryManifest, "subject", manifest.id)
     )
+
+
+def _is_stage_of_existing_stack(view: StoreView, tag: RegistryTag) -> bool:
+    if not (is_files_repository(tag.repository) and tag.tag.endswith(STAGE_TAG_SUFFIX)):
+        return False
+    return bool(view.find(Stack, "name", tag.repository.removesuffix(FILES_REPOSITORY_SUFFIX)))
 
 
 def has_needed_successor(view: StoreView, manifest: RegistryManifest) -> bool:

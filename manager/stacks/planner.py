@@ -20,6 +20,7 @@ from common.web.service_routes import acme_hostnames, explicit_web_routes
 from manager.loops.reaper import service_removal_changes
 from manager.stacks import volume_warnings
 from manager.stacks.bind_mounts import keep_services_with_bind_mounts
+from manager.stacks.former_files import release_redeployed_files
 from manager.stacks.initial_progress import close_replaced_progress, start_progress
 from manager.stacks.legacy import STACK_DEPLOY_NOTE, keep_legacy_service_specs
 from manager.stacks.moved_tags import apply_moved_tag_policy
@@ -112,6 +113,7 @@ def plan_deploy(
         revised = stack
     if revised != stack:
         planner.changes.append(PutObject(revised))
+        planner.changes += release_redeployed_files(view, name, revised.current_revision.project)
     changed = any(step.action != "keep" or step.restarts for step in planner.steps)
     steps = [*plan_new_volumes(view, prepared), *planner.steps]
     plan = DeployPlan(name=name, revision=revised.current_revision.number, changed=changed, steps=steps, notes=notes)

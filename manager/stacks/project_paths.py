@@ -25,8 +25,10 @@ from common.projectfiles.deployed import (
     Mount,
     find_mounted_image,
     host_source,
+    is_path_mount,
     service_mounts,
 )
+from manager.stacks.former_files import find_former_files
 from manager.stacks.former_mounts import find_former_mounts
 from manager.stacks.plan import DeployRejected
 from manager.stacks.revisions import find_stack
@@ -51,6 +53,7 @@ def describe_deployed_paths(view: StoreView, name: str) -> DeployedPaths:
         volumes=volumes,
         unplaced=unplaced,
         former_mounts=[*find_former_mounts(view, name, project)],
+        former_contents=find_former_files(view, name),
         tags=[tag.tag for tag in tags if _is_retained(view, tag)],
         host_paths={path for pin in view.find(SlotPin, "stack", name) for path in pin.host_paths},
         outdated_manager=find_outdated_manager(view, PROJECT_PATHS) or "",
@@ -85,7 +88,7 @@ def _with_running_files(view: StoreView, stack: Stack, project: Sections) -> Sec
     """Return the mounts with the files that are in effect, which differ after an automatic rollback or a partial deploy."""
     project = copy.deepcopy(project)
     for key, mount in service_mounts(project):
-        if PATH_KEY not in mount:
+        if not is_path_mount(mount):
             continue
         if mount["type"] == "image":
             mount["source"] = _find_running_image(view, stack, key, mount)
@@ -133,7 +136,7 @@ def _reported_paths(view: StoreView, name: str) -> set[str]:
 def _is_retained(view: StoreView, tag: RegistryTag) -> bool:
     """Return whether the tag's image is complete, and cannot be collected before the client has deployed it."""
     manifest = view.get(RegistryManifest, repository_object_id(tag.repository, tag.digest))
-    if manifest is None or not is_tag_needed(view, UNPINNED_TAG_PREFIX + tag.id):
+    if manifest is None or not (tag.former_paths or is_tag_needed(view, UNPINNED_TAG_PREFIX + tag.id)):
         return False
     contents = (view.get(RegistryContent, digest) for digest in (manifest.content, *manifest.blobs))
     return all(content is not None and content.holders for content in contents)

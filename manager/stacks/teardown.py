@@ -20,8 +20,10 @@ from common.ids import random_object_id
 from common.model import Service, SlotPin, Volume, VolumePlacement, VolumeSpec
 from common.project_paths import display_path, path_of_volume
 from manager.loops.reaper import service_removal_changes
+from manager.stacks.former_files import keep_former_files, release_former_files
 from manager.stacks.former_mounts import record_former_mounts
 from manager.stacks.plan import DeployPlanStep
+from manager.stacks.project_paths import describe_deployed_paths
 from manager.stacks.revisions import find_stack
 from manager.stacks.volumes import stack_volume_names
 from manager.state.references import STORED_RESOURCE_TYPES, Reference, ReferenceReason, describe_holder, find_references
@@ -76,11 +78,16 @@ def plan_stack_removal(
 
     if volumes:
         changes += _remove_anonymous_volumes_and_pins(view, name, services, ids)
+        file_changes = [*release_former_files(view, name)]
+    else:
+        file_changes = [*keep_former_files(view, name, describe_deployed_paths(view, name))]
+    changes += file_changes
+
     stack = find_stack(view, name)
     if stack is not None:
         changes.append(DeleteObject(stack))
         changes += record_former_mounts(view, name, stack.current_revision.project)
-    elif not steps:
+    elif not (steps or file_changes):
         raise NotFound(f"nothing found in stack: {name}", ("stack", name))
     return changes, steps
 

@@ -220,3 +220,67 @@ def test_a_failed_migration_restores_the_files_under_the_running_service(project
     until(lambda: project.exec("web", script) == "upload\ngood", "the files are restored", every=0.2)
     assert project.running_task("web")["ID"] == task
     assert project.compose("run", "--rm", "--no-deps", "migrate", "sh", "-c", script) == "upload\ngood"
+
+
+def test_files_that_a_clone_lacks_survive_down(project: Project):
+    compose = f"services: {{web: {{{IDLE}, volumes: ['./certs:/certs:ro', './token:/token:ro', './conf:/conf']}}}}"
+    ignored = {"certs/key": "key ", "token": "token ", "conf": "settings"}
+    project.write({"compose.yaml": compose, ".gitignore": "\n".join(ignored), "certs/.gitkeep": "", **ignored})
+    deploy(project)
+    project.shoal("down")
+    for name in ignored:
+        (project.directory / name).unlink()
+    deploy(project)
+    assert project.exec("web", "cat /certs/key /token /conf") == "key token settings"
+
+    def former_paths() -> set[str]:
+        paths = call_host_api(project.target.hosts[0], f"/shoal/v1/cluster/stacks/{project.name}/paths")
+        return set(paths["FormerContents"])
+
+    assert not former_paths()
+    project.shoal("down")
+    assert former_paths() == {"certs", "token", "conf"}
+    project.shoal("down", "--volumes")
+    assert not former_paths()
+
+
+def test_a_renamed_project_directory_stops_the_deploy(project: Project, monkeypatch):
+    monkeypatch.setenv("SHOAL_CONFIG", str(project.home / "config"))
+    original = replace(project, name="", directory=project.home / project.name)
+    compose = f"services: {{db: {{{IDLE}, volumes: ['./postgres:/data']}}}}\n"
+    original.write({"compose.yaml": compose})
+    original.shoal("up", "-d")
+    original.compose("run", "--rm", "db", "touch", "/data/row")
+
+    copy = replace(original, directory=shutil.copytree(original.directory, project.home / "copy"))
+    renamed = replace(original, directory=original.directory.rename(project.directory))
+    refused = renamed.try_shoal("up", "-d")
+    assert refused.returncode == 15
+    assert f"add `name: {project.name}`" in refused.stderr
+    assert copy.try_shoal("plan").returncode == 2
+    assert renamed.try_shoal("plan", "-p", renamed.directory.name).returncode == 2
+
+    renamed.write({"compose.yaml": f"{compose}name: {project.name}"})
+    assert renamed.compose("run", "--rm", "db", "ls", "/data") == "row"
+
+
+def test_a_program_that_drops_root_can_use_private_files_from_macos(project: Project):
+    service = "build: ., command: sleep 9999, stop_signal: SIGKILL, volumes: ['./key:/key:ro', './app:/app']"
+    project.write(
+        {
+            "compose.yaml": f"services: {{web: {{{service}}}}}",
+            "Dockerfile": "FROM busybox\nRUN printf '%s\\n' root:x:0:0::/:/bin/sh db:x:70:70::/:/bin/sh >/etc/passwd",
+            "key": "key\n",
+            "app/settings": "old\n",
+            "macos/sitecustomize.py": """
+                import types
+                from common.projectfiles import generation
+                generation.sys = types.SimpleNamespace(platform="darwin")
+            """,
+        }
+    )
+    for name in ("key", "app/settings"):
+        (project.directory / name).chmod(0o600)
+    deploy(replace(project, client_source=Path(f"{project.directory}/macos{os.pathsep}{project.client_source}")))
+    script = "su db -c 'echo new >>/app/settings; cat /key /app/settings; stat -c %a /key /app/settings'"
+    assert project.exec("web", script).split() == ["key", "old", "new", "600", "600"]

@@ -132,7 +132,9 @@ def test_deploy_user_sends_project_files_that_other_users_cannot_read(site: Buil
     prefix = hashlib.sha256(b"secret").digest()[:PREFIX_SIZE]
     for user, bitmap in (("eva", "AA=="), ("alice", "AQ==")):
         assert bitmap in site.post(user, "/shoal/v1/content/missing", prefix, stack=STACKS[user], tree="x")
-    for action in ("missing", "files", "build"):
+    refused = site.post("alice", "/shoal/v1/content/recover", stack="shop", tree="x", image=image)
+    assert "is not allowed to use the image name" in refused
+    for action in ("missing", "recover", "files", "build"):
         path = f"/shoal/v1/content/{action}"
         assert "is denied" in site.post("alice", path, stack="shop-eu", tree="x", t="localhost:5000/shop/x")
         assert "only send content for its stacks" in site.post("alice", path, tree="x", t="localhost:5000/shop/x")

@@ -1,5 +1,6 @@
 """Tests what `shoal up` uploads and builds, through either of two managers."""
 
+import json
 import os
 import shutil
 from collections.abc import Iterator
@@ -11,6 +12,7 @@ import pytest
 
 from tests.harness.lab import lab
 from tests.harness.link import Link, link_to
+from tests.harness.wait import until
 from tests.projects.project import Project, Target
 
 IDLE = "command: sleep 9999, stop_signal: SIGKILL, deploy: {update_config: {monitor: 1ms, order: stop-first}}"
@@ -100,3 +102,50 @@ def test_files_that_only_an_onbuild_trigger_reads_are_inputs(project: Project) -
 
     project.write({"page": "2"})
     assert project.try_shoal("plan").returncode == 2
+
+
+def test_another_manager_takes_content_and_stages_from_the_registry(project: Project) -> None:
+    project.write(
+        {
+            "compose.yaml": f"services: {{web: {{{IDLE}, build: ., volumes: ['./site:/site:ro']}}}}",
+            "Dockerfile": """
+                FROM busybox
+                RUN cat /proc/sys/kernel/random/uuid >/installed
+                COPY src /src
+                FROM busybox
+                COPY --from=0 /installed /src/version /
+                COPY asset /
+            """,
+            "src/version": "1",
+            "site/page": "1",
+        }
+    )
+    for name in ("site/video", "src/library", "asset"):
+        (project.directory / name).write_bytes(os.urandom(LARGE))
+    up(project)
+    installed = project.exec("web", "cat /installed")
+    repository = f"{project.name}/project-files"
+    until(lambda: ".stage" in project.shoal("registry", "tags", repository), "the first stage is shared", every=0.2)
+
+    project.write({"src/version": "2", "site/page": "2"})
+    assert up(project, manager=1).sent_bytes < LARGE / 10
+    assert project.exec("web", "cat /installed /version /site/page").split() == [installed, "22"]
+
+
+def test_only_root_reads_built_images_on_loopback(project: Project) -> None:
+    project.write({"compose.yaml": f"services: {{web: {{{IDLE}, build: .}}}}", "Dockerfile": "FROM busybox\nCOPY . /"})
+    up(project)
+    project.shoal("tag", "busybox", "localhost:5000/public")
+    project.shoal("push", "localhost:5000/public")
+
+    def curl(uid: int, path: str, *options: str) -> str:
+        command = ("curl", "-s", "--noproxy", "*", *options, f"http://localhost:5000/v2/{path}")
+        return project.target.hosts[1].run("setpriv", f"--reuid={uid}", *command)
+
+    built = f"{project.name}-web"
+    layer = json.loads(curl(0, f"{built}/manifests/latest"))["layers"][-1]["digest"]
+    for path in ("manifests/latest", f"blobs/{layer}"):
+        assert "connect as root" in curl(1000, f"{built}/{path}")
+    for source in ("", built):
+        assert "202 Accepted" in curl(1000, f"public/blobs/uploads/?mount={layer}&from={source}", "-iXPOST")
+    assert "layers" in json.loads(curl(1000, "public/manifests/latest"))

@@ -19,9 +19,11 @@ from common.model import (
     StackSpec,
 )
 from common.model.service import Canary, Replicated, ReplicatedJob
+from common.projectfiles.deployed import DeployedContent, DeployedPaths
 from common.protocol.registry_api import Blob, Manifest, PutBlob, PutManifest
 from manager.registry import mutations
-from manager.store.base import PutObject
+from manager.stacks.former_files import keep_former_files, release_former_files
+from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation, template
 
 MINUTE, DAY = 60, 24 * 3600
@@ -38,18 +40,32 @@ def digest(name: str) -> str:
     return "sha256:" + name.encode().hex().ljust(64, "0")
 
 
-def push(cluster: Simulation, name: str, tag: str = "latest", *, collectible: bool = True, **fields: Any) -> str:
+def push(
+    cluster: Simulation,
+    name: str,
+    tag: str = "latest",
+    *,
+    collectible: bool = True,
+    repository: str = "app",
+    **fields: Any,
+) -> str:
     """Push an image with a shared layer and a layer of its own, and return its pinned reference."""
     blobs = [Blob(digest=digest(layer), size=10) for layer in ("base", f"{name} layer")]
     for blob in blobs:
-        cluster.commit(*mutations.put_blob(cluster.view, PutBlob(node_id="node0", repository="app", blob=blob)))
+        cluster.commit(*mutations.put_blob(cluster.view, PutBlob(node_id="node0", repository=repository, blob=blob)))
     manifest = Manifest(digest=digest(name), size=1, media_type="manifest")
     request = PutManifest(
-        node_id="node0", repository="app", manifest=manifest, tags=[tag], blobs=blobs, collectible=collectible, **fields
+        node_id="node0",
+        repository=repository,
+        manifest=manifest,
+        tags=[tag],
+        blobs=blobs,
+        collectible=collectible,
+        **fields,
     )
     cluster.commit(*mutations.put_manifest(cluster.view, request)[0])
     cluster.settle()
-    return f"localhost:5000/app:{tag}@{digest(name)}"
+    return f"localhost:5000/{repository}:{tag}@{digest(name)}"
 
 
 def spec(image: str, replicas: int = 0) -> ServiceSpec:
@@ -172,3 +188,28 @@ def test_stable_image_of_a_canary_is_kept_without_tasks(cluster: Simulation) -> 
     cluster.advance(30 * DAY)
     assert cluster.service("web").canary_state
     assert "stable" in stored_images(cluster)
+
+
+def test_files_of_a_removed_stack_are_kept_until_they_are_released(cluster: Simulation) -> None:
+    push(cluster, "keys", "certs", repository="shop/project-files")
+    deployed = DeployedPaths(former_contents={"certs": DeployedContent("localhost:5000/shop/project-files:certs")})
+    cluster.commit(*keep_former_files(cluster.view, "shop", deployed))
+    cluster.advance(30 * DAY)
+    assert stored_images(cluster) == {"keys"}
+    cluster.commit(*release_former_files(cluster.view, "shop"))
+    cluster.advance(2 * DAY)
+    assert stored_images(cluster) == set()
+
+
+def test_latest_build_stage_is_kept_while_its_stack_exists(cluster: Simulation) -> None:
+    push(cluster, "old", "web.stage", repository="shop/project-files")
+    cluster.create("web", replace(spec("busybox"), labels={"com.docker.stack.namespace": "Shop"}))
+    cluster.commit(PutObject(Stack(id="shop", spec=StackSpec(name="Shop"), revisions=[Revision(number=1)])))
+    cluster.advance(30 * DAY)
+    assert stored_images(cluster) == {"old"}
+    push(cluster, "new", "web.stage", repository="shop/project-files")
+    cluster.advance(2 * MINUTE)
+    assert stored_images(cluster) == {"new"}
+    cluster.commit(*map(DeleteObject, cluster.view.all(Stack)))
+    cluster.advance(2 * DAY)
+    assert stored_images(cluster) == set()

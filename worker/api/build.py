@@ -79,7 +79,7 @@ _IGNORED_PARAMETERS = ("version", "session", "buildid", "isolation")
 _KNOWN_PARAMETERS = {
     "dockerfile", "t", "extrahosts", "remote", "q", "nocache", "nocachefilter", "cachefrom", "pull", "cpusetcpus", "cpusetmems",
     "buildargs", "collectible", "shmsize", "squash", "labels", "networkmode", "platform", "target", "outputs", "ulimits",
-    "cgroupparent", "securityopt", "contexts", "folder", "ssh", "rm", "forcerm", "stack", "tree", "partial",
+    "cgroupparent", "securityopt", "contexts", "folder", "ssh", "rm", "forcerm", "stack", "tree", "partial", "stages",
     *_RESOURCE_PARAMETERS, *_IGNORED_PARAMETERS,
 }  # fmt: skip
 
@@ -264,6 +264,8 @@ class _BuildEndpoints:
             for name, source in _parse_named_contexts(request).items()
             if source.startswith(TREE_CONTEXT_SCHEME)
         }
+        if receiver.stack and (service := request.query.get("stages")):
+            spec = msgspec.structs.replace(spec, shared_stages=(receiver.stack, service))
         return msgspec.structs.replace(spec, dockerfile=text, contexts=named), context
 
     async def _load_from_listing(

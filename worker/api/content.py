@@ -8,7 +8,9 @@ from common.api import http
 from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.errors import Forbidden, InvalidArgument
-from common.protocol.content_transfer import FILES_FROM_CONTENT_PATH, MISSING_CONTENT_PATH
+from common.protocol.content_transfer import FILES_FROM_CONTENT_PATH, MISSING_CONTENT_PATH, RECOVER_CONTENT_PATH
+from common.text.image_reference import parse_reference
+from worker.api.deploy_images import DeployRoleImageAccess
 from worker.api.project_files import authorize_stack
 from worker.api.projects.files import ProjectFileStore
 from worker.api.uploads import stream_request_body
@@ -16,10 +18,24 @@ from worker.builder.builder import LocalImageBuilder
 from worker.builder.content import TreeReceiver
 
 
-def routes(builder: LocalImageBuilder, files: ProjectFileStore) -> list[web.RouteDef]:
+def routes(builder: LocalImageBuilder, files: ProjectFileStore, access: DeployRoleImageAccess) -> list[web.RouteDef]:
     async def find_missing(request: web.Request) -> web.Response:
         receiver = create_tree_receiver(request, builder)
         return http.json_response({"Missing": await receiver.find_missing(stream_request_body(request))})
+
+    async def recover(request: web.Request) -> web.Response:
+        receiver = create_tree_receiver(request, builder)
+        image = parse_reference(request.query.get("image", "")).with_default_tag()
+        if not files.distribution.is_cluster_registry(image.domain):
+            raise InvalidArgument(f"cannot take content from {image}: name an image of the built-in registry")
+        await access.check_image_name(str(image))
+
+        images = [str(image)]
+        if receiver.stack and (service := request.query.get("stages")):
+            images += await builder.stage_images(receiver.stack, service).find()
+        for name in images:
+            await files.pull_if_missing(parse_reference(name))
+        return http.json_response({"Missing": await receiver.recover(images, stream_request_body(request))})
 
     async def store_files(request: web.Request) -> web.Response:
         receiver = create_tree_receiver(request, builder)
@@ -32,7 +48,11 @@ def routes(builder: LocalImageBuilder, files: ProjectFileStore) -> list[web.Rout
             await files.store(reference, archive)
         return http.json_response({"Image": str(reference)}, 201)
 
-    return [web.post(MISSING_CONTENT_PATH, find_missing), web.post(FILES_FROM_CONTENT_PATH, store_files)]
+    return [
+        web.post(MISSING_CONTENT_PATH, find_missing),
+        web.post(RECOVER_CONTENT_PATH, recover),
+        web.post(FILES_FROM_CONTENT_PATH, store_files),
+    ]
 
 
 def create_tree_receiver(request: web.Request, builder: LocalImageBuilder) -> TreeReceiver:

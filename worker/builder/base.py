@@ -65,6 +65,7 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
     * `cache_from`: images whose layers may be reused. With `cache_from_only`, all other steps are rebuilt.
     * `every_stage`: build all stages up to the target and make images of them, like Docker's classic builder.
     * `collectible`: the build is for a service, so its image and any base images that it pulls may be deleted later.
+    * `shared_stages`: the stack and the service under which other managers find the stages (stage_images.py).
     """
 
     dockerfile: str
@@ -86,6 +87,7 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
     squash: bool = False
     every_stage: bool = False
     collectible: bool = False
+    shared_stages: tuple[str, str] | None = None
     contexts: Mapping[str, BuildContext | str] = {}
 
 

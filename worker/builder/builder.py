@@ -51,6 +51,7 @@ from worker.builder.sandboxes import BuildNetworkSandboxPool
 from worker.builder.snapshot import BuildSnapshot, LayerStack
 from worker.builder.snapshot_store import BuildSnapshotStore
 from worker.builder.stage import run_stages
+from worker.builder.stage_images import StageImages
 from worker.builder.unattended import limit_if_unattended
 from worker.engine.spec.resources import validate_resource_limits
 from worker.images.catalog import StoredImage
@@ -90,7 +91,7 @@ class LocalImageBuilder:
         )
         self.cache = BuildCache(self._components)
         self._network_lock = asyncio.Lock()
-        self._active_builds: set[asyncio.Task[object]] = set()  # tasks that hold a workspace
+        self._active_builds: set[asyncio.Task[object]] = set()  # tasks that hold a workspace or push stages
 
     def load_build_cache(self) -> None:
         """Load the build cache, so that image garbage collection keeps the layers it refers to."""
@@ -139,9 +140,9 @@ class LocalImageBuilder:
             self._active_builds.discard(task)
 
     @asynccontextmanager
-    async def persistent_workspace(self, name: str) -> AsyncIterator[Path]:
-        """Provide a directory that persists for the current boot only: it is never synced, so a power loss could corrupt it."""
-        id = f"{name} (boot {self._components.snapshots.boot_id[:8]})"
+    async def persistent_workspace(self, name: str, *, is_verified: bool = False) -> AsyncIterator[Path]:
+        """Provide a directory that is never synced. It outlives a reboot only if its user detects damage (`is_verified`)."""
+        id = name if is_verified else f"{name} (boot {self._components.snapshots.boot_id[:8]})"
         try:
             async with self._components.caches.acquire(id, "private", (0, 0), 0o700, LOCAL_SOURCE_KIND) as (
                 directory,
@@ -180,6 +181,10 @@ class LocalImageBuilder:
         request = self._limit_memory(request, reporter, confined=confinement is not None)
         request = limit_if_unattended(request)
         client = client or StaticBuildClient()
+        shared = self.stage_images(*request.shared_stages) if request.shared_stages and len(plan.stages) > 1 else None
+        if shared and not request.no_cache:
+            request = msgspec.structs.replace(request, cache_from=(*request.cache_from, *await shared.find()))
+
         async with AsyncExitStack() as stack:
             if helpers is None:
                 helpers = await stack.enter_async_context(self.helper_pool())
@@ -204,7 +209,14 @@ class LocalImageBuilder:
                     stored = await self._export(build, build.stages[plan.target.number].result(), names, max_time)
             finally:
                 self.cache.schedule_maintenance()
+            if shared:
+                push = shared.start_push(build)
+                self._active_builds.add(push)
+                push.add_done_callback(self._active_builds.discard)
         return stored.id
+
+    def stage_images(self, stack: str, service: str) -> StageImages:
+        return StageImages(self._components, stack, service)
 
     def _limit_memory(self, request: BuildRequest, reporter: BuildReporter, *, confined: bool) -> BuildRequest:
         default = default_memory_limit(self._components.settings)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncIterator, Iterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -18,7 +18,7 @@ from common.protocol.content_transfer import batch_chunks
 from worker.builder.base import BuildContext
 from worker.builder.builder import LocalImageBuilder
 from worker.builder.file_workers import HelperProcessPool
-from worker.builder.files.job_types import CheckOutTreeJob, FindMissingContentJob, ReceiveTreeJob
+from worker.builder.files.job_types import CheckOutTreeJob, FindMissingContentJob, ReceiveTreeJob, RecoverContentJob
 
 
 @dataclass(frozen=True)
@@ -35,6 +35,15 @@ class TreeReceiver:
     async def find_missing(self, prefixes: AsyncIterator[bytes]) -> str:
         async with self._open_store() as store, self.builder.helper_pool() as helpers:
             bitmap: str = await helpers.run(FindMissingContentJob(do="missing", store=str(store)), prefixes)
+        return bitmap
+
+    async def recover(self, images: list[str], request: AsyncIterator[bytes]) -> str:
+        """Take the requested content from local images, and return the bitmap of what is still missing."""
+        async with self._open_store() as store, AsyncExitStack() as mounts, self.builder.helper_pool() as helpers:
+            roots = [str(await mounts.enter_async_context(self.builder.mount_image(image))) for image in images]
+            max_bytes = self.builder.usable_disk_space()
+            job = RecoverContentJob(do="recover", store=str(store), roots=roots, max_bytes=max_bytes)
+            bitmap: str = await helpers.run(job, request)
         return bitmap
 
     @asynccontextmanager
@@ -65,7 +74,7 @@ class TreeReceiver:
 
     def _open_store(self) -> AbstractAsyncContextManager[Path]:
         owner = f"stack {self.stack}" if self.stack else f"directory {self.name}"
-        return self.builder.persistent_workspace(f"content of {owner}")
+        return self.builder.persistent_workspace(f"content of {owner}", is_verified=True)
 
     async def _receive(self, helpers: HelperProcessPool, store: Path, transfer: AsyncIterator[bytes]) -> None:
         max_bytes = self.builder.usable_disk_space()

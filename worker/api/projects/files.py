@@ -77,13 +77,16 @@ class ProjectFileStore:
             with _reporting_file_errors():
                 await self.store(reference, read_in_thread(stream_combined_image(deployed_root, uploaded_root)))
 
-    @asynccontextmanager
-    async def _mounted(self, stack: str, tag: str) -> AsyncIterator[Path]:
-        reference = self.image_reference(stack, tag)
+    async def pull_if_missing(self, reference: ImageReference) -> None:
         try:
             self.images.find(str(reference))
         except NotFound:
             await self.distribution.pull_quietly(reference, ANONYMOUS, collectible=True)
+
+    @asynccontextmanager
+    async def _mounted(self, stack: str, tag: str) -> AsyncIterator[Path]:
+        reference = self.image_reference(stack, tag)
+        await self.pull_if_missing(reference)
 
         root = f"tmp-{random_hex_id()}"  # after a crash, the image store removes layers with this prefix
         await self.images.create_writable_layer(root, self.images.resolve(str(reference)), bare=True)

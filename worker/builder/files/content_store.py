@@ -4,8 +4,8 @@
     trees/<name>       the entries of a tree's latest version, and in <name>.previous those of the version before
     incoming           the file that is being received
 
-Content that no listed version needs is deleted. The caller has exclusive use of the directory, and discards it after a reboot, so
-nothing is locked or synced. An interrupted transfer leaves its complete files for the next attempt.
+Content that no listed version needs is deleted. The caller has exclusive use of the directory, and content is verified when it is
+read, so nothing is locked or synced. An interrupted transfer leaves its complete files for the next attempt.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import os
+import shutil
 import stat
 import time
 from collections.abc import Iterator, Mapping
@@ -70,6 +71,12 @@ class ContentStore:
             self._remove_object(entry.digest)
             raise Conflict(f"the stored content of {entry.name!r} does not match its digest: send it again") from None
 
+    def add_file(self, path: str, digest: bytes) -> None:
+        """Copy a file into the store. It is deleted unless the next transfer lists it."""
+        self._objects.mkdir(mode=0o700, exist_ok=True)
+        shutil.copyfile(path, self._incoming)
+        os.rename(self._incoming, self._object_path(digest))
+
     def receive(self, name: str, source: TarByteReader, max_bytes: int) -> None:
         """Store a decompressed transfer as the tree `name`. Raises InvalidArgument, TooLarge, NoSpace, Conflict and OSError."""
         self._objects.mkdir(mode=0o700, exist_ok=True)
@@ -109,7 +116,8 @@ class ContentStore:
             if path.stat().st_mtime < time.time() - TREE_RETENTION:
                 path.unlink()
             elif unused:
-                unused.difference_update(entry.digest for entry in _read_entries(path))
+                with suppress(ValueError):  # a power loss tore the list
+                    unused.difference_update(entry.digest for entry in _read_entries(path))
         for digest in unused:
             self._remove_object(digest)
 
@@ -203,7 +211,7 @@ def _encode_mirror_entry(entry: TreeEntry) -> bytes:
 def _read_entries(path: Path) -> Iterator[TreeEntry]:
     with open(path, "rb") as file:
         while length := int.from_bytes(file.read(4), "big"):
-            yield decode_tree_entry(file.read(length))
+            yield decode_tree_entry(file.read(min(length, MAX_RECORD_SIZE)))
 
 
 def _read_records(source: TarByteReader) -> Iterator[bytes]:

@@ -19,7 +19,7 @@ from typing import Any, BinaryIO
 
 from common.errors import ShoalError
 from common.fs.dockerignore import IgnoreMatcher
-from worker.builder.files import content_store, copying, mirror, selection, stubs, targets
+from worker.builder.files import content_recovery, content_store, copying, mirror, selection, stubs, targets
 from worker.builder.files.job_types import (
     ApplyDockerignoreJob,
     BuildFileJob,
@@ -139,6 +139,7 @@ _STREAMING_JOBS: dict[str, Callable[[Any, Iterator[bytes]], Any]] = {
     "unpack": _unpack,
     "mirror": mirror.update,
     "missing": content_store.find_missing,
+    "recover": content_recovery.recover_content,
     "receive": content_store.receive_tree,
 }
 

@@ -91,6 +91,13 @@ class FindMissingContentJob(TypedDict):
     store: str
 
 
+class RecoverContentJob(TypedDict):
+    do: Literal["recover"]
+    store: str
+    roots: list[str]
+    max_bytes: int
+
+
 class ReceiveTreeJob(TypedDict):
     do: Literal["receive"]
     store: str
@@ -118,6 +125,7 @@ BuildFileJob = (
     | UnpackContextJob
     | UpdateMirrorJob
     | FindMissingContentJob
+    | RecoverContentJob
     | ReceiveTreeJob
     | CheckOutTreeJob
 )

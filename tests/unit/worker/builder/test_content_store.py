@@ -216,3 +216,14 @@ def test_only_files_that_a_source_can_read_are_sent(transfer: Transfer, source: 
     (transfer.source / "src/link").symlink_to("..")
     transfer.send(transfer.scan(source))
     assert sorted(transfer.received()) == expected.split()
+
+
+def test_store_that_a_power_loss_tore_is_repaired(transfer: Transfer) -> None:
+    transfer.send()
+    for path in (*transfer.objects(), *(transfer.store / "trees").iterdir()):
+        os.truncate(path, 10)
+    shutil.rmtree(transfer.mirror)
+    transfer.mirror.mkdir()
+    transfer.write_random("a")
+    transfer.send()
+    assert transfer.received() == describe(transfer.source)
