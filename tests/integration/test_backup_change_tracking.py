@@ -191,7 +191,7 @@ def test_kernel_that_cannot_track_falls_back_to_a_full_walk(
 async def test_staging_process_tracks_a_large_volume_and_its_writers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    run_pass = staging._run_pass
+    run_pass = staging.run_mirror_pass
     catch_up_requests: list[bool] = []
 
     async def write_and_run_pass(mirror: Any, kind: str, *arguments: Any) -> bool:
@@ -200,7 +200,7 @@ async def test_staging_process_tracks_a_large_volume_and_its_writers(
         catch_up_requests.append(await run_pass(mirror, kind, *arguments))
         return catch_up_requests[-1]
 
-    monkeypatch.setattr(staging, "_run_pass", write_and_run_pass)
+    monkeypatch.setattr(staging, "run_mirror_pass", write_and_run_pass)
     quiescer: Any = SimpleNamespace(quiesced=lambda _: nullcontext([]), iter_writer_pids=lambda _: [os.getpid()])
     with mounted_filesystem(tmp_path, "ext4") as disk:
         volumes = LocalVolumeStore(DaemonSettings(root=disk), EventBus())

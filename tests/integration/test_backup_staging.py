@@ -16,10 +16,12 @@ from common.errors import NoSpace
 from common.model import Target
 from common.settings import DaemonSettings
 from tests.harness.filesystems import MIB, mounted_filesystem
+from tests.harness.storage import create_quiescer
 from tests.unit.worker.storage.replication.replica_pair import describe_tree
 from worker.host.events import EventBus
 from worker.storage.backups import mirror as mirror_module
 from worker.storage.backups.mirror import VolumeMirror
+from worker.storage.backups.repository import BackupRepository
 from worker.storage.backups.restic import ResticRunner
 from worker.storage.backups.staging import stage_volume_for_backup
 from worker.storage.replication.quiesce import VolumeQuiescer
@@ -120,3 +122,40 @@ async def test_repository_on_the_same_disk_does_not_fill_it(tmp_path: Path) -> N
         with pytest.raises(NoSpace, match="the backup was stopped"):
             await restic.run("backup", str(disk / "table"))
         assert {*disk.glob("repository/data/*/*")} == earlier_packs
+
+
+@pytest.mark.parametrize("disk", ["ext4"], indirect=True)
+async def test_restic_skips_unchanged_files_but_not_a_change_that_keeps_the_mtime(
+    disk: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    settings = DaemonSettings(root=disk, state=tmp_path / "state")
+    volumes = LocalVolumeStore(settings, EventBus())
+    await volumes.load_and_recover()
+    restic = ResticRunner(settings, "node", Target(name="local", repository=str(disk / "repository"), key="key"))
+    await restic.run("init")
+    skipped_counts = []
+    stream_json = restic.stream_json
+
+    async def record_summary(*arguments: Any, **options: Any) -> Any:
+        async for document in stream_json(*arguments, **options):
+            if document["message_type"] == "summary":
+                skipped_counts.append(document["files_unmodified"])
+            yield document
+
+    async def back_up() -> None:
+        async with stage_volume_for_backup(
+            volumes, create_quiescer(volumes), "db", lambda _: nullcontext(True)
+        ) as staged:
+            assert [message async for message in staged.save(BackupRepository(restic), "db", [])]
+
+    monkeypatch.setattr(restic, "stream_json", record_summary)
+    file = Path((await volumes.create("db")).mountpoint) / "photo"
+    file.write_text("old")
+    await back_up()
+    await back_up()
+    before = file.stat()
+    file.write_text("new")
+    os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
+    await back_up()
+    assert skipped_counts == [0, 1, 0]
+    assert await restic.run("dump", "latest", "/volumes/db/photo") == b"new"

@@ -17,6 +17,7 @@ import pytest
 
 from tests.harness.filesystems import MIB, mounted_filesystem
 from tests.unit.worker.storage.replication.replica_pair import ReplicaPair, describe_tree, skip_timestamp_slack
+from tests.unit.worker.storage.replication.test_catch_up import check_random_catch_ups
 from tests.unit.worker.storage.replication.test_scanner import SimulatedCrash, check_random_syncs
 from worker.runtime.syscalls import punch_hole
 from worker.storage.replication import shadows, walk
@@ -38,6 +39,7 @@ def pair(filesystem: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ReplicaP
     skip_timestamp_slack(monkeypatch)
     monkeypatch.setattr(shadows, "MIN_SHADOWED_SIZE", PAGE)
     monkeypatch.setattr(shadows, "MIN_RESHARED_SIZE", PAGE)
+    monkeypatch.setattr(shadows, "TOLERATED_EXTENTS", 0)
     with TemporaryDirectory(dir=filesystem) as directory, closing(VolumeChangeTracker()) as tracker:
         yield ReplicaPair(Path(directory), tracker)
 
@@ -173,6 +175,11 @@ def test_random_changes_and_crashes(pair: ReplicaPair, seed: int) -> None:
     check_random_syncs(pair, random.Random(seed), 15)
 
 
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_random_catch_ups(pair: ReplicaPair, seed: int) -> None:
+    check_random_catch_ups(pair, random.Random(seed), 5)
+
+
 def test_queue_overflow_causes_a_full_walk(pair: ReplicaPair, file: Path) -> None:
     noise = pair.workdir / "noise"
     noise.touch()
@@ -225,6 +232,18 @@ def test_scattered_writes_do_not_fragment_the_file(pair: ReplicaPair, file: Path
     assert count_extents(file) <= before + 20
     assert file.stat().st_ctime_ns == written.st_ctime_ns
     assert_replica_matches(pair)
+
+
+@pytest.mark.parametrize("tolerated_extents", [0, 1000], ids=["fragmented", "compact"])
+def test_file_stays_in_the_page_cache(
+    pair: ReplicaPair, file: Path, monkeypatch: pytest.MonkeyPatch, tolerated_extents: int
+) -> None:
+    monkeypatch.setattr(shadows, "TOLERATED_EXTENTS", tolerated_extents)
+    file.read_bytes()
+    for number in range(10, 1000, 50):
+        write_page(file, number)
+    pair.sync()
+    assert int(subprocess.check_output(["fincore", "-bno", "RES", file])) >= FILE_SIZE * 0.95
 
 
 def test_sync_does_not_alter_pages_that_are_being_sent(pair: ReplicaPair, file: Path) -> None:

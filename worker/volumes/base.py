@@ -14,7 +14,7 @@ ANONYMOUS_LABEL = "com.docker.volume.anonymous"  # label by which Docker clients
 RESTORE_ID_LABEL = "shoal.restore-id"  # the in-place restore that produced the volume
 FIRST_CREATED = "shoal.first-created"  # label of a moved, promoted or restored volume: when its original was created
 # next to each volume's data, and valid only for its present inodes
-REPLICATION_CACHE_DIRS = ("lists", "shadows", "spool")
+REPLICATION_CACHE_DIRS = ("lists", "shadows", "spool", "catch-up")
 
 
 class VolumeInfo(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):

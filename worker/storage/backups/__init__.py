@@ -3,7 +3,7 @@
 A target names a repository and holds its key. A backup is started by a user or by the volume's plan, which the volume's primary
 executes. restic needs a directory that does not change while it is read, and gets one in either of two ways:
 
-* A scheduled backup uses a recent replica if one exists. The replica's node runs restic, and no container is frozen.
+* A scheduled backup uses a recent replica if one exists. The replica's node stages it and runs restic, and no container is frozen.
 * Otherwise, the volume is copied to a local staging directory, with its writers frozen only for the final pass.
 
 restic runs in namespaces in which the host name is the node ID and the data is at /volumes/NAME. Repositories are standard, so

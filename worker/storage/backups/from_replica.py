@@ -1,36 +1,45 @@
 """Backs up a volume from one of its replicas, so that the replica's node does the work and no writer is frozen.
 
 The primary sends the request to the peer port. It passes only the target's name: restic runs as root with the target's
-environment, so the definition must come from the managers. restic reads only the replica's changed files.
+environment, so the definition must come from the managers. restic reads a staging copy, so the replica keeps receiving syncs.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Sequence
-from contextlib import aclosing
+import asyncio
+from asyncio.subprocess import Process
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from datetime import UTC, datetime, timedelta
+from functools import partial
+from pathlib import Path
 from typing import Any
 
 import aiohttp
 import msgspec
+import structlog
 from aiohttp import web
 
 from common.api import http
-from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable, error_from_status
+from common.errors import InvalidArgument, NoSpace, NotFound, ShoalError, Unavailable, error_from_status
 from common.identity.tls import PeerIdentity
 from common.model import Target
 from common.net.error_messages import describe_request_error
 from worker.peers.client import CONNECT_TIMEOUT, PeerClient
 from worker.peers.server import PeerRoute
 from worker.storage.backups.operations import BackupOperations
-from worker.storage.backups.repository import ProgressMessages
+from worker.storage.backups.repository import ProgressMessages, progress_message
 from worker.storage.backups.snapshots import parse_snapshot_identity
+from worker.storage.backups.staging import StagedMoment, prepare_frozen_pass, run_mirror_pass, stage_directory
 from worker.storage.replication.replicator import VolumeReplicator
 
 REPLICA_BACKUP_PATH = "/shoal/v1/copies/{name}/backup"
 MAX_REPLICA_AGE = timedelta(minutes=5)
 # restic reports progress continuously
 _IDLE_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT, sock_read=60.0)
+_STAGING_REPORT_INTERVAL = 10.0  # seconds
+
+log = structlog.get_logger()
 
 
 class ReplicaBackupRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -57,7 +66,6 @@ class ReplicaBackupClient:
         for node_id, address in self._replicator.consistent_replicas(name):
             try:
                 async with (
-                    self._replicator.suspend_syncs_to(name, node_id),
                     self._peers.keep_open(),
                     aclosing(self._request_backup(name, address, target, tags)) as messages,
                 ):
@@ -113,17 +121,51 @@ class ReplicaBackupServer:
     async def _stream_backup(self, name: str, spec: ReplicaBackupRequest, primary: str) -> AsyncGenerator[bytes, None]:
         """Run the backup and yield JSON lines; an error is the last line. The snapshot's host is `primary`, not this node."""
         try:
-            async with self._replicator.replica_readers.lock_for_reading(name, spec.since) as (directory, replica):
-                tags = spec.tag.split(",")
-                identity = parse_snapshot_identity(tags)
-                if identity and (replica.epoch != identity.epoch or replica.lineage not in ("", identity.lineage)):
-                    raise Unavailable(f"the replica of volume {name} predates its last move, failover or restore")
-                saving = self._backups.repository(self._assigned_target(spec.target)).save(
-                    name, directory, tags=tags, taken_at=replica.taken_at, options=["--host", primary]
-                )
-                async with aclosing(saving) as messages:
-                    async for message in messages:
-                        yield msgspec.json.encode(message) + b"\n"
+            async with aclosing(self._back_up(name, spec, ["--host", primary])) as messages:
+                async for message in messages:
+                    yield msgspec.json.encode(message) + b"\n"
         except (ShoalError, OSError) as error:
             status = error.status if isinstance(error, ShoalError) else ShoalError.status
             yield msgspec.json.encode({"status": status, "error": str(error)}) + b"\n"
+
+    async def _back_up(self, name: str, spec: ReplicaBackupRequest, options: Sequence[str]) -> ProgressMessages:
+        tags = spec.tag.split(",")
+        repository = self._backups.repository(self._assigned_target(spec.target))
+        async with self._lock_replica(name, spec) as (directory, _):
+            capture = partial(self._capture_replica, name, spec)
+            staging = stage_directory(self._backups.volumes, name, directory, repository.target.location, capture)
+
+        async with AsyncExitStack() as stack:
+            copying = asyncio.create_task(stack.enter_async_context(staging), name=f"stage replica {name}")
+            try:
+                while not copying.done():  # the primary gives up on a silent node
+                    yield progress_message(name, "Copying the replica")
+                    await asyncio.wait([copying], timeout=_STAGING_REPORT_INTERVAL)
+            finally:
+                copying.cancel()
+                await asyncio.gather(copying, return_exceptions=True)
+
+            try:
+                saving = copying.result().save(repository, name, tags, options)
+            except NoSpace:
+                log.warning("no space for a staging copy, so the replica is not synced during its backup", volume=name)
+                directory, taken_at = await stack.enter_async_context(self._lock_replica(name, spec))
+                saving = repository.save(name, directory, tags=tags, taken_at=taken_at, options=options)
+            async with aclosing(saving) as messages:
+                async for message in messages:
+                    yield message
+
+    async def _capture_replica(self, name: str, spec: ReplicaBackupRequest, mirror: Process) -> StagedMoment:
+        await prepare_frozen_pass(mirror, lambda: ())
+        async with self._lock_replica(name, spec) as (_, taken_at):
+            await run_mirror_pass(mirror, "frozen", ())
+        return StagedMoment(taken_at)
+
+    @asynccontextmanager
+    async def _lock_replica(self, name: str, spec: ReplicaBackupRequest) -> AsyncIterator[tuple[Path, datetime]]:
+        """Delay syncs, and yield the replica's directory and the time of its data. Raises Unavailable if it is unsuitable."""
+        async with self._replicator.replica_readers.lock_for_reading(name, spec.since) as (directory, replica):
+            identity = parse_snapshot_identity(spec.tag.split(","))
+            if identity and (replica.epoch != identity.epoch or replica.lineage not in ("", identity.lineage)):
+                raise Unavailable(f"the replica of volume {name} predates its last move, failover or restore")
+            yield directory, replica.taken_at

@@ -21,18 +21,26 @@ import sys
 import time
 from collections.abc import Iterable
 from pathlib import Path
+from typing import Any
 
 from msgspec.structs import replace
 
 from common.errors import ShoalError
 from common.fs.durable import write_all
 from worker.images.child import error_response
-from worker.runtime.syscalls import open_directory, syncfs
+from worker.runtime.syscalls import open_directory, open_without_symlinks, syncfs
+from worker.storage.backups.file_versions import (
+    UNKNOWN_VERSION,
+    FileVersions,
+    file_version_key,
+    may_hide_changes,
+    write_file_versions,
+)
 from worker.storage.backups.mirror_index import CopiedPath, VolumeMirrorIndex
 from worker.storage.backups.space_guard import BackupSpaceGuard
 from worker.storage.replication.applier import ReplicationStepApplier
 from worker.storage.replication.change_tracker import VolumeChangeTracker
-from worker.storage.replication.extents import minimize_cow_extent_size, update_clone
+from worker.storage.replication.extents import find_changed_ranges, minimize_cow_extent_size, update_clone
 from worker.storage.replication.manifest import FileManifestEntry
 from worker.storage.replication.scan_plan import plan_scan
 from worker.storage.replication.walk import READ_FLAGS, DirectoryWalkEntry, build_manifest_entry, walk_tree
@@ -89,6 +97,47 @@ class VolumeMirror:
             return False
         self._tracker.confirm()
         return only is None and self._tracker.is_active
+
+    def list_file_versions(self) -> FileVersions:
+        """Return the version of the original that each copied file equals. The source may be changing again."""
+        versions: FileVersions = {}
+        with open_directory(self._source) as source_fd, open_directory(self._destination) as destination_fd:
+            if any(self._index.iter_pending_paths(())):
+                time.sleep(_TIMESTAMP_SLACK_NS / 10**9)
+                self._sync_source(source_fd)
+            for item in walk_tree(destination_fd, lambda: None):
+                if stat.S_ISREG(item.status.st_mode):
+                    key = file_version_key(item.path, item.status.st_size, item.status.st_mtime_ns)
+                    versions[key] = self._find_version(source_fd, item)
+        return versions
+
+    def _find_version(self, source_fd: int, copy: DirectoryWalkEntry) -> tuple[int, int]:
+        entry = self._index.get_entry(copy.path)
+        if entry is not None and entry.is_settled:
+            return entry.inode, entry.ctime_ns
+        try:
+            with (
+                open(open_without_symlinks(source_fd, os.fsdecode(copy.path), READ_FLAGS), "rb") as original,
+                open(os.open(copy.name, READ_FLAGS, dir_fd=copy.dir_fd), "rb") as copied,
+            ):
+                status = os.fstat(original.fileno())
+                is_settled = status.st_ctime_ns < self._synced_at_ns
+                if is_settled and self._has_same_content(original.fileno(), copied.fileno()):
+                    return status.st_ino, status.st_ctime_ns
+        except OSError:  # the original was removed or replaced
+            pass
+        return UNKNOWN_VERSION
+
+    def _has_same_content(self, source_fd: int, copy_fd: int) -> bool:
+        size = os.fstat(copy_fd).st_size
+        if os.fstat(source_fd).st_size != size:
+            return False
+        ranges = find_changed_ranges(source_fd, copy_fd, size) if self._reflink else [(0, size)]
+        return all(
+            os.pread(source_fd, _CHUNK_SIZE, offset) == os.pread(copy_fd, _CHUNK_SIZE, offset)
+            for start, end in ranges
+            for offset in range(start, end, _CHUNK_SIZE)
+        )
 
     def _sync_source(self, source_fd: int) -> None:
         started_ns = time.time_ns() - _TIMESTAMP_SLACK_NS
@@ -213,6 +262,15 @@ def _seek_data(fd: int, offset: int, size: int) -> int:
         return size
 
 
+def _handle_request(mirror: VolumeMirror, request: dict[str, Any]) -> bool:
+    """Run a pass, or record the file versions and return whether the `previous` record's snapshot is a safe parent."""
+    if request["kind"] != "versions":
+        return mirror.update(is_frozen=request["kind"] == "frozen", writer_pids=request["writer_pids"])
+    versions = mirror.list_file_versions()
+    write_file_versions(Path(request["record"]), versions)
+    return bool(request["previous"]) and not may_hide_changes(Path(request["previous"]), versions)
+
+
 def main(source: str, destination: str, *options: str) -> int:
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # the daemon ends this process with it
     mirror = VolumeMirror(
@@ -225,11 +283,11 @@ def main(source: str, destination: str, *options: str) -> int:
     while line := sys.stdin.readline():
         request = json.loads(line)
         try:
-            should_catch_up = mirror.update(is_frozen=request["kind"] == "frozen", writer_pids=request["writer_pids"])
+            result = _handle_request(mirror, request)
         except (ShoalError, OSError) as error:
             sys.stdout.write(json.dumps(error_response(error)) + "\n")
             return 1
-        sys.stdout.write(json.dumps({"ok": should_catch_up}) + "\n")
+        sys.stdout.write(json.dumps({"ok": result}) + "\n")
         sys.stdout.flush()
     return 0
 

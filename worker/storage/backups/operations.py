@@ -146,18 +146,12 @@ class BackupOperations:
             except ShoalError as error:
                 log.info("no usable replica, backing up the volume on its primary", volume=name, reason=error.message)
         yield progress_message(name, "Copying")
-        async with stage_volume_for_backup(self.volumes, self.quiescer, name, self.backup_hooks) as staged:
-            if staged.frozen_containers:
-                containers = (
-                    "1 container" if staged.frozen_containers == 1 else f"{staged.frozen_containers} containers"
-                )
-                yield progress_message(name, f"Copied, {containers} paused for {staged.frozen_seconds:.1f} s")
-            # Staged files are new, so their inodes and ctimes are meaningless. --force makes restic read them all; it still
-            # uploads only new data.
-            saving = self.repository(target).save(
-                name, staged.directory, tags=tags, taken_at=staged.taken_at, options=["--force"]
-            )
-            async with aclosing(saving) as messages:
+        staging = stage_volume_for_backup(self.volumes, self.quiescer, name, self.backup_hooks, target.location)
+        async with staging as staged:
+            if count := staged.moment.frozen_containers:
+                containers = "1 container" if count == 1 else f"{count} containers"
+                yield progress_message(name, f"Copied, {containers} paused for {staged.moment.frozen_seconds:.1f} s")
+            async with aclosing(staged.save(self.repository(target), name, tags)) as messages:
                 async for message in messages:
                     yield message
 

@@ -67,14 +67,20 @@ class BackupRepository:
         tags: Sequence[str] = (),
         taken_at: datetime | None = None,
         options: Sequence[str] = (),
+        parent: str | None = None,
     ) -> ProgressMessages:
         """Back up `directory`, which holds the data as of `taken_at` and must not change during the call.
 
         `options` are passed to `restic backup`. The final message's `aux` holds the snapshot ID, its Size and the bytes Added.
+
+        For a staging copy, `parent` is the snapshot with which restic compares sizes and mtimes. If it is "" or was deleted, restic
+        reads all files.
         """
         if await asyncio.to_thread(_is_empty_directory, directory):
             tags = [*tags, EMPTY_TAG]
         existing = await self.list_snapshots(name)
+        if parent is not None:
+            options = [*options, *_format_parent_options(parent, existing)]
         tags = [*tags, *format_ordering_tags(existing, datetime.now(UTC))]
         time = f"{(taken_at or datetime.now(UTC)).astimezone(UTC):%Y-%m-%d %H:%M:%S.%f}"
         arguments = "backup", *options, "--time", time, *(f"--tag={tag}" for tag in tags), f"{VOLUMES_ROOT}/{name}"
@@ -146,6 +152,13 @@ class BackupRepository:
         async with aclosing(self.restic.stream_lines("check", *(["--read-data"] if read_data else []))) as lines:
             async for line in lines:
                 yield {"stream": f"{line.decode(errors='replace')}\n"}
+
+
+def _format_parent_options(parent: str, existing: Sequence[BackupSnapshot]) -> list[str]:
+    matches = [snapshot.id for snapshot in existing if parent and snapshot.id.startswith(parent)]
+    if len(matches) != 1:
+        return ["--force"]
+    return ["--ignore-inode", "--parent", matches[0]]  # this also ignores the ctime
 
 
 def _parse_snapshots(output: bytes, name: str) -> list[BackupSnapshot]:

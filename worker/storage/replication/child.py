@@ -54,11 +54,16 @@ def _scan_volume(job: ScanJob, resources: ExitStack) -> None:
             _open_directory(job["folder"], resources),
             index,
             _create_segment_writer(job),
-            ShadowStore(Path(job["shadows"]), reshares=job["reshares"]) if job["shadows"] else None,
+            ShadowStore(Path(job["shadows"]), reshares=job["reshares"], volume_size=index.size)
+            if job["shadows"]
+            else None,
             job["snapshot"],
             flushes=not (job["timeless"] or job["awaited"]),  # a flush only saves work in the next pass
+            backlog_only=job.get("backlog_only", False),
         )
         session.set_replicas(job["bases"], job["manifests"], job["absent"])
+        for snapshot, path in job.get("indexes", {}).items():
+            index.import_index(snapshot, Path(path))
         while line := sys.stdin.readline().strip():
             _run_pass(session, json.loads(line), _URGENT_NICENESS if job["awaited"] else _BACKGROUND_NICENESS)
     _respond({"ok": None})

@@ -8,7 +8,7 @@ import time
 from asyncio.subprocess import Process
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -35,6 +35,8 @@ class VolumeScanJob:
     shadows: Path | None = None
     filesystem: str = ""
     blocks_services: bool = False
+    indexes: Mapping[str, Path] = field(default_factory=dict)  # like `manifests`, from catch_up.py
+    backlog_only: bool = False  # see VolumeScanner
 
 
 class VolumeScanPassResult(NamedTuple):
@@ -125,6 +127,8 @@ class ReplicationHelperPool:
             "reshares": scan.filesystem == "xfs",
             "timeless": scan.filesystem in _UNRELIABLE_MTIME_FILESYSTEMS,
             "awaited": scan.blocks_services,
+            "indexes": {snapshot: str(path) for snapshot, path in scan.indexes.items()},
+            "backlog_only": scan.backlog_only,
         }
         async with self._start_job(job) as process:
             yield VolumeScannerProcess(process, on_segment)

@@ -12,9 +12,11 @@ import msgspec
 
 from common.aio.shielded_thread import run_in_thread_shielded
 from common.errors import ShoalError, Unavailable, leaf_exceptions
+from common.ids import random_hex_id
+from common.model import EPOCH
 from worker.peers.client import PeerClient
 from worker.storage.replication.receiver import REPLICATION_PATH, ReplicaStateResponse
-from worker.storage.replication.replica_store import ReplicaSyncCommit
+from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaSyncCommit
 
 TRANSFER_ERRORS = (aiohttp.ClientError, TimeoutError, OSError, ShoalError)
 _RESPONSE_TIMEOUT = 30.0  # seconds for a node to respond or accept the next chunk
@@ -88,15 +90,42 @@ async def _stream_segment(segment: Path, deadline: asyncio.Timeout) -> AsyncIter
     deadline.reschedule(clock() + _SEGMENT_TIMEOUT)
 
 
+class ReplicaTransfer:
+    """Sends one node the segments of one or more scans, which it commits together. All requests may raise TRANSFER_ERRORS."""
+
+    def __init__(self, node: VolumeReplicaClient) -> None:
+        self.node = node
+        self.run_id = random_hex_id()[:16]
+        self.logical_time = EPOCH  # of the snapshot that the node held at the start
+        self._passes: list[int] = []  # the number of each pass's last segment
+        self._earlier_segments = 0
+
+    async def begin(self, lineage: str) -> ReplicaStateResponse:
+        """Return the node's state. The node discards any uncommitted transfer."""
+        state = await self.node.get_state(lineage)
+        self.logical_time = state.logical_time
+        return state
+
+    async def send_segment(self, number: int, segment: Path) -> None:
+        await self.node.send_segment(self.run_id, self._earlier_segments + number, segment)
+
+    def record_passes(self, last_segments: Sequence[int]) -> None:
+        """End a scan whose segments were all sent. The next scan numbers its segments from 1 again."""
+        self._passes += [self._earlier_segments + number for number in last_segments]
+        self._earlier_segments = max(self._passes, default=0)
+
+    async def commit(self, metadata: ReplicaMetadata) -> None:
+        await self.node.commit(self.run_id, ReplicaSyncCommit(metadata=metadata, passes=self._passes))
+
+
 class ReplicaSegmentUploader:
     """Sends each segment to all nodes and deletes it once no node needs it. `failed` maps node IDs to errors."""
 
-    def __init__(self, sync_id: str, spool: Path, nodes: Sequence[VolumeReplicaClient]) -> None:
+    def __init__(self, spool: Path, transfers: Sequence[ReplicaTransfer]) -> None:
         self.failed: dict[str, Exception] = {}
-        self._sync_id = sync_id
         self._spool = spool
-        self._queues: Mapping[VolumeReplicaClient, asyncio.Queue[int | None]] = {
-            node: asyncio.Queue() for node in nodes
+        self._queues: Mapping[ReplicaTransfer, asyncio.Queue[int | None]] = {
+            transfer: asyncio.Queue() for transfer in transfers
         }
         self._pending_counts: dict[int, int] = {}  # number of nodes that still need each segment
 
@@ -109,18 +138,19 @@ class ReplicaSegmentUploader:
     async def uploading(self) -> AsyncIterator[None]:
         """Send segments in the background while the block runs. On exit, wait until all have been sent."""
         async with asyncio.TaskGroup() as group:
-            for node in self._queues:
-                group.create_task(self._upload_to(node))
+            for transfer in self._queues:
+                group.create_task(self._upload_to(transfer))
             yield
             for queue in self._queues.values():
                 queue.put_nowait(None)
 
-    async def _upload_to(self, node: VolumeReplicaClient) -> None:
-        while (number := await self._queues[node].get()) is not None:
+    async def _upload_to(self, transfer: ReplicaTransfer) -> None:
+        node = transfer.node
+        while (number := await self._queues[transfer].get()) is not None:
             segment = self._spool / str(number)
             try:
                 if node.id not in self.failed:
-                    await node.send_segment(self._sync_id, number, segment)
+                    await transfer.send_segment(number, segment)
             except TRANSFER_ERRORS as error:
                 self.failed[node.id] = error
                 if len(self.failed) == len(self._queues):

@@ -28,6 +28,7 @@ _PLAIN_EXTENT_FLAGS = 0x1 | 0x1000 | 0x2000  # last, merged, shared; with any ot
 _FLAGS_OFFSET = 40
 _CLONE_RANGE = struct.Struct("=qQQQ")
 _FSXATTR = struct.Struct("=I12sI8x")  # flags, other fields, COW extent size
+_EXTENT_COUNT = struct.Struct("=8xI16x")  # in the same structure
 
 _WINDOW_SIZE = 256 << 20  # bytes of a file whose extents are in memory together
 _RUN_SIZES = (256 * FIEMAP_EXTENT.size, 16 * FIEMAP_EXTENT.size, FIEMAP_EXTENT.size)
@@ -37,6 +38,9 @@ _MAX_CLONE_SIZE = 16 << 20  # bytes per call, because the source's writers wait 
 def update_clone(source_fd: int, clone_fd: int) -> None:
     """Make the clone equal to the source. Concurrent writes are picked up by the next call. Raises OSError."""
     size = os.fstat(source_fd).st_size
+    if size <= _MAX_CLONE_SIZE and not os.fstat(clone_fd).st_size:
+        _clone_range(source_fd, clone_fd, 0, 0)  # to the end, so that not even a partial last block is read
+        return
     clone_ranges(source_fd, clone_fd, size, find_changed_ranges(source_fd, clone_fd, size))
 
 
@@ -74,6 +78,12 @@ def minimize_cow_extent_size(fd: int) -> None:
         if not flags & _FS_XFLAG_COWEXTSIZE:
             attributes = _FSXATTR.pack(flags | _FS_XFLAG_COWEXTSIZE, others, os.fstatvfs(fd).f_bsize)
             fcntl.ioctl(fd, _FS_IOC_FSSETXATTR, attributes)
+
+
+def count_extents(fd: int) -> int:
+    """Return the number of a file's extents on XFS, without mapping them."""
+    count: int = _EXTENT_COUNT.unpack(fcntl.ioctl(fd, _FS_IOC_FSGETXATTR, bytes(_EXTENT_COUNT.size)))[0]
+    return count
 
 
 def merge_ranges(ranges: Iterable[ByteRange]) -> list[ByteRange]:

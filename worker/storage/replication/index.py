@@ -23,6 +23,8 @@ from msgspec.structs import replace
 from common.errors import NoSpace, ShoalError
 from worker.storage.replication.manifest import BLOCK_SIZE, FINGERPRINT_KEY_SIZE, FINGERPRINT_SIZE, FileManifestEntry
 
+MANIFESTS_DIR = "lists"
+_INDEX_FILE = ".index"  # earlier releases take any name without a dot for a manifest
 CURRENT = ""
 CHUNK_SIZE = 32 * BLOCK_SIZE  # bytes of a file whose fingerprints share a row
 _ROW_SIZE = CHUNK_SIZE // BLOCK_SIZE * FINGERPRINT_SIZE
@@ -45,6 +47,22 @@ CREATE TABLE IF NOT EXISTS chunks (
     snapshot TEXT, key BLOB, number INTEGER, fingerprints BLOB, PRIMARY KEY (snapshot, key, number)
 ) WITHOUT ROWID;
 """
+# These save, as :snapshot, the rows in which the attached index `other` differs from this one.
+_IMPORT_STATEMENTS = (
+    """INSERT INTO chunks SELECT :snapshot, key, number, theirs.fingerprints
+    FROM other.chunks theirs LEFT JOIN main.chunks ours USING (snapshot, key, number)
+    WHERE snapshot = '' AND theirs.fingerprints IS NOT ours.fingerprints""",
+    """INSERT INTO chunks SELECT :snapshot, key, number, x''
+    FROM main.chunks LEFT JOIN other.chunks theirs USING (snapshot, key, number)
+    WHERE snapshot = '' AND theirs.fingerprints IS NULL""",
+    """INSERT INTO files (snapshot, key, entry) SELECT :snapshot, key, theirs.entry
+    FROM other.files theirs LEFT JOIN main.files ours USING (snapshot, key)
+    WHERE snapshot = ''
+    AND (theirs.entry IS NOT ours.entry OR key IN (SELECT key FROM main.chunks WHERE snapshot = :snapshot))""",
+    """INSERT INTO files (snapshot, key) SELECT :snapshot, key
+    FROM main.files LEFT JOIN other.files theirs USING (snapshot, key)
+    WHERE snapshot = '' AND theirs.entry IS NULL""",
+)
 _decode_entry = msgspec.msgpack.Decoder(FileManifestEntry).decode
 _FileRow = tuple[bytes, str, bytes | None, int | None]  # key, snapshot, entry, unsettled
 
@@ -80,6 +98,17 @@ def open_volume_index(path: Path, new_key: bytes = b"") -> Iterator[VolumeIndex]
         raise ShoalError(f"failed to use the replication index {path}, which will be rebuilt: {error}") from None
 
 
+def index_path(work_dir: Path) -> Path:
+    return work_dir / MANIFESTS_DIR / _INDEX_FILE
+
+
+def read_index_summary(path: Path) -> tuple[bytes, set[str]]:
+    """Return the fingerprint key and the snapshots that the index knows. A missing index is created."""
+    path.parent.mkdir(mode=0o700, exist_ok=True)
+    with open_volume_index(path) as index:
+        return index.fingerprint_key, index.list_snapshots()
+
+
 class VolumeIndex:
     """Reads and updates an open index. `size` is the total size of the volume's files, in bytes."""
 
@@ -112,6 +141,12 @@ class VolumeIndex:
             self._execute("DELETE FROM files WHERE snapshot = ?", (snapshot,))
             self._execute("DELETE FROM chunks WHERE snapshot = ?", (snapshot,))
 
+    def confirm_snapshot(self, node: str, snapshot: str) -> None:
+        """Save that `node` holds no other snapshot than `snapshot`."""
+        others = {holder for (holder,) in self._execute("SELECT node FROM holders")} - {node}
+        self.retain_snapshots({node: snapshot} if snapshot in self.list_snapshots() else {}, others)
+        self._database.commit()
+
     def import_snapshot(self, snapshot: str, manifest: Iterable[FileManifestEntry]) -> None:
         """Describe a new, retained snapshot by a replica's manifest."""
         self._execute("INSERT INTO files (snapshot, key) SELECT ?, key FROM files WHERE snapshot = ''", (snapshot,))
@@ -123,6 +158,14 @@ class VolumeIndex:
             for number, start in enumerate(range(0, len(entry.fingerprints), _ROW_SIZE)):
                 if row := entry.fingerprints[start : start + _ROW_SIZE].rstrip(b"\0"):
                     self._execute("REPLACE INTO chunks VALUES (?, ?, ?, ?)", (snapshot, key, number, row))
+
+    def import_index(self, snapshot: str, path: Path) -> None:
+        """Describe a new, retained snapshot by the CURRENT rows of another index, and save all changes so far."""
+        self._execute("ATTACH ? AS other", (str(path),))
+        for statement in _IMPORT_STATEMENTS:
+            self._execute(statement, {"snapshot": snapshot})
+        self._database.commit()
+        self._execute("DETACH other")
 
     def commit(self, snapshot: str, nodes: Iterable[str]) -> None:
         """Save a pass, and name its result `snapshot`. A later pass of the same sync takes over the name."""

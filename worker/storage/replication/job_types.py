@@ -1,7 +1,7 @@
 """Declares the jobs of worker/storage/replication/child.py. Their keys are a frozen format."""
 
 from collections.abc import Mapping, Sequence
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 
 class ScanJob(TypedDict):
@@ -19,6 +19,8 @@ class ScanJob(TypedDict):
     reshares: bool
     timeless: bool  # timestamps do not reveal every write
     awaited: bool  # services wait for the result
+    indexes: NotRequired[Mapping[str, str]]
+    backlog_only: NotRequired[bool]
 
 
 class LegacyScanJob(TypedDict):

@@ -11,8 +11,8 @@ from common.aio.shielded_thread import run_in_thread_shielded
 from worker.images.layout import remove_tree
 from worker.runtime.syscalls import MNT_DETACH, mount, unmount
 from worker.storage.replication.free_space import available_replica_space
+from worker.storage.replication.index import MANIFESTS_DIR
 from worker.storage.replication.steps import MAX_PENDING_SEGMENTS, SEGMENT_SIZE
-from worker.storage.replication.sync import MANIFESTS_DIR
 from worker.volumes.base import REPLICATION_CACHE_DIRS
 
 _SPOOL_SIZE = (MAX_PENDING_SEGMENTS + 1) * SEGMENT_SIZE

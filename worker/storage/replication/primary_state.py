@@ -6,6 +6,7 @@ import asyncio
 from dataclasses import dataclass, field
 
 from common.model.volume_placement import VolumeMoveReport
+from worker.storage.replication.catch_up_group import CatchUpGroup
 from worker.storage.replication.schedule import VolumeSyncSchedule
 from worker.storage.replication.sync import VolumeSyncHistory
 
@@ -21,5 +22,13 @@ class PrimaryVolumeState:
     size: int = 0  # bytes
     error: str = ""  # of the last sync, promotion or demotion
     failed_replicas: dict[str, Exception] = field(default_factory=dict)  # of the last attempt, by node ID
+    deferred_replicas: set[str] = field(default_factory=set)  # likewise; their catch-ups report the result
     move: VolumeMoveReport = field(default_factory=VolumeMoveReport)
-    pinned_replica: str = ""  # the ID of the node that is backing up its replica
+    catch_ups: CatchUpGroup | None = None  # while the sync loop runs
+    catch_up_errors: dict[str, str] = field(default_factory=dict)  # by node ID, until its replica is updated
+
+    def is_catching_up(self, node_id: str) -> bool:
+        return self.catch_ups is not None and self.catch_ups.is_busy(node_id)
+
+    def describe_errors(self) -> str:
+        return "; ".join(filter(None, [self.error, *self.catch_up_errors.values()]))

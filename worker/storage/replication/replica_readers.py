@@ -1,4 +1,4 @@
-"""Lets backups read local replicas. A replica stays locked while it is read, but promotion interrupts the reader."""
+"""Lets backups read local replicas. Syncs wait while a replica is locked, but a promotion or a move interrupts the reader."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class VolumeReplicaReaders:
     async def lock_for_reading(self, name: str, since: datetime) -> AsyncIterator[tuple[Path, ReplicaMetadata]]:
         """Lock the replica and yield its directory and metadata. Raises Unavailable if it is older than `since`, or if interrupted."""
         async with self._replica_store.locks[name]:
-            metadata = await self._replica_store.prepare_for_sync(name)
+            metadata = await self._replica_store.replay_committed_syncs(name)
             if metadata is None or metadata.taken_at < since or is_in_future(metadata.taken_at, datetime.now(UTC)):
                 raise Unavailable(f"the replica of volume {name} is incomplete or too old", ("volume", name))
             try:

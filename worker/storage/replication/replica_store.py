@@ -111,11 +111,16 @@ class VolumeReplicaStore:
 
         Callers of this method, and of all methods below it, must hold the volume's lock.
         """
+        await self.replay_committed_syncs(name)
+        for sync_dir in self._sync_dirs(name):
+            await remove_tree(sync_dir)
+        return self.get(name)
+
+    async def replay_committed_syncs(self, name: str) -> ReplicaMetadata | None:
+        """Like `recover`, but keep a sync that is still arriving."""
         for sync_dir in self._sync_dirs(name):
             if (sync_dir / _COMMIT_FILE).exists():
                 await self._apply_sync(name, sync_dir)
-            else:
-                await remove_tree(sync_dir)
         return self.get(name)
 
     async def prepare_for_sync(self, name: str) -> ReplicaMetadata | None:

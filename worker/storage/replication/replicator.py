@@ -14,6 +14,7 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -23,17 +24,20 @@ from common.aio.keyed_tasks import KeyedTasks
 from common.aio.supervise import describe_failure, run_with_restarts
 from common.aio.timeouts import wait_event
 from common.api.metrics import MetricsPage
-from common.errors import Unavailable
+from common.errors import ShoalError, Unavailable
 from common.model import Task, VolumePlacement, VolumePlacementSpec, VolumeState
 from common.model.volume_placement import MOVE_BLOCKED, MOVE_READY, MOVE_SENDING, VolumeMoveReport
 from worker.engine.container.waiters import RecurringEvent
 from worker.host.locks import KeyedLocks
 from worker.images.diff import disk_usage
+from worker.images.layout import remove_tree
 from worker.peers.client import PeerClient
 from worker.peers.server import PeerRoute
+from worker.storage.replication.catch_up import CATCH_UP_DIR, ReplicaCatchUp
+from worker.storage.replication.catch_up_group import CatchUpGroup
 from worker.storage.replication.change_check import compute_tree_signature
 from worker.storage.replication.child_client import ReplicationHelperPool
-from worker.storage.replication.delivery import VolumeReplicaClient, describe_errors
+from worker.storage.replication.delivery import TRANSFER_ERRORS, VolumeReplicaClient, describe_errors
 from worker.storage.replication.memory_workspace import MemoryWorkspaces
 from worker.storage.replication.move_readiness import move_phase_after_sync
 from worker.storage.replication.primary_state import PrimaryVolumeState
@@ -126,9 +130,7 @@ class VolumeReplicator:
         )
         if self._runs_periodic_syncs:  # otherwise the last syncs before a shutdown may be using them
             self._workspaces.retain({name for name, placement in own.items() if placement.move_target})
-        self.replica_readers.interrupt_unless(
-            lambda name: (placement := self._replica_placement(name)) is not None and not placement.closed
-        )
+        self.replica_readers.interrupt_unless(self._can_lock_replica)
         self._reconcile_needed.set()
         self._placements_changed.fire(None)
 
@@ -148,7 +150,7 @@ class VolumeReplicator:
     def _volume_state(self, name: str, aside: list[str]) -> VolumeState:
         record, replica = self._volumes.epoch_records().get(name), self._replica_store.get(name)
         load_error = self._volumes.load_errors().get(name) or self._replica_store.load_errors.get(name, "")
-        state = VolumeState(preserved_volumes=aside, error=self._primaries[name].error or load_error)
+        state = VolumeState(preserved_volumes=aside, error=self._primaries[name].describe_errors() or load_error)
         if replica is not None:
             restarted = not self._replica_store.was_contacted(name)
             return replace(
@@ -258,6 +260,10 @@ class VolumeReplicator:
         placement = self._placements.get(name) if self._loaded.is_set() else None
         return placement if placement is not None and self._is_replica_node(placement) else None
 
+    def _can_lock_replica(self, name: str) -> bool:
+        placement = self._replica_placement(name)
+        return placement is not None and not placement.closed and placement.move_target != self._node_id()
+
     def _is_replica_node(self, placement: VolumePlacement) -> bool:
         local_id = self._node_id()
         return placement.primary != local_id and local_id in (*placement.replicas, placement.move_target)
@@ -328,7 +334,9 @@ class VolumeReplicator:
 
     def _create_sync(self, placement: VolumePlacement, node_ids: Sequence[str], *, blocks_services: bool) -> VolumeSync:
         name = placement.spec.name
-        nodes = [VolumeReplicaClient(self._peers, id, placement.addresses.get(id, ""), name) for id in node_ids]
+        catch_ups = None if blocks_services else self._primaries[name].catch_ups
+        joining = catch_ups.awaiting_sync() if catch_ups else {}
+        nodes = [self._replica_client(placement, id) for id in node_ids if id not in joining]
         return VolumeSync(
             self._volumes.get(name),
             self._volumes.ensure_identity(name).lineage,
@@ -340,7 +348,40 @@ class VolumeReplicator:
             self._primaries[name].history,
             blocks_services=blocks_services,
             work_dir=self._workspaces.find(name),
+            start_catch_up=catch_ups.start if catch_ups else None,
+            joining=[joining[id] for id in node_ids if id in joining],
         )
+
+    def _replica_client(self, placement: VolumePlacement, node_id: str) -> VolumeReplicaClient:
+        return VolumeReplicaClient(self._peers, node_id, placement.addresses.get(node_id, ""), placement.spec.name)
+
+    def _create_catch_up(self, name: str, node: VolumeReplicaClient) -> ReplicaCatchUp:
+        data_dir = Path(self._volumes.get(name).mountpoint)
+        work_dir = self._workspaces.find(name) or data_dir.parent
+        return ReplicaCatchUp(node, self._helpers, self._locks[name], data_dir, work_dir)
+
+    async def _run_catch_up(self, name: str, catch_up: ReplicaCatchUp) -> None:
+        """Run a catch-up and report its result. After a failure, the next periodic sync starts another."""
+        state = self._primaries[name]
+        node_id = catch_up.transfer.node.id
+        try:
+            async with self._peers.keep_open():
+                if not await catch_up.run(self._volumes.ensure_identity(name).lineage, state.wakeup.set):
+                    return  # the sync has reported its failure
+        except Exception as error:  # noqa: BLE001 (one replica must not stop the others)
+            reason = describe_errors(error) if isinstance(error, TRANSFER_ERRORS) else describe_failure(error)
+            if node_id not in state.catch_up_errors:
+                log.warning("replica failed to catch up", volume=name, node=node_id, error=reason)
+            state.catch_up_errors[node_id] = f"failed to sync to node {node_id}: {reason}"
+            phase = MOVE_BLOCKED
+        else:
+            state.catch_up_errors.pop(node_id, None)
+            phase = MOVE_READY
+
+        placement = self._own_placement(name)
+        if placement and placement.move_target == node_id and not placement.closed:
+            self._report_move_phase(placement, phase)
+        self.changed.set()
 
     async def _run_and_record(self, sync: VolumeSync, spec: VolumePlacementSpec) -> VolumeSyncResult:
         state = self._primaries[spec.name]
@@ -352,6 +393,7 @@ class VolumeReplicator:
             raise
         finally:
             state.failed_replicas = sync.failed
+            state.deferred_replicas = sync.deferred
             state.frozen_seconds = (state.frozen_seconds or 0.0) + sync.cost.frozen_seconds
 
         state.schedule.record_success(spec, started, time.monotonic(), sync.cost, is_idle=result.is_idle)
@@ -362,20 +404,8 @@ class VolumeReplicator:
         """Return the ID and address of each node that receives crash-consistent replicas of the volume from this node."""
         placement = self._placements.get(name)
         addresses = placement.addresses if placement and placement.spec.pause else {}
-        return [(id, addresses[id]) for id in self._sync_destinations(placement) if id in addresses]
-
-    @asynccontextmanager
-    async def suspend_syncs_to(self, name: str, node_id: str) -> AsyncIterator[None]:
-        """Suspend syncs to `node_id` while the block runs, so that the node can read a stable replica."""
-        state = self._primaries[name]
-        state.pinned_replica = node_id
-        try:
-            async with self._locks[name]:
-                pass  # wait for a sync in progress
-            yield
-        finally:
-            state.pinned_replica = ""
-            state.wakeup.set()
+        current = [id for id in self._sync_destinations(placement) if not self._primaries[name].is_catching_up(id)]
+        return [(id, addresses[id]) for id in current if id in addresses]
 
     @asynccontextmanager
     async def with_backup_hooks(self, name: str) -> AsyncIterator[bool]:
@@ -405,12 +435,19 @@ class VolumeReplicator:
         separately: a restarted loop still waits for the lease, or for this node's promises to expire.
         """
         self._workspaces.remove_leftovers()
+        await self._remove_interrupted_catch_ups()
         await self.load()
         try:
             await self._run_loops()
         finally:
             for state in self._primaries.values():
                 state.history.tracker.close()
+
+    async def _remove_interrupted_catch_ups(self) -> None:
+        pattern = f"[!.]*/{CATCH_UP_DIR}/*"
+        if leftovers := await asyncio.to_thread(lambda: [*self._volumes.replicas_dir.parent.glob(pattern)]):
+            with suppress(ShoalError):  # they only take up space
+                await remove_tree(*leftovers)
 
     async def _run_loops(self) -> None:
         async with asyncio.TaskGroup() as group:
@@ -450,22 +487,46 @@ class VolumeReplicator:
     async def _run_sync_loop(self, name: str) -> None:
         state = self._primaries[name]
         await self._wait_for_lease()
-        while True:
-            state.wakeup.clear()
-            placement = self._placements.get(name)
-            node_ids = [id for id in self._sync_destinations(placement) if id != state.pinned_replica]
-            if placement and state.pinned_replica and state.pinned_replica == placement.move_target:
-                self._report_move_phase(placement, MOVE_READY)  # it is responding, and the cutover ends its backup
-            if placement and node_ids and await self.roles.prepare_for_sync(placement):
-                self._record_error(name, await self._try_sync(placement, node_ids))
-                await self._wait_until_sync_is_due(placement, node_ids)
-            else:
-                await wait_event(_RETRY_DELAY, state.wakeup)
+        try:
+            async with asyncio.TaskGroup() as group:
+                catch_ups = CatchUpGroup(group, partial(self._create_catch_up, name), partial(self._run_catch_up, name))
+                state.catch_ups = catch_ups
+                while True:
+                    await self._sync_and_wait(name, catch_ups)
+        finally:
+            if state.catch_ups is catch_ups:  # a new loop may have started while this one was being canceled
+                state.catch_ups = None
+                state.catch_up_errors.clear()
 
-    async def _wait_until_sync_is_due(self, synced: VolumePlacement, node_ids: Sequence[str]) -> None:
+    async def _sync_and_wait(self, name: str, catch_ups: CatchUpGroup) -> None:
+        state = self._primaries[name]
+        state.wakeup.clear()
+        placement = self._placements.get(name)
+        destinations = self._sync_destinations(placement)
+        catch_ups.retain(destinations)
+        node_ids = [id for id in destinations if not catch_ups.is_busy(id)]
+        joining = catch_ups.awaiting_sync()
+        if not (placement and node_ids and await self.roles.prepare_for_sync(placement)):
+            await wait_event(_RETRY_DELAY, state.wakeup)
+            return
+
+        error = await self._try_sync(placement, node_ids)
+        state.catch_up_errors = {
+            id: text
+            for id, text in state.catch_up_errors.items()
+            if id in destinations and (id in state.deferred_replicas or id not in node_ids)
+        }
+        self._record_error(name, error)
+        for catch_up in joining.values():
+            catch_up.finish(None)  # unless the sync has reached it
+        await self._wait_until_sync_is_due(placement, destinations, catch_ups)
+
+    async def _wait_until_sync_is_due(
+        self, synced: VolumePlacement, node_ids: Sequence[str], catch_ups: CatchUpGroup
+    ) -> None:
         """Wait after a sync of `synced` to `node_ids`.
 
-        A new replica is synced as soon as the cooldown allows. The destination of a move is synced immediately.
+        A replica that is new or has caught up is synced as soon as the cooldown allows, and the destination of a move immediately.
         """
         name = synced.spec.name
         schedule = self._primaries[name].schedule
@@ -475,7 +536,12 @@ class VolumeReplicator:
             if placement.move_target and (placement.move_target, placement.since) != (synced.move_target, synced.since):
                 schedule.cooldown_until = -math.inf  # a move is waiting, and the tasks stop soon anyway
                 return
-            if has_new_replica := bool({*self._sync_destinations(placement)} - {*node_ids}):
+            destinations = self._sync_destinations(placement)
+            catch_ups.retain(destinations)
+            joining = catch_ups.awaiting_sync()
+            if placement.move_target in joining:
+                return
+            if has_new_replica := bool(joining or {*destinations} - {*node_ids}):
                 due = schedule.cooldown_until
             else:
                 due = schedule.next_start(placement.spec, _RETRY_DELAY if placement.move_target else math.inf)
@@ -491,6 +557,7 @@ class VolumeReplicator:
         state = self._primaries[name]
         if (
             state.history.last_result is None
+            or state.catch_up_errors
             or time.monotonic() >= state.schedule.idle_until
             or not self._volume_exists(name)
         ):
@@ -501,15 +568,17 @@ class VolumeReplicator:
 
     async def _try_sync(self, placement: VolumePlacement, node_ids: Sequence[str]) -> str:
         """Sync the replicas. Return an error message, or "" if all of them were updated."""
+        state = self._primaries[placement.spec.name]
+        state.deferred_replicas = set()
         is_moving = placement.move_target in node_ids
         try:
             result = await self._sync_replicas(placement, node_ids)
         except Exception as error:  # noqa: BLE001 (one volume must not stop the others)
-            if is_moving:
-                target_error = self._primaries[placement.spec.name].failed_replicas.get(placement.move_target)
+            if is_moving and placement.move_target not in state.deferred_replicas:
+                target_error = state.failed_replicas.get(placement.move_target)
                 self._report_move_phase(placement, move_phase_after_sync(target_error, error))
             return describe_failure(error)
-        if is_moving:
+        if is_moving and placement.move_target not in state.deferred_replicas:
             self._report_move_phase(placement, move_phase_after_sync(result.failed.get(placement.move_target)))
         return "; ".join(
             f"failed to sync to node {id}: {describe_errors(error)}" for id, error in result.failed.items()

@@ -4,6 +4,9 @@ Each write to a shared block moves it, which splits the file's extent in three. 
 database would get slower to sync with every write. The shadow still owns the old block, however. If the new data is copied there,
 deduplication moves the file back to that block, and its extents merge again. The kernel locks both files and compares the bytes
 first, so this never changes a file's content or timestamps.
+
+Moving a range drops it and its two neighboring pages from the page cache. A file is therefore reshared only once it is badly fragmented
+(shadows.py), and those pages are read back immediately.
 """
 
 from __future__ import annotations
@@ -13,14 +16,17 @@ import fcntl
 import os
 import struct
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
-from mmap import ACCESS_COPY, PAGESIZE, mmap
+from contextlib import contextmanager, suppress
+from itertools import groupby
+from mmap import ACCESS_COPY, MADV_RANDOM, PAGESIZE, mmap
 
 from worker.storage.replication.extents import ByteRange
 
 _FIDEDUPERANGE = 0xC0189436
 _DEDUPE_RANGE = struct.Struct("=QQH6xqQ16x")  # offset, length, number of destinations, destination and its offset
-_EVICTION_ALIGNMENTS = (PAGESIZE, 1 << 16, 1 << 18, 1 << 21)  # bytes; only whole folios can be evicted
+_MADV_COLD = 20
+_MADV_POPULATE_READ = 22
+_READAHEAD_SIZE = 1 << 17  # bytes; the kernel may truncate a longer request
 _libc = ctypes.CDLL(None)
 
 
@@ -44,9 +50,7 @@ def _try_move_back(live_fd: int, shadow_fd: int, start: int, end: int) -> bool:
         return False
     low = max(start - PAGESIZE, 0)
     high = end + PAGESIZE
-    for alignment in _EVICTION_ALIGNMENTS:
-        offset = low - low % alignment
-        os.posix_fadvise(live_fd, offset, high + -high % alignment - offset, os.POSIX_FADV_DONTNEED)
+    with _evict_temporarily(live_fd, low, high):
         os.posix_fadvise(live_fd, start, end - start, os.POSIX_FADV_WILLNEED)
         with _pin_pages(live_fd, start, end - PAGESIZE):
             cached = _find_cached_pages(live_fd, low, high)
@@ -54,6 +58,41 @@ def _try_move_back(live_fd: int, shadow_fd: int, start: int, end: int) -> bool:
                 _deduplicate(shadow_fd, live_fd, start, end)
                 return True
     return False
+
+
+@contextmanager
+def _evict_temporarily(fd: int, start: int, end: int) -> Iterator[None]:
+    """Drop a range from the page cache for the duration of the block."""
+    cached = _find_cached_pages(fd, start, min(end, os.fstat(fd).st_size))
+    if cached and cached[0]:
+        _split_folio(fd, start)
+    if cached and cached[-1]:
+        _split_folio(fd, end - PAGESIZE)
+    os.posix_fadvise(fd, start, end - start, os.POSIX_FADV_DONTNEED)
+    try:
+        yield
+    finally:
+        for was_cached, pages in groupby(cached):
+            length = len([*pages]) * PAGESIZE
+            if was_cached:
+                _load_pages(fd, start, start + length)
+            start += length
+
+
+def _split_folio(fd: int, offset: int) -> None:
+    """Split a cached folio of up to 2 MiB into pages that can be evicted singly. The kernel does so if advice covers only a part."""
+    # The file may have shrunk, and kernels without this advice have no large folios.
+    with suppress(ValueError, OSError), mmap(fd, PAGESIZE, access=ACCESS_COPY, offset=offset) as page:
+        page.madvise(MADV_RANDOM)
+        page.madvise(_MADV_POPULATE_READ)
+        page.madvise(_MADV_COLD)
+
+
+def _load_pages(fd: int, start: int, end: int) -> None:
+    """Cache a range in single pages, and wait for them, because a page that is being read can be neither seen nor evicted."""
+    for offset in range(start, end, _READAHEAD_SIZE):
+        os.posix_fadvise(fd, offset, min(_READAHEAD_SIZE, end - offset), os.POSIX_FADV_WILLNEED)
+    os.pread(fd, end - start, start)
 
 
 @contextmanager
@@ -71,13 +110,15 @@ def _pin_pages(fd: int, *offsets: int) -> Iterator[None]:
 
 def _find_cached_pages(fd: int, start: int, end: int) -> list[bool]:
     """Return whether each page of the range is in the page cache, or an empty list if that is unknown."""
+    if start >= end:
+        return []
     try:
         mapping = mmap(fd, end - start, access=ACCESS_COPY, offset=start)
     except ValueError:  # the range extends past the end of the file
         return []
     with mapping:
         address = ctypes.addressof(ctypes.c_char.from_buffer(mapping))
-        pages = ctypes.create_string_buffer((end - start) // PAGESIZE)
+        pages = ctypes.create_string_buffer(-((start - end) // PAGESIZE))
         if _libc.mincore(ctypes.c_void_p(address), ctypes.c_size_t(end - start), pages):
             return []
     return [bool(page & 1) for page in pages.raw]

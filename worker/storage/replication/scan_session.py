@@ -24,6 +24,7 @@ class VolumeScanSession:
     shadows: ShadowStore | None
     snapshot_id: str
     flushes: bool
+    backlog_only: bool = False  # see VolumeScanner
     _nodes: list[str] = field(init=False, default_factory=list)
     _snapshots: list[str] = field(init=False, default_factory=list)
     _flush: VolumeFlush | None = field(init=False, default=None)
@@ -46,10 +47,18 @@ class VolumeScanSession:
         self, changes: FilesystemChanges | None, on_captured: Callable[[], None], *, is_frozen: bool
     ) -> VolumeScanResult:
         """Scan the changed paths, or everything if `changes` is None."""
-        if self.flushes and not is_frozen:
+        if self.flushes and not is_frozen and not self.backlog_only:
             self._flush = flush_volume(self.root_fd)
         only = plan_scan(self.root_fd, self.index, self._snapshots, changes) if changes else None
-        scanner = VolumeScanner(self.root_fd, self.index, self._snapshots, self.segments, self.shadows, self._flush)
+        scanner = VolumeScanner(
+            self.root_fd,
+            self.index,
+            self._snapshots,
+            self.segments,
+            self.shadows,
+            self._flush,
+            backlog_only=self.backlog_only,
+        )
         result = scanner.run(only, on_captured, is_frozen=is_frozen)
 
         self.index.commit(self.snapshot_id, self._nodes)

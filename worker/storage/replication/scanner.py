@@ -65,7 +65,11 @@ def flush_volume(root_fd: int) -> VolumeFlush:
 
 
 class VolumeScanner:
-    """Performs one pass for the replicas that hold `snapshots`. Without a `flush`, every file that it reads stays unsettled."""
+    """Performs one pass for the replicas that hold `snapshots`. Without a `flush`, every file that it reads stays unsettled.
+
+    With `backlog_only`, known files are read only where a replica differs from the index. The index then describes what the replicas
+    have received, but no longer the volume.
+    """
 
     def __init__(
         self,
@@ -75,7 +79,10 @@ class VolumeScanner:
         segments: ReplicationSegmentWriter,
         shadows: ShadowStore | None,
         flush: VolumeFlush | None,
+        *,
+        backlog_only: bool = False,
     ) -> None:
+        self._backlog_only = backlog_only
         self._root_fd = root_fd
         self._index = index
         self._snapshots = snapshots
@@ -255,6 +262,9 @@ class VolumeScanner:
                 self._unread_shadows.append((entry, known, update))
             elif known.is_settled and known.entry == entry:
                 self._diff_file(fd, entry, known, changed=())
+            elif self._backlog_only and known.entry is not None:
+                end = min(known.entry.size, entry.size)  # a last block's fingerprint depends on its length
+                self._diff_file(fd, entry, known, changed=[(max(end - 1, 0), end)])
             else:
                 self._diff_file(fd, entry, known, changed=None)
             if os.fstat(fd).st_ctime_ns != entry.ctime_ns:

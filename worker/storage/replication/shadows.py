@@ -21,13 +21,20 @@ from pathlib import Path
 from typing import NamedTuple
 
 from worker.runtime.syscalls import open_without_symlinks
-from worker.storage.replication.extents import ByteRange, clone_ranges, find_changed_ranges, minimize_cow_extent_size
+from worker.storage.replication.extents import (
+    ByteRange,
+    clone_ranges,
+    count_extents,
+    find_changed_ranges,
+    minimize_cow_extent_size,
+)
 from worker.storage.replication.manifest import FileManifestEntry
 from worker.storage.replication.reshare import reshare_ranges
 from worker.storage.replication.walk import READ_FLAGS
 
 MIN_SHADOWED_SIZE = 256 << 10  # bytes; a smaller file is faster to read
 MIN_RESHARED_SIZE = 32 << 20  # bytes; a smaller file cannot have many extents
+TOLERATED_EXTENTS = 10_000  # per volume, shared among its files by size; they add about 40 ms to a freeze
 _MAX_RESHARED_RANGE = 1 << 20  # bytes; a longer range fragments the file little
 _RANGE = struct.Struct("=QQ")
 _WHOLE_FILE = (0, 1 << 63)
@@ -41,7 +48,8 @@ class ShadowUpdate(NamedTuple):
 class ShadowStore:
     """Manages one volume's shadows. `reshares` means that the file system overwrites unshared blocks in place (reshare.py)."""
 
-    def __init__(self, directory: Path, *, reshares: bool) -> None:
+    def __init__(self, directory: Path, *, reshares: bool, volume_size: int = 0) -> None:
+        self._volume_size = volume_size
         self._directory = directory
         self._pending_dir = directory / "pending"
         self._reshares = reshares
@@ -70,7 +78,7 @@ class ShadowStore:
                 minimize_cow_extent_size(fd)
 
             copied = []
-            if self._reshares and size >= MIN_RESHARED_SIZE:
+            if self._should_reshare(live_fd, size):
                 copied = [
                     (start, end)
                     for start, end in changed
@@ -79,6 +87,11 @@ class ShadowStore:
             clone_ranges(live_fd, fd, size, sorted({*changed} - {*copied}))
             _copy_ranges(live_fd, fd, copied)
         return ShadowUpdate(None if _WHOLE_FILE in pending else pending, copied)
+
+    def _should_reshare(self, live_fd: int, size: int) -> bool:
+        if not self._reshares or size < MIN_RESHARED_SIZE:
+            return False
+        return count_extents(live_fd) > TOLERATED_EXTENTS * size // max(self._volume_size, size)
 
     def _add_pending(self, name: str, ranges: Sequence[ByteRange]) -> list[ByteRange]:
         """Record ranges before the shadow changes there. Return them together with those of interrupted passes."""

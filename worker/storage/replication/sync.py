@@ -14,6 +14,7 @@ import asyncio
 import hashlib
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -29,6 +30,7 @@ from worker.engine.lifecycle.freezer import MAX_FREEZE_SECONDS
 from worker.host.host import filesystem_type
 from worker.images.layout import remove_tree
 from worker.storage.fencing.lease import boot_id
+from worker.storage.replication.catch_up import ReplicaCatchUp
 from worker.storage.replication.change_check import DirectoryTreeSignature, compute_tree_signature
 from worker.storage.replication.change_tracker import TRACKABLE_FILESYSTEMS, VolumeChangeTracker
 from worker.storage.replication.child_client import (
@@ -41,20 +43,22 @@ from worker.storage.replication.child_client import (
 from worker.storage.replication.delivery import (
     TRANSFER_ERRORS,
     ReplicaSegmentUploader,
+    ReplicaTransfer,
     VolumeReplicaClient,
     all_replicas_failed_error,
     describe_errors,
 )
-from worker.storage.replication.index import open_volume_index
+from worker.storage.replication.index import index_path, read_index_summary
 from worker.storage.replication.quiesce import VolumeQuiescer
-from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaSyncCommit
+from worker.storage.replication.receiver import ReplicaStateResponse
+from worker.storage.replication.replica_store import ReplicaMetadata
 from worker.storage.replication.scan_plan import FilesystemChanges
 from worker.storage.replication.schedule import VolumeSyncCost
 from worker.storage.replication.shadow_policy import can_use_shadows, remove_shadows, shadows_dir
 from worker.volumes.base import VolumeInfo, labels_for_replica
 
-MANIFESTS_DIR, SPOOL_DIR = "lists", "spool"
-_INDEX_FILE = ".index"  # earlier releases take any name without a dot for a manifest
+SPOOL_DIR = "spool"
+_STRAGGLER_TIMEOUT = 2.0  # seconds for the other nodes to report their state, once a current replica has
 _SHORT_PASS_DURATION = 1.0  # seconds; a pass this short is followed by the final pass
 # So is a pass that used this little CPU. It was slow only because the node is busy, and another would reread the same files.
 _SHORT_PASS_CPU_SECONDS = 0.3
@@ -99,6 +103,9 @@ class VolumeSync:
     """Performs one sync of a volume for which this node is the primary.
 
     `blocks_services` means that services are down until it finishes. `work_dir` is another place for the index and the spool.
+
+    Nodes that would delay a more current replica are left out and passed to `start_catch_up`, if that is set. Those in `joining` have
+    received their backlog, and take part in addition to `nodes`.
     """
 
     def __init__(
@@ -114,6 +121,8 @@ class VolumeSync:
         *,
         blocks_services: bool = False,
         work_dir: Path | None = None,
+        start_catch_up: Callable[[VolumeReplicaClient], None] | None = None,
+        joining: Sequence[ReplicaCatchUp] = (),
     ) -> None:
         self._history = history
         self._tracks_changes = not blocks_services and work_dir is None
@@ -125,16 +134,20 @@ class VolumeSync:
         self._spec = placement.spec
         self._lineage = lineage
         self._epoch = placement.epoch
-        self._nodes = nodes
+        self._transfers = {node.id: ReplicaTransfer(node) for node in nodes}
+        self._start_catch_up = start_catch_up
+        self._joining = {catch_up.transfer.node.id: catch_up for catch_up in joining}
         self._get_tasks = get_tasks
         self._data_dir = Path(info.mountpoint)
         self._labels = labels_for_replica(info)
-        self._index_dir = (work_dir or self._data_dir.parent) / MANIFESTS_DIR
+        self._index = index_path(work_dir or self._data_dir.parent)
         self._spool_dir = (work_dir or self._data_dir.parent) / SPOOL_DIR
         self._sync_id = random_hex_id()[:16]
         self._bases: dict[str, str] = {}  # each replica's snapshot ID, by node ID
         self._manifests: dict[str, Path] = {}  # by snapshot ID
+        self._indexes: dict[str, Path] = {}  # of the joining nodes, by snapshot ID
         self.failed: dict[str, Exception] = {}
+        self.deferred: set[str] = set()  # the nodes that were left to a catch-up
         self._pass_boundaries: list[int] = []
         self.cost = VolumeSyncCost()
 
@@ -147,7 +160,7 @@ class VolumeSync:
             if any(not isinstance(cause, TRANSFER_ERRORS) for cause in causes):
                 raise
             if any(type(cause) is ShoalError for cause in causes):
-                await remove_tree(self._index_dir)  # the index may be corrupt: force a full comparison next time
+                await remove_tree(self._index.parent)  # the index may be corrupt: force a full comparison next time
             raise next(
                 (cause for cause in causes if isinstance(cause, ShoalError)), Unavailable(describe_errors(error))
             ) from None
@@ -161,8 +174,11 @@ class VolumeSync:
             signature = await asyncio.to_thread(compute_tree_signature, self._data_dir)
 
         key, known_snapshots = await run_in_thread_shielded(self._read_index)
-        for node in self._nodes:
-            await self._query_replica(node, key, known_snapshots)
+        states = await self._query_replicas()
+        for node_id in self._select_replicas(states, known_snapshots):
+            await self._add_replica(self._transfers[node_id].node, states[node_id], key, known_snapshots)
+        for catch_up in self._joining.values():
+            self._add_joining_replica(catch_up)
         if not self._bases:
             raise all_replicas_failed_error(self.failed)
 
@@ -177,11 +193,9 @@ class VolumeSync:
 
     def _read_index(self) -> tuple[bytes, set[str]]:
         """Return the fingerprint key and the snapshots that the index knows."""
-        self._index_dir.mkdir(mode=0o700, exist_ok=True)
-        for manifest in self._index_dir.glob("[!.]*"):  # of an earlier release
+        for manifest in self._index.parent.glob("[!.]*"):  # of an earlier release
             manifest.unlink()
-        with open_volume_index(self._index_dir / _INDEX_FILE) as index:
-            return index.fingerprint_key, index.list_snapshots()
+        return read_index_summary(self._index)
 
     async def _prepare_scan(self, key: bytes) -> VolumeScanJob:
         filesystem = await asyncio.to_thread(filesystem_type, self._data_dir.resolve())
@@ -194,12 +208,14 @@ class VolumeSync:
         self.cost.has_shadows = shadows is not None
         return VolumeScanJob(
             data_dir=self._data_dir,
-            index=self._index_dir / _INDEX_FILE,
+            index=self._index,
             scratch=self._spool_dir,
             snapshot_id=self._sync_id,
             bases=self._bases,
             manifests=self._manifests,
-            absent_nodes=sorted(self._replica_ids - {*self._bases}),
+            indexes=self._indexes,
+            # A joining node keeps its old snapshot if this sync fails.
+            absent_nodes=sorted(self._replica_ids.difference(self._bases).union(self._joining)),
             shadows=shadows,
             filesystem=filesystem,
             blocks_services=self._blocks_services,
@@ -209,7 +225,7 @@ class VolumeSync:
         is_small = signature is not None
         if is_small or job.filesystem not in TRACKABLE_FILESYSTEMS:
             self._tracks_changes = False
-        uploader = ReplicaSegmentUploader(self._sync_id, self._spool_dir / SEGMENTS_DIR, self._remaining_nodes())
+        uploader = ReplicaSegmentUploader(self._spool_dir / SEGMENTS_DIR, self._remaining_transfers())
         try:
             async with self._helpers.start_scanner(job, uploader.add) as scanner, uploader.uploading():
                 taken_at, last = await self._run_passes(scanner)
@@ -225,8 +241,8 @@ class VolumeSync:
             settled_before=last.settled_before,
         )
 
-    def _remaining_nodes(self) -> list[VolumeReplicaClient]:
-        return [node for node in self._nodes if node.id not in self.failed]
+    def _remaining_transfers(self) -> list[ReplicaTransfer]:
+        return [self._transfers[node_id] for node_id in self._bases if node_id not in self.failed]
 
     def _is_unchanged(self, previous: VolumeSyncResult, signature: DirectoryTreeSignature | None) -> bool:
         """Return whether the scan can be skipped. It cannot if there is a pre-copy hook, because the hook may write to the volume."""
@@ -240,6 +256,8 @@ class VolumeSync:
         return signature == previous.signature and signature.newest_ctime < previous.settled_before
 
     def _build_metadata(self, id: str, taken_at: datetime, size: int) -> ReplicaMetadata:
+        for transfer in self._transfers.values():
+            self._history.logical_time = max(self._history.logical_time, transfer.logical_time)
         return ReplicaMetadata(
             id=id,
             lineage=self._lineage,
@@ -250,11 +268,53 @@ class VolumeSync:
             logical_time=self._history.advance_logical_time(taken_at),
         )
 
-    async def _query_replica(self, node: VolumeReplicaClient, key: bytes, known_snapshots: set[str]) -> None:
+    async def _query_replicas(self) -> dict[str, ReplicaStateResponse]:
+        """Return the state of each node that responds in time."""
+        states: dict[str, ReplicaStateResponse] = {}
+        previous = self._history.last_result
+
+        async def query(node_id: str, deadline: asyncio.Timeout) -> None:
+            try:
+                states[node_id] = await self._transfers[node_id].begin(self._lineage)
+            except TRANSFER_ERRORS as error:
+                self.failed[node_id] = error
+                return
+            is_current = previous is not None and states[node_id].id == previous.snapshot_id
+            if is_current and self._start_catch_up and deadline.when() is None:
+                deadline.reschedule(asyncio.get_running_loop().time() + _STRAGGLER_TIMEOUT)
+
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None) as deadline, asyncio.TaskGroup() as group:
+                for node_id in self._transfers:
+                    group.create_task(query(node_id, deadline))
+        return states
+
+    def _select_replicas(self, states: Mapping[str, ReplicaStateResponse], known_snapshots: set[str]) -> list[str]:
+        """Return the nodes that take part in this sync, and let the others catch up."""
+        if self._start_catch_up is None or not states:
+            return [*states]
+        best = max(states.values(), key=lambda state: (state.id in known_snapshots, state.logical_time, state.id))
+        selected = [node_id for node_id, state in states.items() if state.id == best.id]
+        for node_id in self._transfers.keys() - {*selected, *self.failed}:
+            self._start_catch_up(self._transfers[node_id].node)
+            self.deferred.add(node_id)
+        return selected
+
+    def _add_joining_replica(self, catch_up: ReplicaCatchUp) -> None:
+        node_id = catch_up.transfer.node.id
+        if not catch_up.sent_index.exists():  # the volume was replaced, or its caches were deleted
+            self.failed[node_id] = Unavailable("the transfer was interrupted and will be restarted")
+            return
+        snapshot_id = random_hex_id()
+        self._transfers[node_id] = catch_up.transfer
+        self._bases[node_id] = snapshot_id
+        self._indexes[snapshot_id] = catch_up.sent_index
+
+    async def _add_replica(
+        self, node: VolumeReplicaClient, state: ReplicaStateResponse, key: bytes, known_snapshots: set[str]
+    ) -> None:
         """Record which snapshot the node holds, and fetch its manifest if the index does not know that snapshot."""
         try:
-            state = await node.get_state(self._lineage)
-            self._history.logical_time = max(self._history.logical_time, state.logical_time)
             snapshot_id = state.id or random_hex_id()
             if snapshot_id not in known_snapshots and snapshot_id not in self._manifests:
                 manifest = self._spool_dir / f".{node.id}"
@@ -329,10 +389,19 @@ class VolumeSync:
 
     async def _commit(self, metadata: ReplicaMetadata) -> None:
         """Commit the snapshot on each node. The index knows it already, because a node whose response is lost may have committed."""
-        for node in self._remaining_nodes():
-            try:
-                await node.commit(metadata.id, ReplicaSyncCommit(metadata=metadata, passes=self._pass_boundaries))
-            except TRANSFER_ERRORS as error:
-                self.failed[node.id] = error
-        if not self._remaining_nodes():
+        async with asyncio.TaskGroup() as group:
+            for transfer in self._remaining_transfers():
+                group.create_task(self._commit_transfer(transfer, metadata))
+        if not self._remaining_transfers():
             raise all_replicas_failed_error(self.failed)
+
+    async def _commit_transfer(self, transfer: ReplicaTransfer, metadata: ReplicaMetadata) -> None:
+        transfer.record_passes(self._pass_boundaries)
+        if catch_up := self._joining.get(transfer.node.id):
+            catch_up.finish(metadata)  # applying the backlog must not delay the next sync
+            self.deferred.add(transfer.node.id)
+            return
+        try:
+            await transfer.commit(metadata)
+        except TRANSFER_ERRORS as error:
+            self.failed[transfer.node.id] = error
