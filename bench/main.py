@@ -42,6 +42,8 @@ BENCHMARKS = (
     "recover",
     "data_loss",
     "replication_lag",
+    "routine_operations",
+    "volume_pool",
     "pull",
     "serve",
     "fanout",

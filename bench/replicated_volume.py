@@ -20,6 +20,7 @@ from tests.harness.api import request_raw
 from tests.harness.lab import ClusterLab, lab
 
 DISK = "/var/tmp"
+VOLUME = "lag_data"
 _VOLUMES_DIR = "var/lib/shoal/volumes"
 _SAMPLE_INTERVAL = 0.1  # seconds
 _MKFS_OPTIONS = {"xfs": ("-m", "reflink=1,rmapbt=0"), "btrfs": (), "ext4": ()}
@@ -39,15 +40,16 @@ class SyncFigures(NamedTuple):
 
 
 @contextmanager
-def deploy_volume(filesystem: str, program: str) -> Iterator[ReplicatedVolume]:
-    """Run a shell script with the volume at /data, at first without a replica."""
-    with TemporaryDirectory(dir=DISK, prefix="shoal-lag-") as directory, lab(1, 2, new=True) as testbed:
+def deploy_volume(filesystem: str, program: str, workers: int = 2) -> Iterator[ReplicatedVolume]:
+    """Run a shell script with the volume at /data, at first without a replica. A third worker stays paused."""
+    with TemporaryDirectory(dir=DISK, prefix="shoal-lag-") as directory, lab(1, workers, new=True) as testbed:
         volume = ReplicatedVolume(testbed, Path(directory, "shared"))
-        for host in (volume.primary, volume.replica):
+        for host in testbed.workers:
             _mount_volumes(host, filesystem, f"{directory}/{host.name}.img")
         volume.shared.mkdir(mode=0o755)
         (volume.shared / "program").write_text(program)
-        testbed.managers[0].docker("node", "update", "--availability", "pause", volume.replica.name)
+        for host in testbed.workers[1:]:
+            volume.manager.docker("node", "update", "--availability", "pause", host.name)
         volume.set_copies(0)
         testbed.managers[0].docker("node", "update", "--availability", "active", volume.replica.name)
         yield volume
@@ -69,21 +71,23 @@ class ReplicatedVolume:
     def __init__(self, testbed: ClusterLab, shared: Path) -> None:
         self.lab = testbed
         self.shared = shared
+        self.manager = testbed.managers[0]
         self.primary = testbed.host("worker1")
         self.replica = testbed.host("worker2")
         self.data_dir = self.primary.root / _VOLUMES_DIR / "lag_data/_data"
         self.replica_dir = self.replica.root / _VOLUMES_DIR / ".copies/lag_data/data"
 
-    def set_copies(self, count: int) -> None:
+    def set_copies(self, count: int, **options: object) -> None:
         service = {
             "image": "busybox",
             "command": ["sh", "/shared/program"],
             "restart": "always",
+            "stop_signal": "SIGINT",  # as in the postgres image
             "stop_grace_period": "10m",
             "volumes": ["data:/data", f"{self.shared}:/shared", *(f"{path}:{path}:ro" for path in HOST_MOUNTS)],
             "deploy": {"placement": {"constraints": ["node.role==worker"]}},
         }
-        volumes = {"data": {"x-shoal": {"copies": count}}}
+        volumes = {"data": {"x-shoal": {"copies": count, **options}}}
         file = self.shared / "compose.json"
         file.write_text(json.dumps({"name": "lag", "services": {"app": service}, "volumes": volumes}))
         self.lab.managers[0].shoal("up", "-d", "-f", str(file), timeout=3600)
@@ -95,7 +99,7 @@ class ReplicatedVolume:
 
     def wait_for_replica(self) -> None:
         since = time.time()
-        self.lab.cluster.until(lambda: self._snapshot_time() > since, "the replica is current", timeout=3600)
+        self.lab.cluster.until(lambda: read_snapshot_time(self.replica) > since, "the replica is current", timeout=3600)
 
     def observe(self, seconds: float) -> SyncFigures:
         """Observe whole syncs for at least `seconds`. The volume must be changing."""
@@ -106,8 +110,8 @@ class ReplicatedVolume:
         freezes = []
         while time.monotonic() < started + seconds:
             paused = self._paused_seconds()
-            snapshot_time = self._snapshot_time()
-            while self._snapshot_time() == snapshot_time:
+            snapshot_time = read_snapshot_time(self.replica)
+            while read_snapshot_time(self.replica) == snapshot_time:
                 lags.append(time.time() - snapshot_time)
                 assert lags[-1] < 3600, "replication has stopped"
                 time.sleep(_SAMPLE_INTERVAL)
@@ -131,18 +135,24 @@ class ReplicatedVolume:
     def _read_counters(self) -> tuple[float, ...]:
         received = re.findall(r"\beth0: *(\d+)", self.replica.run("cat", "/proc/net/dev"))[0]
         cpu = _cpu_seconds(self.primary) + _cpu_seconds(self.replica)
-        return _sum_field(self.primary, "io", "rchar"), _sum_field(self.replica, "io", "rchar"), int(received), cpu
-
-    def _snapshot_time(self) -> float:
-        try:
-            metadata = self.replica_dir.with_name("copy.json").read_bytes()
-        except FileNotFoundError:
-            return 0.0
-        return datetime.fromisoformat(json.loads(metadata)["taken"]).timestamp()
+        return count_bytes_read(self.primary), count_bytes_read(self.replica), int(received), cpu
 
     def _paused_seconds(self) -> float:
         metrics = request_raw(Path(self.primary.url.removeprefix("unix://")), "/metrics")[1].decode()
         return sum(map(float, re.findall(r"^shoal_volume_paused_seconds_total{.+} (\S+)", metrics, re.M)))
+
+
+def read_snapshot_time(host: Host) -> float:
+    """Return the Unix time of the data in the host's replica, or 0 if it has none."""
+    try:
+        metadata = (host.root / _VOLUMES_DIR / ".copies" / VOLUME / "copy.json").read_bytes()
+    except FileNotFoundError:
+        return 0.0
+    return datetime.fromisoformat(json.loads(metadata)["taken"]).timestamp()
+
+
+def count_bytes_read(host: Host) -> int:
+    return _sum_field(host, "io", "rchar")
 
 
 def _read_process_files(host: Host, name: str) -> Iterator[str]:

@@ -33,7 +33,7 @@ $as_postgres initdb -D /data/db --auth=trust --locale=C --no-sync
 exec $as_postgres postgres -D /data/db -c listen_addresses= -k /shared/db
 """
 _FILES_PROGRAM = """
-trap exit TERM
+trap exit INT
 mkdir -p /data/0
 while sleep 1; do head -c 16384 /dev/urandom >/data/0/new-$(date +%s); done
 """
@@ -81,7 +81,7 @@ def compare_throughput(name: str, volume: ReplicatedVolume) -> Iterator[BenchRes
     steady = run_pgbench(volume, "-R50")
     fastest = run_pgbench(volume)
     volume.set_copies(0)
-    _wait_for_database(volume)
+    wait_for_database(volume)
     yield _compare(f"{name}_pgbench_50", steady, "tps", "unreplicated", run_pgbench(volume, "-R50"))
     yield _compare(f"{name}_pgbench_max", fastest, "tps", "unreplicated", run_pgbench(volume))
 
@@ -99,24 +99,24 @@ def deploy_files(filesystem: str, count: int) -> Iterator[ReplicatedVolume]:
 
 
 @contextmanager
-def deploy_database(filesystem: str, megabytes: int) -> Iterator[ReplicatedVolume]:
-    with deploy_volume(filesystem, _DATABASE_PROGRAM) as volume:
-        _wait_for_database(volume)
+def deploy_database(filesystem: str, megabytes: int, workers: int = 2) -> Iterator[ReplicatedVolume]:
+    with deploy_volume(filesystem, _DATABASE_PROGRAM, workers) as volume:
+        wait_for_database(volume)
         fill = _client_command(volume, "pgbench", "-iq", f"-F{_FILL_FACTOR}", f"-s{round(megabytes / _MB_PER_SCALE)}")
         subprocess.run(fill, capture_output=True, check=True)
         subprocess.run(_client_command(volume, "psql", "-qXc", "CHECKPOINT"), check=True)
         volume.set_copies(1)
-        _wait_for_database(volume)
+        wait_for_database(volume)
         yield volume
 
 
 @contextmanager
-def steady_load(volume: ReplicatedVolume) -> Iterator[None]:
+def steady_load(volume: ReplicatedVolume, *, may_disconnect: bool = False) -> Iterator[None]:
     command = _client_command(volume, "pgbench", "-n", "-c4", "-R50", "-T86400")
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as pgbench:
         try:
             yield
-            assert pgbench.poll() is None, "pgbench has failed"
+            assert may_disconnect or pgbench.poll() is None, "pgbench has failed"
         finally:
             pgbench.terminate()
 
@@ -127,7 +127,7 @@ def run_pgbench(volume: ReplicatedVolume, *options: str) -> float:
     return float(re.findall(r"^tps = (\S+)", subprocess.check_output(command, text=True), re.M)[0])
 
 
-def _wait_for_database(volume: ReplicatedVolume) -> None:
+def wait_for_database(volume: ReplicatedVolume) -> None:
     command = _client_command(volume, "pg_isready", "-q")
     volume.lab.cluster.until(lambda: not subprocess.call(command), "PostgreSQL accepts connections", timeout=600)
 

@@ -26,6 +26,8 @@ _PROGRAMS_BY_BENCHMARK = {
     "web": (*_NODE_PROGRAMS, "haproxy", "ab", "curl"),
     "recover": (*_LAB_PROGRAMS, "restic", "rsync", "mkfs.ext4"),
     "replication_lag": (*_LAB_PROGRAMS, "pgbench", "mkfs.ext4", "mkfs.xfs", "mkfs.btrfs"),
+    "routine_operations": (*_LAB_PROGRAMS, "pgbench", "mkfs.xfs", "restic"),
+    "volume_pool": ("pgbench", "mkfs.ext4", "mkfs.xfs"),
     "cp": (*_NODE_PROGRAMS, "mkfs.ext4"),
     "hollow_release": ("git", "tar"),
 }
