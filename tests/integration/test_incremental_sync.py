@@ -9,6 +9,7 @@ import pytest
 
 from common.errors import ShoalError
 from tests.harness.filesystems import MIB, mounted_filesystem
+from tests.harness.wait import eventually
 from tests.integration import test_replication
 from tests.integration.test_replication import ReplicationTestbed
 from tests.unit.worker.storage.replication.replica_pair import describe_tree
@@ -104,3 +105,31 @@ async def test_shadows_exist_only_with_enough_space_and_a_replica(
     testbed.set_placement("data", "a")
     await replicator._trim_caches("data")
     assert not shadows.exists()
+
+
+@pytest.mark.parametrize("is_old_data_modified", [False, True])
+async def test_replication_resumes_after_a_move_without_comparing_all_data(
+    testbed: ReplicationTestbed, data: Path, monkeypatch: pytest.MonkeyPatch, is_old_data_modified: bool
+) -> None:
+    monkeypatch.setattr(change_check, "MAX_ENTRIES", 100)
+    old, new = testbed.nodes["a"], testbed.nodes["b"]
+    new.replicator.stop_periodic_syncs()
+    await sync_and_compare(testbed, data, "b", "c")
+    with (data / "file").open("ab") as file:
+        file.write(b"only in the final sync")
+    testbed.set_placement("data", "a", "b", "c", move_target="b", closed=True)
+    await old.replicator.run_final_sync("data", "b")
+    if is_old_data_modified:
+        (data / "stray").touch()
+    else:
+        monkeypatch.delattr(VolumeReplicaClient, "fetch_manifest")
+
+    testbed.set_placement("data", "b", "a", "c")
+    await new.replicator.ensure_ready(["data"])
+    await eventually((old.volumes.replicas_dir / "data/data").exists)
+    moved = Path(new.volumes.get("data").mountpoint)
+    assert any(path.is_file() for path in shadow_policy.shadows_dir(moved).glob("*/*"))
+    overwrite_start(moved / "file")
+    await new.replicator._sync_replicas(testbed.placements["data"], ["a", "c"])
+    for id in "ac":
+        assert describe_tree(testbed.nodes[id].volumes.replicas_dir / "data/data") == describe_tree(moved)

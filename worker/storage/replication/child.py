@@ -26,7 +26,9 @@ from worker.runtime.child_job import accept_job
 from worker.runtime.syscalls import syncfs
 from worker.storage.replication.applier import ReplicationStepApplier
 from worker.storage.replication.index import open_volume_index
+from worker.storage.replication.index_adoption import adopt_index
 from worker.storage.replication.job_types import (
+    AdoptIndexJob,
     ApplyPassesJob,
     ApplySegmentJob,
     LegacyScanJob,
@@ -136,11 +138,19 @@ def _apply_segment(job: ApplySegmentJob, resources: ExitStack) -> None:
     _respond({"ok": None})
 
 
+def _adopt_index(job: AdoptIndexJob, resources: ExitStack) -> None:
+    shadows = ShadowStore(Path(job["shadows"]), reshares=False) if job["shadows"] else None
+    with open_volume_index(Path(job["index"])) as index:
+        adopt_index(_open_directory(job["folder"], resources), index, shadows, job["snapshot"], job["sender"])
+    _respond({"ok": None})
+
+
 _JOBS: dict[str, Callable[[Any, ExitStack], None]] = {
     "scan": _scan_volume,
     "survey": _scan_for_earlier_release,
     "list": _list_replica,
     "apply": _apply_passes,
+    "adopt": _adopt_index,
     "take": _apply_segment,
 }
 

@@ -60,12 +60,18 @@ class VolumeReplicaClient:
                     await run_in_thread_shielded(file.write, chunk)
 
     async def send_segment(self, sync_id: str, number: int, segment: Path) -> None:
-        headers = {"Content-Length": str(segment.stat().st_size)}
-        async with asyncio.timeout(_RESPONSE_TIMEOUT) as deadline:
-            async with self._request(
-                "PUT", f"{self._path}/{sync_id}/{number}", data=_stream_segment(segment, deadline), headers=headers
-            ):
-                pass
+        await self._put_file(f"{self._path}/{sync_id}/{number}", segment)
+
+    async def send_index(self, snapshot_id: str, index: Path) -> None:
+        await self._put_file(f"{self._path}/{snapshot_id}/index", index)
+
+    async def _put_file(self, path: str, file: Path) -> None:
+        headers = {"Content-Length": str(file.stat().st_size)}
+        async with (
+            asyncio.timeout(_RESPONSE_TIMEOUT) as deadline,
+            self._request("PUT", path, data=_stream_segment(file, deadline), headers=headers),
+        ):
+            pass
 
     async def commit(self, run: str, commit: ReplicaSyncCommit) -> None:
         async with (

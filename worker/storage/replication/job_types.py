@@ -54,5 +54,14 @@ class ApplySegmentJob(TypedDict):
     part: str
 
 
-ReplicaJob = ListReplicaJob | ApplyPassesJob | ApplySegmentJob
+class AdoptIndexJob(TypedDict):
+    do: Literal["adopt"]
+    folder: str
+    index: str
+    shadows: str | None
+    snapshot: str
+    sender: str  # the old primary's node ID
+
+
+ReplicaJob = AdoptIndexJob | ListReplicaJob | ApplyPassesJob | ApplySegmentJob
 ReplicationJob = ScanJob | LegacyScanJob | ReplicaJob

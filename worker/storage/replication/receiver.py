@@ -54,6 +54,7 @@ class VolumeReplicaReceiver:
             PeerRoute("POST", f"{_VOLUME_PATH}/list", self._handle_manifest),
             PeerRoute("PUT", _SYNC_PATH + "/{number:[1-9][0-9]{0,8}}", self._handle_segment),
             PeerRoute("POST", _SYNC_PATH, self._handle_commit),
+            PeerRoute("PUT", _SYNC_PATH + "/index", self._handle_index),
         )
 
     def _authorize(self, request: web.Request, peer: PeerIdentity) -> str:
@@ -97,6 +98,16 @@ class VolumeReplicaReceiver:
             raise InvalidArgument("the Content-Length header is required")
         async with self.replica_store.locks[name]:
             await self.replica_store.add_segment(name, sync_id, number, request.content_length, _iter_body(request))
+        return http.empty_response()
+
+    async def _handle_index(self, request: web.Request, peer: PeerIdentity) -> web.Response:
+        name = self._authorize(request, peer)
+        if request.content_length is None:
+            raise InvalidArgument("the Content-Length header is required")
+        async with self.replica_store.locks[name]:
+            await self.replica_store.adopt_index(
+                name, request.match_info["run"], peer.node_id, request.content_length, _iter_body(request)
+            )
         return http.empty_response()
 
     async def _handle_commit(self, request: web.Request, peer: PeerIdentity) -> web.Response:

@@ -25,11 +25,14 @@ from common.errors import Conflict, NoSpace, ShoalError, Unavailable
 from common.fs.durable import write_all, write_file_atomically
 from common.ids import random_hex_id
 from common.model import EPOCH
+from worker.host.host import filesystem_type
 from worker.host.locks import KeyedLocks
 from worker.images.diff import disk_usage
 from worker.images.layout import remove_tree, translate_disk_full
 from worker.runtime.syscalls import syncfs
 from worker.storage.replication.child_client import ReplicationHelperPool
+from worker.storage.replication.index import index_path, read_index_summary
+from worker.storage.replication.shadow_policy import can_use_shadows, remove_shadows, shadow_generation_dir
 from worker.storage.replication.steps import require_free_space
 from worker.volumes.epoch_record import TRANSITION_DIR
 
@@ -126,6 +129,7 @@ class VolumeReplicaStore:
     async def prepare_for_sync(self, name: str) -> ReplicaMetadata | None:
         """Recover the replica and allow a new sync. If the replay fails, mark the replica incomplete so that the primary rebuilds it."""
         self._open_for_sync.add(name)
+        await self._discard_adopted_index(name)  # the move was aborted
         if name in self.load_errors:  # the rebuild changes the data in place, which invalidates the old metadata
             await remove_tree(self._directory / name / _METADATA_FILE)
         try:
@@ -218,6 +222,46 @@ class VolumeReplicaStore:
             await asyncio.to_thread(_sync_filesystem, sync_dir)
             write_file_atomically(sync_dir / _COMMIT_FILE, msgspec.json.encode(commit))
             await self._apply_sync(name, sync_dir)
+
+    async def adopt_index(
+        self, name: str, snapshot_id: str, sender: str, size: int, chunks: AsyncIterator[bytes]
+    ) -> None:
+        """Store the primary's index, with matching shadows, in the directory that a promotion turns into the volume."""
+        if snapshot_id != self._snapshot_id(name):
+            raise _interrupted_sync_error(name)
+        await self._discard_adopted_index(name)
+        data = self.data_dir(name)
+        volume_dir = data.with_name(TRANSITION_DIR)
+        index = index_path(volume_dir)
+        try:
+            require_free_space(data, size)
+            index.parent.mkdir(mode=0o700, parents=True)
+            await _receive_file(index, size, chunks)
+            key, _ = await run_in_thread_shielded(read_index_summary, index)
+
+            filesystem = await asyncio.to_thread(filesystem_type, data.resolve())
+            shadows = None
+            if await run_in_thread_shielded(can_use_shadows, data, filesystem, volume_dir):
+                shadows = str(shadow_generation_dir(volume_dir / "_data", key))
+            await self._helpers.run_job(
+                {
+                    "do": "adopt",
+                    "folder": str(data),
+                    "index": str(index),
+                    "shadows": shadows,
+                    "snapshot": snapshot_id,
+                    "sender": sender,
+                }
+            )
+        except BaseException:
+            await self._discard_adopted_index(name)
+            raise
+
+    async def _discard_adopted_index(self, name: str) -> None:
+        volume_dir = self._directory / name / TRANSITION_DIR
+        if index_path(volume_dir).parent.exists():
+            await remove_shadows(volume_dir / "_data")
+            await remove_tree(index_path(volume_dir).parent)
 
     async def _apply_sync(self, name: str, sync_dir: Path) -> None:
         commit = msgspec.json.decode((sync_dir / _COMMIT_FILE).read_bytes(), type=ReplicaSyncCommit)

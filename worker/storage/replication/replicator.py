@@ -220,7 +220,7 @@ class VolumeReplicator:
             and self.roles.is_stale(placement)
         ):
             await self._loaded.wait()
-            await self.roles.demote(placement, self._primaries[name].size)
+            await self.roles.demote(placement, self._primaries[name].size, self._primaries[name].history.last_result)
             self._record_error(name, "")
 
     def _own_placement(self, name: str) -> VolumePlacement | None:

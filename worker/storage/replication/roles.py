@@ -6,8 +6,10 @@ Anything else is set aside.
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 
 import structlog
 
@@ -16,9 +18,11 @@ from common.ids import random_hex_id
 from common.model import VolumePlacement
 from common.model.volume_copy import DELETED, REPLICA, VOLUME, VolumeCopy, awaits_adoption, select_primary_copy
 from worker.host.locks import KeyedLocks
+from worker.storage.replication.change_check import compute_tree_signature
 from worker.storage.replication.inventory import VolumeInventory, describe_replica
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.replica_store import ReplicaMetadata, VolumeReplicaStore
+from worker.storage.replication.sync import VolumeSyncResult
 from worker.volumes.base import labels_for_replica
 from worker.volumes.epoch_record import VolumeEpochRecord, new_lineage_id
 from worker.volumes.local import LocalVolumeStore
@@ -163,7 +167,7 @@ class VolumeRoles:
         record = self._volumes.epoch_records().get(placement.spec.name)
         return record is not None and not record.restored_at and 0 < record.epoch < placement.epoch
 
-    async def demote(self, placement: VolumePlacement, size: int) -> None:
+    async def demote(self, placement: VolumePlacement, size: int, last_sync: VolumeSyncResult | None) -> None:
         """Turn a former primary's volume into a replica if the new primary received all of its data. Otherwise, set it aside."""
         name, volumes = placement.spec.name, self._volumes
         async with self._locks[name], self._replicas.locks[name]:
@@ -186,7 +190,7 @@ class VolumeRoles:
                 log.info("deleted a moved volume, because the disk is too full for a replica", volume=name)
                 return
             metadata = ReplicaMetadata(
-                id=random_hex_id()[:16],
+                id=await self._identify_snapshot(name, last_sync),
                 lineage=record.lineage,
                 epoch=record.epoch,
                 taken_at=handover.at,
@@ -194,6 +198,13 @@ class VolumeRoles:
                 labels=labels_for_replica(volumes.get(name)),
             )
             await self._replicas.convert_volume_to_replica(name, metadata, lambda path: volumes.move_out(name, path))
+
+    async def _identify_snapshot(self, name: str, last_sync: VolumeSyncResult | None) -> str:
+        """Return the last sync's snapshot ID if the volume is unchanged since. With a new ID, the next primary compares all data."""
+        signature = await asyncio.to_thread(compute_tree_signature, Path(self._volumes.get(name).mountpoint))
+        if last_sync is not None and signature is not None and signature == last_sync.signature:
+            return last_sync.snapshot_id
+        return random_hex_id()[:16]
 
     async def prepare_replica(self, placement: VolumePlacement, lineage: str) -> ReplicaMetadata | None:
         """Allow a sync of `lineage`, and return the snapshot that it starts from. Raises Conflict if the replica is newer."""

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 from pathlib import Path
 
 from common.ids import random_hex_id
 from worker.images.layout import remove_tree
+from worker.storage.fencing.lease import boot_id
 from worker.storage.replication.reflink import supports_reflink
 from worker.storage.replication.steps import reserved_disk_bytes
 from worker.volumes.pool.space import measure_filesystem
@@ -19,6 +21,11 @@ _SPACE_TO_KEEP = 2
 
 def shadows_dir(data_dir: Path) -> Path:
     return data_dir.parent / "shadows"
+
+
+def shadow_generation_dir(data_dir: Path, fingerprint_key: bytes) -> Path:
+    """Return the directory of the shadows that are valid for this index and this boot."""
+    return shadows_dir(data_dir) / hashlib.sha256(fingerprint_key + boot_id().encode()).hexdigest()[:16]
 
 
 def can_use_shadows(data_dir: Path, filesystem: str, scratch: Path) -> bool:

@@ -68,6 +68,11 @@ class ShadowStore:
         self.discard(entry.path)
         return None
 
+    def add_indexed_file(self, live_fd: int, entry: FileManifestEntry) -> None:
+        """Create the shadow of a file whose content the index already describes."""
+        if self.update(live_fd, entry):
+            self._indexed.add(_shadow_name(entry.path))
+
     def _update(self, live_fd: int, name: str, size: int) -> ShadowUpdate:
         with _closing_fd(os.open(self._directory / name, os.O_RDWR | os.O_CREAT, 0o600)) as fd:
             old_size = os.fstat(fd).st_size

@@ -11,7 +11,6 @@ only to the local disk. The freeze is skipped if there were no concurrent writes
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -29,7 +28,6 @@ from common.model import EPOCH, Task, VolumePlacement
 from worker.engine.lifecycle.freezer import MAX_FREEZE_SECONDS
 from worker.host.host import filesystem_type
 from worker.images.layout import remove_tree
-from worker.storage.fencing.lease import boot_id
 from worker.storage.replication.catch_up import ReplicaCatchUp
 from worker.storage.replication.change_check import DirectoryTreeSignature, compute_tree_signature
 from worker.storage.replication.change_tracker import TRACKABLE_FILESYSTEMS, VolumeChangeTracker
@@ -54,7 +52,7 @@ from worker.storage.replication.receiver import ReplicaStateResponse
 from worker.storage.replication.replica_store import ReplicaMetadata
 from worker.storage.replication.scan_plan import FilesystemChanges
 from worker.storage.replication.schedule import VolumeSyncCost
-from worker.storage.replication.shadow_policy import can_use_shadows, remove_shadows, shadows_dir
+from worker.storage.replication.shadow_policy import can_use_shadows, remove_shadows, shadow_generation_dir
 from worker.volumes.base import VolumeInfo, labels_for_replica
 
 SPOOL_DIR = "spool"
@@ -128,6 +126,7 @@ class VolumeSync:
         self._tracks_changes = not blocks_services and work_dir is None
         self._replica_ids = {*placement.replicas, placement.move_target}
         self._blocks_services = blocks_services
+        self._next_primary = placement.move_target if placement.closed and placement.spec.copies else ""
         self._quiescer = quiescer
         self._helpers = helpers
         self._name = placement.spec.name
@@ -188,8 +187,15 @@ class VolumeSync:
         else:
             result = await self._scan_and_send(await self._prepare_scan(key), signature)
         await self._commit(self._build_metadata(result.snapshot_id, result.taken_at, result.size))
+        await self._hand_over_index(result.snapshot_id)
         self._history.last_result = result._replace(failed=self.failed, is_idle=result.is_idle and not self.failed)
         return self._history.last_result
+
+    async def _hand_over_index(self, snapshot_id: str) -> None:
+        """Send the index after the final sync of a move (index_adoption.py)."""
+        if transfer := self._transfers.get(self._next_primary):
+            with suppress(*TRANSFER_ERRORS):  # it only saves time, and earlier releases do not accept it
+                await transfer.node.send_index(snapshot_id, self._index)
 
     def _read_index(self) -> tuple[bytes, set[str]]:
         """Return the fingerprint key and the snapshots that the index knows."""
@@ -201,7 +207,7 @@ class VolumeSync:
         filesystem = await asyncio.to_thread(filesystem_type, self._data_dir.resolve())
         shadows = None
         if await asyncio.to_thread(can_use_shadows, self._data_dir, filesystem, self._spool_dir):
-            shadows = shadows_dir(self._data_dir) / hashlib.sha256(key + boot_id().encode()).hexdigest()[:16]
+            shadows = shadow_generation_dir(self._data_dir, key)
         else:
             await remove_shadows(self._data_dir)  # they would no longer match the index
         self._history.is_slow_path = shadows is None
