@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -25,7 +26,7 @@ from worker.volumes.pool import creation, devices, mounting
 from worker.volumes.pool.layout import VolumePoolLayout
 from worker.volumes.pool.mounting import mount_volume_pool
 from worker.volumes.pool.resizing import allocate_outside_ballast, resize_pool_file
-from worker.volumes.pool.space import free_bytes, measure_filesystem, measure_pool_space
+from worker.volumes.pool.space import free_bytes, measure_filesystem, measure_pool_space, measure_root_filesystem
 
 
 @pytest.fixture
@@ -128,7 +129,7 @@ def test_migration_is_refused_while_another_namespace_mounts_a_volume(layout: Vo
 def test_pool_grows_returns_its_space_and_grows_again(layout: VolumePoolLayout) -> None:
     before = describe_tree(data_dir(layout))
     create_pool(layout)
-    assert layout.image.stat().st_blocks * 512 < 700 * MIB
+    assert layout.image.stat().st_blocks * 512 < 1500 * MIB
     assert free_bytes(measure_filesystem(data_dir(layout))) > 1500 * MIB
 
     large = layout.mount_point / "large"
@@ -141,7 +142,7 @@ def test_pool_grows_returns_its_space_and_grows_again(layout: VolumePoolLayout) 
 
         os.truncate(large, 0)
         resize_pool_file(layout)
-        assert measure_pool_space(layout).host_free > 1100 * MIB
+        assert measure_pool_space(layout).host_free > 400 * MIB
         remount(layout)
         assert describe_tree(data_dir(layout)) == before
 
@@ -185,7 +186,7 @@ def test_deleted_ballast_is_replaced(layout: VolumePoolLayout) -> None:
     remount(layout)
     resize_pool_file(layout)
     assert not has_writable_holes(layout)
-    assert measure_pool_space(layout).host_free > 1000 * MIB
+    assert measure_pool_space(layout).host_free > 400 * MIB
 
 
 def test_pool_extends_to_an_enlarged_disk_when_it_is_mounted(layout: VolumePoolLayout) -> None:
@@ -201,6 +202,60 @@ def test_damaged_pool_is_an_error_instead_of_empty_volumes(layout: VolumePoolLay
     layout.image.write_bytes(bytes(MIB))
     with pytest.raises(Unavailable, match="cannot mount the volume pool"):
         mount_volume_pool(layout)
+
+
+def test_df_in_the_pool_stays_below_90_percent_while_the_disk_has_space(layout: VolumePoolLayout) -> None:
+    create_pool(layout)
+    while measure_pool_space(layout).growth_limit:
+        usage = shutil.disk_usage(data_dir(layout))
+        assert usage.free > usage.total / 10
+        assert usage.free > free_bytes(measure_filesystem(data_dir(layout))) - usage.total / 4
+        allocate(data_dir(layout) / "large", 50 * MIB)
+        resize_pool_file(layout)
+    assert (data_dir(layout) / "large").stat().st_size > 1300 * MIB
+
+
+def test_root_file_system_gets_the_space_that_it_is_reported_to_have(layout: VolumePoolLayout) -> None:
+    create_pool(layout)
+    reported = free_bytes(measure_root_filesystem(layout.root))
+    assert reported > 1400 * MIB
+    for _ in range(reported // (50 * MIB)):
+        allocate(layout.root / "images", 50 * MIB)
+        resize_pool_file(layout)
+    assert not has_writable_holes(layout)
+
+
+def test_failed_pool_is_mounted_again_once_nothing_uses_it(layout: VolumePoolLayout) -> None:
+    def is_mounted_again() -> bool:
+        with suppress(Unavailable):  # a concurrent test's mount namespace may hold the pool for a while
+            mount_volume_pool(layout)
+        return not layout.has_failed() and data_dir(layout).exists()
+
+    before = describe_tree(data_dir(layout))
+    create_pool(layout)
+    with (data_dir(layout) / "table").open("rb"):
+        devices.run_tool("xfs_io", "-x", "-c", "shutdown", layout.mount_point)
+        with pytest.raises(Unavailable, match="reboot this server"):
+            mount_volume_pool(layout)
+    devices.run_tool("umount", layout.mount_point)
+    layout.mount_point.rmdir()  # as in unmount_everywhere
+    until(is_mounted_again, "the pool works")
+    assert describe_tree(data_dir(layout)) == before
+
+
+def test_damaged_pool_is_repaired_by_the_suggested_command(layout: VolumePoolLayout) -> None:
+    before = describe_tree(data_dir(layout))
+    create_pool(layout)
+    unmount_everywhere(layout)
+    until(lambda: not devices.find_loop_devices(layout.image), "the loop device is detached")
+    with layout.image.open("r+b") as image:
+        image.write(bytes(512))
+    with pytest.raises(Unavailable, match=f"xfs_repair -f {layout.image}"):
+        mount_volume_pool(layout)
+
+    devices.run_tool("xfs_repair", "-f", layout.image)
+    mount_volume_pool(layout)
+    assert describe_tree(data_dir(layout)) == before
 
 
 def test_missing_disk_is_an_error(layout: VolumePoolLayout, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -254,3 +309,7 @@ def test_pool_that_release_0_2_0_created_is_mounted(layout: VolumePoolLayout) ->
 
     assert describe_tree(data_dir(layout)) == before
     assert json.loads(stamp.read_text())["format"] == 2
+
+    resize_pool_file(layout)
+    usage = shutil.disk_usage(data_dir(layout))
+    assert usage.used < usage.total * 0.35

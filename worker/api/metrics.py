@@ -6,7 +6,6 @@ Like the rest of the API, it is available on the UNIX socket and, with client au
 from __future__ import annotations
 
 import asyncio
-import os
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -28,7 +27,7 @@ from worker.membership.node_certificates import collect_node_certificates, load_
 from worker.network.assembly.networks import LocalNetworkManager
 from worker.proxy.proxy import WebProxy
 from worker.runtime.conmon import ConmonRuntime
-from worker.volumes.pool.space import measure_filesystem
+from worker.volumes.pool.space import measure_filesystem, measure_root_filesystem
 
 MANAGER_METRICS_PATH = "/shoal/v1/metrics"
 # Always reported, even at zero, because alerts do not fire on missing series.
@@ -112,7 +111,7 @@ class MetricsEndpoint:
             "Differences from the desired kernel network state that could not be repaired",
             counts.unrepaired_count,
         )
-        disk = os.statvfs(self.settings.root)
+        disk = measure_root_filesystem(self.settings.root)
         page.add_gauge(
             "disk_bytes",
             "Size of the file system that holds the root directory, in bytes",

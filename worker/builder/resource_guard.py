@@ -14,6 +14,7 @@ from common.errors import NoSpace, ShoalError, Unavailable
 from common.settings import DaemonSettings
 from common.text.sizes import format_binary_size
 from worker.host import host
+from worker.volumes.pool.space import measure_root_filesystem
 
 POLL_INTERVAL = 0.05  # seconds; a fast disk writes about 100 MB in this time
 MIN_FREE_MEMORY = DiskAmount(percentage=5, size=256 << 20)
@@ -32,7 +33,7 @@ class ResourceLevels(NamedTuple):
 
 
 def measure_free_resources(root: Path) -> ResourceLevels:
-    disk = os.statvfs(root)
+    disk = measure_root_filesystem(root)
     memory = host.read_meminfo()
     return ResourceLevels(
         disk=disk.f_bavail * disk.f_frsize,

@@ -15,7 +15,7 @@ from common.disk_settings import MIN_FREE_INODES, DiskAmount
 from common.errors import ShoalError
 from common.model import NodeDescription
 from worker.volumes.pool.layout import VolumePoolLayout
-from worker.volumes.pool.space import measure_filesystem
+from worker.volumes.pool.space import measure_filesystem, measure_root_filesystem
 
 POLL_INTERVAL = 2.0  # seconds
 RECLAIM_INTERVAL = 15.0  # seconds between attempts to free space
@@ -63,7 +63,7 @@ class DiskPressureMonitor:
 
     def _check_disk(self) -> os.statvfs_result:
         """Update the state, and return the status of the root directory's file system."""
-        root_disk = disk = os.statvfs(self._root)
+        root_disk = disk = measure_root_filesystem(self._root)
         has_pressure = has_disk_pressure(disk, self._min_free, had_pressure=self.has_pressure)
         self._can_reclaim = has_pressure
         if not has_pressure and self._pool.mount_point.is_mount():

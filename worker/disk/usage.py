@@ -12,6 +12,7 @@ from pathlib import Path
 from common.errors import ShoalError
 from worker.images.components import ImageStoreComponents
 from worker.volumes.pool.layout import VolumePoolLayout
+from worker.volumes.pool.space import measure_pool_space
 
 
 async def measure_additional_usage(
@@ -40,7 +41,10 @@ async def measure_additional_usage(
     )  # they share their volume's blocks
     excluded = [*mount_points, *map(str, (pool.image, pool.ballast_dir, *shadows))]
     total = await measure_allocated_bytes(trees, excluded)
-    return sizes | {"Other": max(total - reported_bytes - sum(sizes.values()), 0)}
+    other = max(total - reported_bytes - sum(sizes.values()), 0)
+    if pool.has_pool():
+        sizes["Volume Pool (unused)"] = measure_pool_space(pool).pool_free
+    return sizes | {"Other": other}
 
 
 async def measure_allocated_bytes(paths: Iterable[Path], excluded: Iterable[str] = ()) -> int:

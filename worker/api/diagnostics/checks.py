@@ -27,7 +27,7 @@ from worker.network.kernel import links
 from worker.proxy.layout import LOCAL_CA_FILE
 from worker.runtime.cgroups import cgroup_hierarchies
 from worker.volumes.pool.layout import VolumePoolLayout
-from worker.volumes.pool.space import measure_filesystem, measure_pool_space
+from worker.volumes.pool.space import measure_filesystem, measure_pool_space, measure_root_filesystem
 
 _TIME_ERROR = 5  # adjtimex(2): the clock is not synchronized
 _MIN_FREE_DISK_RATIO = 0.1  # same threshold as in packaging/monitoring
@@ -57,7 +57,7 @@ def check_membership(context: NodeCheckContext) -> Iterator[DoctorFinding]:
 def check_disk(context: NodeCheckContext) -> Iterator[DoctorFinding]:
     devices = {directory.stat().st_dev: directory for directory in (context.settings.state, context.settings.root)}
     for directory in devices.values():
-        yield from check_free_space(directory, os.statvfs(directory))
+        yield from check_free_space(directory, measure_root_filesystem(directory))
     yield from check_volume_pool(VolumePoolLayout(context.settings.root))
 
 

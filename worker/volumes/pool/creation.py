@@ -45,7 +45,7 @@ def plan_pool_size(layout: VolumePoolLayout, disk: Path | None) -> int:
         space = _measure_host(layout)
         needed += int(space.image_size * _METADATA_SHARE)
         available = space.host_spare
-        size = max(needed, available // 3)
+        size = max(needed, min(space.headroom, available))
     else:
         available = size = devices.measure_disk_size(disk)
         if not _is_unfinished_pool(layout, disk):

@@ -10,6 +10,7 @@ volumes/.ballast/   files that occupy the parts of a pool file that have no disk
 
 from __future__ import annotations
 
+import errno
 from pathlib import Path
 
 BALLAST_DIR = ".ballast"
@@ -26,6 +27,14 @@ class VolumePoolLayout:
         self.new_mount_point = root / "volumes.new"
         self.migrated_volumes = root / "volumes.migrated"
         self.ballast_dir = self.mount_point / BALLAST_DIR
+
+    def has_failed(self) -> bool:
+        """Return whether XFS has shut the mounted pool down, after an I/O error or because it found corruption."""
+        try:
+            self.mount_point.stat()
+        except OSError as error:
+            return error.errno == errno.EIO
+        return False
 
     def has_pool(self) -> bool:
         if self.image.exists() or self.uuid_file.exists():

@@ -28,6 +28,9 @@ def mount_volume_pool(layout: VolumePoolLayout) -> None:
         return
     try:
         _adopt_committed_pool(layout)
+        if layout.has_failed():
+            log.warning("the volume pool has failed, mounting it again")
+            devices.run_tool("umount", "--lazy", layout.mount_point)
         layout.mount_point.mkdir(mode=0o711, exist_ok=True)
         if layout.image.exists():
             _mount_pool_file(layout)
@@ -36,7 +39,7 @@ def mount_volume_pool(layout: VolumePoolLayout) -> None:
     except (ShoalError, OSError) as error:
         raise Unavailable(
             f"cannot mount the volume pool at {layout.mount_point} ({error}): shoald does not start without its volumes. "
-            "Check that the disk is attached and that the kernel supports XFS, and see `dmesg`"
+            + _describe_remedy(layout)
         ) from None
 
     if layout.migrated_volumes.exists():
@@ -44,6 +47,14 @@ def mount_volume_pool(layout: VolumePoolLayout) -> None:
             devices.run_tool("rm", "-rf", "--one-file-system", layout.migrated_volumes)
         except ShoalError as error:
             log.warning("failed to delete the originals of the volumes in the pool", error=error.message)
+
+
+def _describe_remedy(layout: VolumePoolLayout) -> str:
+    if layout.has_failed():
+        return "XFS has shut the pool down (see `dmesg`), and containers still use it: reboot this server"
+    if layout.image.exists():
+        return f"See `dmesg`. If the kernel supports XFS, the pool is damaged: run `xfs_repair -f {layout.image}`"
+    return "Check that the disk is attached and that the kernel supports XFS. If `dmesg` reports damage, run `xfs_repair` on the disk"
 
 
 def _adopt_committed_pool(layout: VolumePoolLayout) -> None:

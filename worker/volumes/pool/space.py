@@ -1,6 +1,9 @@
 """Decides how a pool file and the root file system share the free space of their disk. All sizes are in bytes.
 
-The pool holds a third of the free space in advance, so that it absorbs bursts and keeps working while the daemon is down.
+Applications see only the space that the pool holds in advance as free, and some refuse writes once `df` shows 90%. The pool therefore
+holds most of the free space, and shows 90% only when the root file system has nothing left to give. Showing the same space as free on
+both sides would overcommit it, and a full root file system would then lose writes to volumes. Project quotas can only lower the free
+space that XFS reports.
 """
 
 from __future__ import annotations
@@ -15,6 +18,9 @@ _HOST_RESERVE = 3 << 30  # with its cap, the level at which disk pressure ends b
 _HOST_RESERVE_CAP = 0.075  # of the disk
 _MIN_HEADROOM = 2 << 30
 _MIN_HEADROOM_CAP = 0.1  # of the disk
+_HOST_SHARE = 0.25  # of the disk stays free on the root file system, but at most half of the free space
+_WATERMARK_HEADROOM = 0.12  # of the disk; the pool gets this much before the root file system gets its share
+_TOLERANCE = 0.01  # of the disk
 _STEPS_PER_HEADROOM = 8
 _MAX_IMAGE_SIZE = 15 << 40  # ext4's limit is 16 TiB
 _INODE_SIZE = 512
@@ -31,8 +37,16 @@ class VolumePoolSpace(NamedTuple):
     @property
     def host_spare(self) -> int:
         """The space that the root file system can give to the pool."""
-        reserve = min(_HOST_RESERVE, int(self.host_size * _HOST_RESERVE_CAP))
-        return max(self.host_free - reserve, 0)
+        return max(self.host_free - self._host_reserve, 0)
+
+    @property
+    def pool_spare(self) -> int:
+        """The space that the pool returns as the root file system fills."""
+        return max(self.pool_free - self._min_headroom - 2 * self.step, 0)
+
+    @property
+    def _host_reserve(self) -> int:
+        return min(_HOST_RESERVE, int(self.host_size * _HOST_RESERVE_CAP))
 
     @property
     def growth_limit(self) -> int:
@@ -46,7 +60,10 @@ class VolumePoolSpace(NamedTuple):
     @property
     def headroom(self) -> int:
         """The free space that the pool should have."""
-        return max((self.pool_free + self.host_spare) // 3, self._min_headroom)
+        free = self.pool_free + self.host_free
+        host_share = min(int(self.host_size * _HOST_SHARE), free // 2)
+        desired = max(free - host_share, int(self.host_size * _WATERMARK_HEADROOM))
+        return max(min(desired, free - self._host_reserve), self._min_headroom)
 
     @property
     def step(self) -> int:
@@ -57,13 +74,17 @@ class VolumePoolSpace(NamedTuple):
     def _min_headroom(self) -> int:
         return min(_MIN_HEADROOM, int(self.host_size * _MIN_HEADROOM_CAP))
 
+    def _tolerance(self, free: int) -> int:
+        """Return how much a side with `free` bytes may lack before the pool is resized."""
+        return min(int(self.host_size * _TOLERANCE), free // 8)
+
     def steps_to_grow(self) -> int:
-        if self.pool_free >= self.headroom * 3 // 4:
+        if self.headroom - self.pool_free < self._tolerance(self.pool_free):
             return 0
         return min(self.headroom - self.pool_free, self.growth_limit) // self.step
 
     def steps_to_return(self) -> int:
-        if self.pool_free <= 2 * self.headroom:
+        if self.pool_free - self.headroom < max(self._tolerance(self.host_free), 2 * self.step):
             return 0
         return (self.pool_free - self.headroom) // self.step
 
@@ -87,8 +108,20 @@ def measure_filesystem(path: Path) -> os.statvfs_result:
         return disk
 
     growth = measure_pool_space(layout).growth_limit
-    blocks = growth // disk.f_frsize
-    inodes = growth // _INODE_SIZE
+    return _add_free_space(disk, growth, growth // _INODE_SIZE)
+
+
+def measure_root_filesystem(root: Path) -> os.statvfs_result:
+    """Return the result of statvfs(3) for `--root`. The space that a pool file returns on demand counts as free."""
+    disk = os.statvfs(root)
+    layout = VolumePoolLayout(root)
+    if not layout.image.exists():
+        return disk
+    return _add_free_space(disk, measure_pool_space(layout).pool_spare, 0)
+
+
+def _add_free_space(disk: os.statvfs_result, size: int, inodes: int) -> os.statvfs_result:
+    blocks = size // disk.f_frsize
     block_counts = (disk.f_blocks, disk.f_bfree + blocks, disk.f_bavail + blocks)
     inode_counts = (disk.f_files + inodes, disk.f_ffree + inodes, disk.f_favail + inodes)
     return os.statvfs_result((disk.f_bsize, disk.f_frsize, *block_counts, *inode_counts, disk.f_flag, disk.f_namemax))
