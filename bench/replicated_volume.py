@@ -47,6 +47,7 @@ def deploy_volume(filesystem: str, program: str, workers: int = 2) -> Iterator[R
         for host in testbed.workers:
             _mount_volumes(host, filesystem, f"{directory}/{host.name}.img")
         volume.shared.mkdir(mode=0o755)
+        volume.manager.shoal("swarm", "update", "--shared-paths", str(volume.shared))
         (volume.shared / "program").write_text(program)
         for host in testbed.workers[1:]:
             volume.manager.docker("node", "update", "--availability", "pause", host.name)
@@ -75,7 +76,6 @@ class ReplicatedVolume:
         self.primary = testbed.host("worker1")
         self.replica = testbed.host("worker2")
         self.data_dir = self.primary.root / _VOLUMES_DIR / "lag_data/_data"
-        self.replica_dir = self.replica.root / _VOLUMES_DIR / ".copies/lag_data/data"
 
     def set_copies(self, count: int, **options: object) -> None:
         service = {

@@ -25,7 +25,6 @@ from pathlib import Path
 
 from common.errors import NoSpace, ShoalError
 from worker.images.erofs import EROFS_FILENAME
-from worker.volumes.pool.space import measure_root_filesystem
 
 
 class ImageStorageLayout:
@@ -99,7 +98,7 @@ class ImageStorageLayout:
         return self.uploads / secrets.token_hex(8)
 
     def free_bytes(self) -> int:
-        status = measure_root_filesystem(self.root)
+        status = os.statvfs(self.root)
         return status.f_bavail * status.f_frsize
 
 

@@ -48,7 +48,7 @@ from worker.volumes.epoch_record import (
     read_epoch_record,
 )
 from worker.volumes.options import mount_volume, validate_volume_options
-from worker.volumes.pool.layout import BALLAST_DIR
+from worker.volumes.pool.layout import BALLAST_DIR, RECOVERED_FILES_DIR
 from worker.volumes.project_record import has_application_data
 from worker.volumes.replacement import UNDO_DIR, prepare_undo, undo_replacement
 
@@ -81,10 +81,11 @@ class LocalVolumeStore:
         for staging in [*self._directory.glob(".new-*")]:
             undo_replacement(staging)
         for directory in [*self._directory.iterdir()]:
-            if directory == self.replicas_dir or directory.name == BALLAST_DIR:
+            if directory == self.replicas_dir or directory.name in (BALLAST_DIR, RECOVERED_FILES_DIR):
                 continue
             info_path = directory / "volume.json"
-            if directory.name.startswith(".") or not info_path.exists():
+            # A file system repair can lose volume.json and keep the data, which must then stay for the user to recover.
+            if directory.name.startswith(".") or not (info_path.exists() or (directory / "_data").exists()):
                 await self._unmount_and_delete(directory)
                 continue
             try:

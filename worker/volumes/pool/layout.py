@@ -14,6 +14,7 @@ import errno
 from pathlib import Path
 
 BALLAST_DIR = ".ballast"
+RECOVERED_FILES_DIR = "lost+found"  # of xfs_repair
 
 
 class VolumePoolLayout:
