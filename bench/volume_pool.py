@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import select
 import shutil
 import statistics
 import subprocess
@@ -49,6 +50,13 @@ def main() -> Iterator[BenchResult]:
             ours, theirs = interleaved_medians(ROUNDS, partial(measure, in_pool), partial(measure, on_ext4))
             yield BenchResult(name=name, value=ours, unit=unit, peer="ext4", peer_value=theirs)
 
+        shared, unshared = interleaved_medians(
+            ROUNDS, partial(_count_flushes_with_shadowed_log, device, in_pool), partial(_count_flushes, device, in_pool)
+        )
+        yield BenchResult(
+            name="shadowed_log_flushes_per_commit", value=shared, unit="", peer="no shadow", peer_value=unshared
+        )
+
 
 @contextmanager
 def _run_database(directory: Path) -> Iterator[Path]:
@@ -56,12 +64,15 @@ def _run_database(directory: Path) -> Iterator[Path]:
     shutil.chown(directory, "postgres")
     _run_as_postgres(directory, "initdb", "--auth=trust", "--locale=C", "--no-sync")
     _run_as_postgres(directory, "pg_ctl", "start", "-l", "log", "-o", f"-c listen_addresses= -k {directory}")
+    server = os.pidfd_open(int((directory / "postmaster.pid").read_text().split()[0]))
     try:
         _run_as_postgres(directory, "pgbench", "-iq", "-s10")
         _run_as_postgres(directory, "psql", "-c", "CHECKPOINT")
         yield directory
     finally:
         _run_as_postgres(directory, "pg_ctl", "stop")
+        select.select([server], [], [])  # pg_ctl returns while the process still uses the file system
+        os.close(server)
 
 
 def _run_as_postgres(directory: Path, program: str, *arguments: str) -> str:
@@ -90,9 +101,18 @@ def _time_commit(directory: Path) -> float:
 
 def _count_flushes(device: Path, directory: Path) -> float:
     counters = Path("/sys/block", device.name, "stat")
+    _run_as_postgres(directory, "psql", "-c", "CHECKPOINT")  # then each commit logs a full page, as in a large database
     before = int(counters.read_text().split()[_FLUSH_FIELD])
     _run_as_postgres(directory, "pgbench", "-n", "-R100", "-t100")
     return (int(counters.read_text().split()[_FLUSH_FIELD]) - before) / 100
+
+
+def _count_flushes_with_shadowed_log(device: Path, directory: Path) -> float:
+    """Measure what replication's copy-on-write costs even while no sync runs."""
+    devices.run_tool("cp", "-a", "--reflink=always", directory / "pg_wal", directory / "shadow")
+    flushes = _count_flushes(device, directory)
+    shutil.rmtree(directory / "shadow")
+    return flushes
 
 
 def _measure_write_speed(directory: Path) -> float:

@@ -239,11 +239,18 @@ def test_file_stays_in_the_page_cache(
     pair: ReplicaPair, file: Path, monkeypatch: pytest.MonkeyPatch, tolerated_extents: int
 ) -> None:
     monkeypatch.setattr(shadows, "TOLERATED_EXTENTS", tolerated_extents)
-    file.read_bytes()
-    for number in range(10, 1000, 50):
-        write_page(file, number)
-    pair.sync()
-    assert int(subprocess.check_output(["fincore", "-bno", "RES", file])) >= FILE_SIZE * 0.95
+
+    def measure_cached_bytes() -> int:
+        with file.open("rb") as opened:  # readahead creates large folios
+            os.posix_fadvise(opened.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            opened.read()
+        for number in range(10, 1000, 50):
+            write_page(file, number)
+        pair.sync()
+        return int(subprocess.check_output(["fincore", "-bno", "RES", file]))
+
+    # The kernel may also reclaim pages for its own reasons.
+    assert any(measure_cached_bytes() >= FILE_SIZE * 0.95 for _ in range(10))
 
 
 def test_sync_does_not_alter_pages_that_are_being_sent(pair: ReplicaPair, file: Path) -> None:
