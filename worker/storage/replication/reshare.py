@@ -89,10 +89,9 @@ def _split_folio(fd: int, offset: int) -> None:
 
 
 def _load_pages(fd: int, start: int, end: int) -> None:
-    """Cache a range in single pages, and wait for them, because a page that is being read can be neither seen nor evicted."""
+    """Start reading a range into the page cache."""
     for offset in range(start, end, _READAHEAD_SIZE):
         os.posix_fadvise(fd, offset, min(_READAHEAD_SIZE, end - offset), os.POSIX_FADV_WILLNEED)
-    os.pread(fd, end - start, start)
 
 
 @contextmanager
