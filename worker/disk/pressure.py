@@ -59,6 +59,7 @@ class DiskPressureMonitor:
             group.create_task(self._reclaim_under_pressure(), name="reclaim disk space")
             while True:
                 await asyncio.sleep(POLL_INTERVAL)
+                self._pool.require_working()
                 self._check_disk()
 
     def _check_disk(self) -> os.statvfs_result:

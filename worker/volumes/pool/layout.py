@@ -13,6 +13,8 @@ from __future__ import annotations
 import errno
 from pathlib import Path
 
+from common.errors import Unavailable
+
 BALLAST_DIR = ".ballast"
 RECOVERED_FILES_DIR = "lost+found"  # of xfs_repair
 
@@ -36,6 +38,10 @@ class VolumePoolLayout:
         except OSError as error:
             return error.errno == errno.EIO
         return False
+
+    def require_working(self) -> None:
+        if self.has_failed():
+            raise Unavailable("XFS has shut the volume pool down: see `dmesg` for the cause, and reboot this server")
 
     def has_pool(self) -> bool:
         if self.image.exists() or self.uuid_file.exists():

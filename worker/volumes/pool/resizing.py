@@ -33,6 +33,7 @@ async def keep_pool_file_sized(layout: VolumePoolLayout) -> None:
     """Resize the pool file until canceled."""
     checked_mtime = None
     while True:
+        layout.require_working()
         if layout.mount_point.is_mount():
             space = measure_pool_space(layout)
             mtime = layout.ballast_dir.stat().st_mtime_ns if layout.ballast_dir.exists() else 0
