@@ -1,7 +1,7 @@
 """Measures the time from `shoal stack sync` until a pushed edit is served, compared with `shoal up` of the same edit.
 
-Both commands use the node's socket, so `up` uploads over no network. The project has 200 files and 1 MB, and its build takes
-almost no time, which shows the cost of fetching at its largest.
+Both commands use the node's socket, so `up` uploads over no network. The large project has the size of the one in remote_up.py.
+The small one builds in almost no time, which shows the fixed cost of git and of a second Python process at its largest.
 """
 
 from __future__ import annotations
@@ -22,18 +22,24 @@ from tests.harness.lab import lab
 from tests.harness.machine import run
 from tests.harness.wait import until
 
-ROUNDS = 7
-FILE_COUNT = 200
-FILE_SIZE = 5000  # bytes
+ROUNDS = 5
+FILE_COUNTS = {"large": 3_700, "small": 200}
+FILE_SIZE = 8000  # bytes
+_DISK_SIZE = 8 << 30  # bytes; only what is used takes memory
 _PORTS = {"followed": 8080, "direct": 8081}
-_DOCKERFILE = f"FROM {IMAGE}\nCOPY src /src\nRUN cp -r /src /www\n"
+_DOCKERFILE = f"FROM {IMAGE}\nCOPY src /www\nRUN ls /www >/manifest\n"
 
 
 def main() -> Iterator[BenchResult]:
-    with lab(1, 0, new=True) as hosts, git_server(hosts) as server, build_clients() as client:
+    for size, file_count in FILE_COUNTS.items():
+        yield _measure(f"sync_until_live_{size}_ms", file_count)
+
+
+def _measure(name: str, file_count: int) -> BenchResult:
+    with lab(1, 0, new=True, disk=_DISK_SIZE) as hosts, git_server(hosts) as server, build_clients() as client:
         host = hosts.hosts[0]
         for stack, port in _PORTS.items():
-            server.repository(stack).push(_create_project(port))
+            server.repository(stack).push(_create_project(port, file_count))
         host.shoal("stack", "follow", "--every", "1h", server.repository("followed").url)
 
         file = str(server.repository("direct").directory / "compose.yaml")
@@ -41,12 +47,12 @@ def main() -> Iterator[BenchResult]:
         up = partial(_time_edit, host, server, client, "direct", "up", "--wait", "-f", file)
         interleaved_medians(1, sync, up)  # the first deploys
         ours, theirs = interleaved_medians(ROUNDS, sync, up)
-    yield comparison_ms("sync_until_live_ms", ours, "shoal up", [theirs])
+    return comparison_ms(name, ours, "shoal up", [theirs])
 
 
-def _create_project(port: int) -> dict[str, str]:
+def _create_project(port: int, file_count: int) -> dict[str, str]:
     web = {"build": ".", "command": "httpd -f -p 80 -h /www", "stop_signal": "SIGKILL", "ports": [f"{port}:80"]}
-    files = {f"src/{number}.py": os.urandom(FILE_SIZE // 2).hex() for number in range(FILE_COUNT)}
+    files = {f"src/{number}.py": os.urandom(FILE_SIZE // 2).hex() for number in range(file_count)}
     return {**files, "Dockerfile": _DOCKERFILE, "compose.yaml": json.dumps({"services": {"web": web}})}
 
 
@@ -65,5 +71,5 @@ def _time_edit(host: Host, server: GitServer, client: BuildClients, stack: str, 
                 deploy.result()  # raises its failure
             return run(*fetch, check=False) == version
 
-        until(is_live, "the edit is served", timeout=120, every=0.03)
+        until(is_live, "the edit is served", timeout=120, every=0.05)
         return (time.perf_counter() - started_at) * 1000

@@ -1,11 +1,12 @@
 """Runs the client's deploy code on a followed repository's checkout, as a child of the daemon (worker/api/commit_deploy.py).
 
 The repository is untrusted, and can name files by path or symlink. The process therefore has no privileges and no network, and its
-root directory holds only the checkout, an API socket, and the code that it imports on demand.
+root directory holds only the checkout with its scan cache, an API socket, and the code that it imports on demand.
 """
 
 from __future__ import annotations
 
+import gc
 import importlib
 import json
 import os
@@ -18,7 +19,6 @@ from pathlib import Path
 
 from cli.api.address import Endpoint
 from cli.api.client import DaemonClient
-from cli.follow.checkout import deploy_checkout
 from common.limits import MAX_COMPOSE_READER_MEMORY
 from common.protocol.checkout_job import SANDBOX_USER_ID, CheckoutJob
 from worker.runtime import syscalls
@@ -28,7 +28,9 @@ from worker.runtime.syscalls import MS_BIND, MS_NODEV, MS_NOSUID, MS_PRIVATE, MS
 _CHECKOUT = "/shoal-checkout"
 _SOCKET = "/shoal.sock"
 _HOME = "/shoal-home"
+_CACHE = f"{_HOME}/.cache"
 _ROOT_OPTIONS = "mode=755,size=64m"
+_OBJECTS_BEFORE_GC = 100_000  # as for the client, before most of its imports
 _CLONE_NEWNET = 0x40000000
 _SYSTEM_LIBRARIES = ("/lib", "/lib64", "/usr/lib", "/usr/lib64")
 
@@ -64,8 +66,10 @@ def _enter_sandbox(job: CheckoutJob) -> None:
             _bind_read_only(directory, root + directory)
     _bind_read_only(job["checkout"], root + _CHECKOUT)
     _bind_read_only(job["socket"], root + _SOCKET)
-    os.mkdir(root + _HOME)
-    os.chown(root + _HOME, SANDBOX_USER_ID, SANDBOX_USER_ID)
+    for directory in (root + _HOME, root + _CACHE, job["cache"]):
+        os.makedirs(directory, exist_ok=True)
+        os.chown(directory, SANDBOX_USER_ID, SANDBOX_USER_ID)
+    syscalls.mount(job["cache"], root + _CACHE, flags=MS_BIND)
 
     syscalls.replace_root(root)  # after a chroot, the copied mounts would keep the node's volumes busy
     os.chdir(_CHECKOUT)
@@ -83,11 +87,15 @@ def _drop_privileges() -> None:
 def main() -> None:
     accept_job()
     Path("/proc/self/oom_score_adj").write_text("1000")
+    gc.set_threshold(_OBJECTS_BEFORE_GC)
+    from cli.follow.checkout import deploy_checkout
+
     importlib.import_module("cli.stack.image_sources")  # while git is still fetching
     job: CheckoutJob = json.load(sys.stdin)
     _enter_sandbox(job)
     _drop_privileges()
     deploy_checkout(DaemonClient(Endpoint(f"unix://{_SOCKET}", path=_SOCKET)), job, sys.stdout)
+    os._exit(0)  # the interpreter's cleanup would compete with the starting tasks
 
 
 if __name__ == "__main__":

@@ -51,6 +51,7 @@ def _deploy(client: DaemonClient, job: CheckoutJob, events: EventWriter) -> None
         check_inside_checkout(project, root)
     confirm_project_origin(client, project)
 
+    events.send({"KeepsCheckout": _can_keep_checkout(project)})
     node = DeployTargetNode(client)
     lines = LoggedStatusLines(project.compose["services"], events)
     body = build_images_and_deployment(node, project, lines, BuildFlags())
@@ -60,6 +61,13 @@ def _deploy(client: DaemonClient, job: CheckoutJob, events: EventWriter) -> None
 
     print_plan_notes(plan)
     print(*format_deploy_plan(mask_plan_values(plan, stored.values())), sep="\n")
+
+
+def _can_keep_checkout(project: ComposeProject) -> bool:
+    """Return whether the checkout stays on the node's disk to speed up the next build. One that holds secrets does not."""
+    has_builds = any(service.get("build") for service in project.compose["services"].values())
+    has_secrets = any(secret.get("file") or secret.get("content") for secret in project.compose["secrets"].values())
+    return has_builds and not has_secrets
 
 
 def _load_project(job: CheckoutJob, stored: Mapping[str, str]) -> ComposeProject:

@@ -11,7 +11,6 @@ from cli.api.urls import object_path
 from cli.escape import echo, escape_controls_keep_newlines
 from cli.show.revision_source import describe_source
 from cli.stack.plan import Plan, Step
-from common.compose.service_names import cluster_service_name
 
 _POLL_INTERVAL = 0.25  # seconds
 _FINAL_LOG_TIMEOUT = 3.0  # seconds; a leader that stops right after the deploy never saves the end of the log
@@ -75,6 +74,8 @@ def _follow_log(client: DaemonClient, stack: str, number: int) -> Build:
 
 def plan_for_revision(client: DaemonClient, stack: str, number: int) -> Plan:
     """Return a plan with which a DeploymentMonitor awaits the recorded outcome of the revision's services."""
+    from common.compose.service_names import cluster_service_name  # importing it first would delay the build
+
     revisions = client.get(_stack_path(stack), projects=0)["Revisions"]
     keys = [key for revision in revisions if revision["Number"] == number for key in revision.get("Progress", ())]
     steps: list[Step] = [

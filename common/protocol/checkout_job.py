@@ -13,6 +13,7 @@ SANDBOX_USER_ID = 65534
 class CheckoutJob(TypedDict):
     checkout: str
     sandbox: str  # the directory to create for its root
+    cache: str  # a directory that lasts as long as the checkout
     socket: str
     stack: str
     path: str

@@ -42,4 +42,5 @@ class BuildEvent(Spec, frozen=True, kw_only=True):
     source: RevisionSource | None = None
     log: str = ""
     builds_images: bool = False
+    keeps_checkout: bool = False  # for the daemon
     error: str = ""

@@ -10,6 +10,7 @@ from aiohttp.test_utils import TestServer
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import InvalidArgument
+from common.fs.gitsource import isolated_git_environment
 from common.model import GitOpsSource
 from common.model.stack import RevisionSource
 from common.protocol.gitops_api import PollRepositoryRequest, PollRepositoryResponse
@@ -170,6 +171,26 @@ async def test_files_in_other_encodings_are_read(repository: HttpRepository, tmp
     (repository.directory / "wide.yaml").write_bytes("services: {a: {image: x}}".encode("utf-16"))
     repository.commit({})
     assert (await load_compose_file(repository.directory, "wide.yaml", "shop")).project
+
+
+async def test_kept_checkout_is_updated_or_replaced(
+    repository: HttpRepository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    environment = isolated_git_environment() | {"GIT_ALLOW_PROTOCOL": "file"}
+    monkeypatch.setattr("worker.api.projects.repository.isolated_git_environment", lambda: environment)
+    request = PollRepositoryRequest(stack="shop", follow=GitOpsSource(url=f"file://{repository.directory}"))
+    checkout = (await check_out_repository(request, tmp_path)).directory
+    written_at = (checkout / "deploy/web.env").stat().st_ctime_ns
+
+    (repository.directory / "conf").unlink()
+    commit = repository.commit({"new": "text"})
+    assert (await check_out_repository(request, tmp_path)).source.commit == commit
+    assert not (checkout / "conf").exists()
+    assert (checkout / "deploy/web.env").stat().st_ctime_ns == written_at
+
+    repository.commit({".gitattributes": "*.env eol=crlf"})
+    await check_out_repository(request, tmp_path)
+    assert (checkout / "deploy/web.env").read_bytes() == b"A=1\r\n"
 
 
 async def test_missing_branch_is_reported(repository: HttpRepository, tmp_path: Path) -> None:

@@ -39,7 +39,7 @@ class CommitDeploy:
         process = await start_job_process("shoal.checkout_deploy", {})  # it starts while git fetches
         try:
             async with asyncio.timeout(timeout):
-                await self._deploy(process, await self._check_out())
+                await self._deploy_with_kept_checkout(process)
         except TimeoutError:
             remedy = "speed it up, or raise `shoal stack follow --timeout`"
             await self._send(BuildEvent(error=f"the build timed out after {timeout:g} seconds: {remedy}"))
@@ -49,15 +49,33 @@ class CommitDeploy:
             kill_process(process)  # its closed connection cancels a running build
             await process.communicate(b"")
 
+    @property
+    def _repository(self) -> Path:
+        return self.directory / "repository"
+
+    async def _deploy_with_kept_checkout(self, process: Process) -> None:
+        """Borrow the previous checkout from the build cache. An interrupted attempt never returns it."""
+        repository = self.request.repository
+        async with self.builder.persistent_workspace(
+            f"checkout of {repository.follow.url} for {repository.stack}"
+        ) as cache:
+            kept = cache / "repository"
+            kept.mkdir(exist_ok=True)
+            kept.rename(self._repository)
+            if await self._deploy(process, await self._check_out()):
+                self._repository.rename(kept)
+
     async def _check_out(self) -> Checkout:
         async with self.builder.guard_resources():
-            checkout = await check_out_repository(self.request.repository, self.directory)
+            checkout = await check_out_repository(self.request.repository, self._repository)
         commit = format_commit(checkout.source.commit, checkout.source.subject)
         await self._send(BuildEvent(source=checkout.source))
         await self._send(BuildEvent(log=f"Checked out {commit} on {host.hostname()}\n"))
         return checkout
 
-    async def _deploy(self, process: Process, checkout: Checkout) -> None:
+    async def _deploy(self, process: Process, checkout: Checkout) -> bool:
+        """Run the job, and return whether its checkout is worth keeping."""
+        keeps_checkout = False
         assert process.stdin is not None
         assert process.stdout is not None
         with self.socket.admit(process.pid, self.request.caller):
@@ -65,6 +83,7 @@ class CommitDeploy:
             process.stdin.close()
             async for line in process.stdout:
                 if line.endswith(b"\n"):
+                    keeps_checkout |= msgspec.json.decode(line, type=BuildEvent).keeps_checkout
                     await self.write(line)
 
         if code := await process.wait():
@@ -72,12 +91,14 @@ class CommitDeploy:
                 f"the deploy process exited with code {code}, possibly at its memory limit of "
                 f"{MAX_COMPOSE_READER_MEMORY >> 20} MiB: see the daemon log of {host.hostname()}"
             )
+        return keeps_checkout
 
     def _create_job(self, checkout: Checkout) -> CheckoutJob:
         follow = self.request.repository.follow
         return CheckoutJob(
             checkout=str(checkout.directory),
             sandbox=str(self.directory / "sandbox"),
+            cache=str(self._repository / "cache"),
             socket=str(self.socket.path),
             stack=self.request.repository.stack,
             path=follow.path,

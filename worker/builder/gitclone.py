@@ -80,6 +80,19 @@ async def fetch_git_repository(source: GitSource, into: Path, environment: Mappi
     return checkout
 
 
+async def update_git_checkout(source: GitSource, checkout: Path, environment: Mapping[str, str]) -> bool:
+    """Move an unmodified checkout to the source's latest commit, without submodules. After a failure, it must be discarded."""
+    settings = ("gc.autoDetach=false", "maintenance.autoDetach=false", "gc.pruneExpire=now", "gc.reflogExpire=now")
+    git = ["git", "-C", str(checkout), *(word for setting in settings for word in ("-c", setting))]
+    commands = [
+        [*git, "fetch", "-q", "--depth", "1", source.url, source.reference or "HEAD"],
+        # git would not rewrite the other files for new line endings
+        [*git, "diff", "--quiet", "HEAD", "FETCH_HEAD", "--", "*.gitattributes"],
+        [*git, "checkout", "-q", "--force", "--detach", "FETCH_HEAD"],
+    ]
+    return not await _run_all(commands, environment)
+
+
 async def resolve_remote_commit(source: GitSource, directory: Path, environment: Mapping[str, str]) -> str:
     """Return the commit that the source's ref points to now. `directory` must be empty. Raises InvalidArgument, Unsupported."""
     reference = source.reference or "HEAD"

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import click
 
 from cli.api.client import DaemonClient
@@ -13,11 +15,13 @@ from cli.flags.usage import warn_ignored
 from cli.follow.sync import builds_api_path, plan_for_revision, request_poll, wait_for_build
 from cli.names.arguments import name_argument
 from cli.session import CliSession
-from cli.show.listing import Columns, print_list
 from cli.show.revision_source import abbreviate_source
 from cli.show.status_area import StatusLines
 from cli.show.units import format_timestamp_age
 from cli.stack.plan import print_plan_notes
+
+if TYPE_CHECKING:
+    from cli.show.listing import Columns
 
 _COLUMNS: Columns = {
     "Number": ("BUILD", lambda build: str(build["Number"])),
@@ -76,6 +80,8 @@ def _wait_for_revision(client: DaemonClient, stack: str, number: int) -> None:
 @click.pass_obj
 def builds(session: CliSession, log: bool, number: int | None, form: str, no_trunc: bool, name: str | None) -> None:
     """Shows the last 10 builds, newest first. `shoal stack history` shows the outcome of the revisions that they deployed."""
+    from cli.show.listing import print_list  # `sync` starts sooner without it
+
     stack = _require_stack(session, name)
     listed = session.client.get(builds_api_path(stack))["Builds"]
     if not log:

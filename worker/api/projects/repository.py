@@ -1,4 +1,4 @@
-"""Polls and checks out the branch that a stack follows. The functions take an empty directory, and raise InvalidArgument or Unsupported."""
+"""Polls and checks out the branch that a stack follows. The functions raise InvalidArgument or Unsupported."""
 
 from __future__ import annotations
 
@@ -15,7 +15,14 @@ from common.model import GitOpsSource
 from common.model.stack import RevisionSource
 from common.protocol.gitops_api import PollRepositoryRequest, PollRepositoryResponse
 from common.text.commits import MAX_SUBJECT_LENGTH
-from worker.builder.gitclone import fetch_git_repository, git_auth_token_env, read_head_commit, resolve_remote_commit
+from worker.builder.gitclone import (
+    fetch_git_repository,
+    git_auth_token_env,
+    read_head_commit,
+    resolve_remote_commit,
+    update_git_checkout,
+)
+from worker.images.layout import remove_tree
 
 
 class Checkout(NamedTuple):
@@ -32,9 +39,18 @@ async def poll_repository(request: PollRepositoryRequest, directory: Path) -> Po
 
 
 async def check_out_repository(request: PollRepositoryRequest, directory: Path) -> Checkout:
+    """Check out the latest commit in `directory`, which is empty or holds the result of an earlier call."""
+    checkout = directory / "checkout"
     source = _branch_source(request.follow)
     with _git_environment(source, request.key, _write_known_hosts(request, directory)) as environment:
-        checkout = await fetch_git_repository(source, directory, environment)
+        if checkout.exists() and not await update_git_checkout(source, checkout, environment):
+            await remove_tree(checkout)
+        if not checkout.exists():
+            scratch = directory / "fetch"
+            scratch.mkdir()
+            fetched = await fetch_git_repository(source, scratch, environment)
+            fetched.rename(checkout)
+            await remove_tree(scratch)
     commit, subject = await read_head_commit(checkout)
     return Checkout(checkout, RevisionSource(commit=commit, subject=subject[:MAX_SUBJECT_LENGTH]))
 
