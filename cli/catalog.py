@@ -220,6 +220,9 @@ CLUSTER = {
         "cli.commands.cluster.connect:connect", "Create a context for an existing cluster over SSH"
     ),
     "remove": CommandEntry("cli.commands.cluster.remove:remove", "Drain servers and remove them from the cluster"),
+    "take-over": CommandEntry(
+        "cli.commands.cluster.take_over:take_over", "Make the survivor of two servers a working cluster"
+    ),
     "api": CommandEntry(CLUSTER_API, "Manage the TCP API"),
     "backup": CommandEntry("cli.commands.cluster.backup:backup", "Back up the cluster's state and keys to a file"),
     "backup-schedule": CommandEntry(

@@ -198,5 +198,14 @@ def _report_selection(context: PinnedContext, selected: _Probe, probes: Sequence
         lines.append(f"Using {selected.endpoint.url} instead of {context.home}")
     elif lines:
         lines.append(f"Using {selected.endpoint.url}")
+    if _is_sole_survivor(context, selected, probes):
+        host = selected.endpoint.ssh or "HOST"
+        lines.append(f"If the other server is lost for good, run `shoal cluster take-over {host}`")
     if lines:
         print(escape_controls_keep_newlines("\n".join(lines)), file=sys.stderr)
+
+
+def _is_sole_survivor(context: PinnedContext, selected: _Probe, probes: Sequence[_Probe]) -> bool:
+    if len(context.node_addresses) != 2 or selected.rank not in (_Rank.WORKER, _Rank.UNAVAILABLE_MANAGER):
+        return False
+    return any(probe.rank is _Rank.UNREACHABLE for probe in probes)

@@ -114,16 +114,10 @@ class ClusterFormation:
         report("Shoal is running")
 
     def _init(self, cluster_name: str, plan: HostPlan, report: Report) -> None:
-        wait_until(lambda: list_nodes(self._manager), "the manager to start", report)
-        report("creating the cluster")
-        request = {
-            "AdvertiseAddr": bracket_ipv6(plan.address),
-            "DataPathEncryption": self._is_encrypted,
-            "DefaultIPv6": is_ipv6(plan.address) or any(depends_on_ipv6(p.facts) for p in self._plans.values()),
-            "Spec": {"Labels": {CLUSTER_NAME_LABEL: cluster_name}},
-        }
-        _enter_cluster(self._manager, "/swarm/init", request)
-        wait_until(lambda: list_nodes(self._manager)[0].is_reachable_manager, "the manager to restart", report)
+        needs_ipv6 = any(depends_on_ipv6(each.facts) for each in self._plans.values())
+        init_cluster(
+            self._manager, cluster_name, plan.address, report, is_encrypted=self._is_encrypted, needs_ipv6=needs_ipv6
+        )
 
     def _join(self, plan: HostPlan, report: Report) -> str:
         """Make the host a ready node, and return its ID."""
@@ -163,6 +157,22 @@ class ClusterFormation:
             report,
         )
         report("joined")
+
+
+def init_cluster(
+    daemon: DaemonClient, name: str, address: str, report: Report, *, is_encrypted: bool, needs_ipv6: bool
+) -> None:
+    """Make a standalone node the manager of a new cluster. Raises CliError."""
+    wait_until(lambda: list_nodes(daemon), "the manager to start", report)
+    report("creating the cluster")
+    request = {
+        "AdvertiseAddr": bracket_ipv6(address),
+        "DataPathEncryption": is_encrypted,
+        "DefaultIPv6": is_ipv6(address) or needs_ipv6,
+        "Spec": {"Labels": {CLUSTER_NAME_LABEL: name}},
+    }
+    _enter_cluster(daemon, "/swarm/init", request)
+    wait_until(lambda: list_nodes(daemon)[0].is_reachable_manager, "the manager to restart", report)
 
 
 def _enter_cluster(daemon: DaemonClient, path: str, request: dict[str, Any]) -> None:

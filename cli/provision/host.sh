@@ -330,6 +330,24 @@ local_shoal() {
     timeout 120 "$client" -H unix:///run/shoal/shoal.sock "$@"
 }
 
+# Prints "NAME" for each named volume that a cluster has placed here, and "NAME TIME" for each complete replica.
+list_cluster_volumes() {
+    for directory in "$DATA"/volumes/*; do
+        grep -qs '"number": *[1-9]' "$directory/home.json" || continue
+        [ -z "$(read_json_string former "$directory/home.json")" ] || continue
+        is_anonymous "$directory/volume.json" || echo "${directory##*/}"
+    done
+    for directory in "$DATA"/volumes/.copies/*; do
+        taken=$(read_json_string taken "$directory/copy.json")
+        [ -n "$taken" ] || continue
+        is_anonymous "$directory/copy.json" || echo "${directory##*/} $taken"
+    done
+}
+
+is_anonymous() {
+    grep -qsF '"com.docker.volume.anonymous"' "$1"
+}
+
 has_cluster_identity() {
     [ -n "$(read_json_string cluster_id "$DATA/swarm/identity.json")" ]
 }

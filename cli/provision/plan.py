@@ -16,7 +16,8 @@ from cli.provision.nodes import ClusterFacts, ClusterNode
 
 CLUSTER_NAME_LABEL = "shoal.cluster-name"  # on the cluster: marks it as the result of `cluster create`
 DEFAULT_MANAGERS = 3
-_MANAGER_PORT, _PEER_PORT = Port(2377, "tcp"), Port(7946, "tcp")
+MANAGER_PORT = Port(2377, "tcp")
+_PEER_PORT = Port(7946, "tcp")
 
 
 class Step(Enum):
@@ -63,7 +64,7 @@ def choose_managers(
 
 
 def required_ports(is_manager: bool, cluster: ClusterFacts) -> list[Port]:
-    ports = [_MANAGER_PORT] if is_manager else []
+    ports = [MANAGER_PORT] if is_manager else []
     ports += [_PEER_PORT, Port(cluster.data_path_port, "udp")]
     if cluster.is_encrypted:
         ports.append(WIREGUARD_PORT)
@@ -86,14 +87,21 @@ def check_membership(facts: HostFacts, cluster: ClusterFacts, *, is_first_node: 
 
 def describe_foreign_node(facts: HostFacts, cluster_id: str) -> str:
     """Describe a host that is in a cluster, but is not a node of the selected one."""
+    is_manager = facts.stored_role == "manager"
     if cluster_id and facts.cluster_id == cluster_id:
         return (
             "has this cluster's ID, but is not one of its nodes. If it was removed while it was down, finish that with "
-            "`shoal swarm leave` on it, which keeps its volumes"
+            f"`shoal swarm leave{' --force' if is_manager else ''}` on it, which keeps its volumes"
         )
+    if is_manager:
+        remedy = (
+            "If another server has taken over from it, run `shoal swarm leave --force` on it, which keeps its volumes"
+        )
+    else:
+        remedy = f"If that cluster's manager is lost, run `shoal cluster take-over {facts.name}`"
     return (
         "is already in another cluster: to extend or repair that cluster, select it with --context or -H and use "
-        "`shoal cluster add`; to reuse the host, run `shoal cluster remove` there"
+        f"`shoal cluster add`; to reuse the host, run `shoal cluster remove` there. {remedy}"
     )
 
 
@@ -115,6 +123,31 @@ def check_cluster(hosts: Sequence[HostPlan], cluster: ClusterFacts, release: str
     if managers < DEFAULT_MANAGERS <= nodes:
         text = "the cluster cannot be changed while a manager is down: for failover, pass --managers 3, or use `shoal node promote`"
         yield Finding("", text, WARNING)
+
+
+def describe_two_servers(hosts: Sequence[HostPlan], cluster: ClusterFacts) -> list[str]:
+    """Return the lines that explain the loss of each server, if the plan results in two."""
+    listed = {host.facts.node_id for host in hosts}
+    others = (node for node in cluster.nodes if node.version and node.id not in listed)
+    is_manager = {node.ssh_address or node.hostname: node.role == "manager" for node in others}
+    is_manager |= {host.facts.name: host.is_manager for host in hosts}
+    if len(is_manager) != 2:
+        return []
+
+    worker, manager = sorted(is_manager, key=is_manager.__getitem__)
+    outage = "  Running tasks continue, but none starts, and those with replicated volumes stop unless `failover_after` is `never`."
+    if is_manager[worker]:
+        return [
+            "If either server fails, nothing fails over, because two managers need each other.",
+            outage,
+            "  To continue without it, run `shoal cluster take-over SURVIVOR`.",
+        ]
+    return [
+        f"If {worker} fails, its tasks and replicated volumes fail over to {manager}.",
+        f"If {manager} fails, nothing fails over, because it is the only manager.",
+        outage,
+        f"  To continue without it, run `shoal cluster take-over {worker}`, and deploy again.",
+    ]
 
 
 def _count(hosts: Sequence[HostPlan], *steps: Step) -> int:

@@ -7,6 +7,10 @@ from common.model.base import Spec
 NODE_DATA_PATH = "/shoal/v1/cluster/node-data"  # on a manager, followed by /{id}
 OWN_NODE_DATA_PATH = "/shoal/v1/node-data"  # on a daemon, for its own node
 LEAVE_WARNINGS_PATH = "/shoal/v1/leave-warnings"  # on a manager, for the node that sends the request
+# Clients recognize a node without a manager by this text.
+NO_MANAGER_WARNING = (
+    "no manager could report which volumes exist only on this node: services lose the data of any that do"
+)
 
 
 class DataLossWarnings(Spec, frozen=True, kw_only=True, omit_defaults=False):

@@ -63,7 +63,9 @@ def _suggest_task_remedy(service: Service, health: ServiceHealth) -> str:
     name = service.spec.name
     if health.dependency_failed:
         return "fix the dependency, then deploy again"
-    if NODE_WAIT_PREFIX in health.reason and "will fail over" in health.reason:
+    if " is moving to " in health.reason:
+        return "wait for the move: see `shoal volume ls`"
+    if "will fail over" in health.reason:
         return "wait for the failover, or bring the node back"
     if NODE_WAIT_PREFIX in health.reason:
         return "bring the node back: see `shoal node ls`"

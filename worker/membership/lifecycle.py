@@ -20,7 +20,7 @@ from common.identity.identity import new_encryption_key, standalone_identity
 from common.identity.requests import CertificateResponse, JoinRequest
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.protocol import cluster_backup
-from common.protocol.node_data import LEAVE_WARNINGS_PATH, DataLossWarnings
+from common.protocol.node_data import LEAVE_WARNINGS_PATH, NO_MANAGER_WARNING, DataLossWarnings
 from common.settings import DaemonSettings
 from common.text.addresses import join_host_port
 from worker.host import host
@@ -256,10 +256,7 @@ class SwarmLifecycle:
             async with asyncio.timeout(LEAVE_WARNINGS_TIMEOUT):
                 response = await self._manager.call_any("GET", LEAVE_WARNINGS_PATH, None, wait=False)
         except (Unavailable, TimeoutError):
-            text = (
-                "no manager could report which volumes exist only on this node: services lose the data of any that do"
-            )
-            return DataLossWarnings(warnings=[] if self._membership.is_standalone else [text])
+            return DataLossWarnings(warnings=[] if self._membership.is_standalone else [NO_MANAGER_WARNING])
         except ShoalError:  # the node was already removed, or the managers run the previous release
             return DataLossWarnings()
         return msgspec.json.decode(response, type=DataLossWarnings)

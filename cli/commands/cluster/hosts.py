@@ -27,7 +27,7 @@ from cli.provision.formation import ClusterFormation
 from cli.provision.growth import choose_workers_to_promote, include_workers
 from cli.provision.install import install_python
 from cli.provision.nodes import list_nodes
-from cli.provision.plan import describe_steps
+from cli.provision.plan import describe_steps, describe_two_servers
 from cli.provision.progress import RESUME_HINT, HostProgress
 from cli.provision.prompt import confirm_plan, print_warnings, show_plan
 from cli.provision.repair import repair_nodes
@@ -259,5 +259,7 @@ def _show_plan(survey: Survey) -> None:
         print(*map(escape_control_chars, describe_firewall_plans(survey.firewalls)), sep="\n", end="\n\n", flush=True)
     if pools := describe_volume_pools(survey.plans, survey.volume_pool):
         print(f"{pools}\n", flush=True)
+    if failures := describe_two_servers(survey.plans, survey.cluster):
+        print(*map(escape_control_chars, failures), sep="\n", end="\n\n", flush=True)
     if survey.address_change:
         print(f"{survey.address_change}\n", flush=True)
