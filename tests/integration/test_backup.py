@@ -112,6 +112,7 @@ def test_standalone_node_can_be_backed_up_and_restored(tmp_path: Path) -> None:
     with daemon_cluster(2, form=False) as cluster:
         node, fresh = cluster.daemons
         node.docker("secret", "create", "pass", "-", stdin="hush")
+        node.shoal("env", "set", "-p", "shop", "KEY=hush")
         file = tmp_path / "cluster.backup"
         assert "a passphrase is required" in node.shoal("cluster", "backup", str(file)).stderr
         result = node.shoal("cluster", "backup", "--unsealed", str(file))
@@ -129,6 +130,7 @@ def test_standalone_node_can_be_backed_up_and_restored(tmp_path: Path) -> None:
         result = fresh.shoal("cluster", "restore", *address_flags, str(file))
         assert result.returncode == 0, result.stderr
         assert json.loads(fresh.docker("secret", "inspect", "pass"))[0]["Spec"]["Name"] == "pass"
+        assert "hush" in fresh.shoal("env", "ls", "-p", "shop", "--show-values").stdout
         assert fresh.docker("swarm", "join-token", "-q", "worker").startswith("SWMTKN-1-")
 
 

@@ -192,6 +192,15 @@ async def test_compose_file_is_planned_and_deployed(shoald: Daemon, services: Se
     assert shoald.shoal("stack", "rm", "shop").returncode == 0
 
 
+async def test_compose_file_uses_stored_variables(shoald: Daemon, dist_dir: Path) -> None:
+    assert shoald.shoal("env", "set", "-p", "stored", "KEY=hunter2").returncode == 0
+    text = "services: {web: {image: busybox, env_file: .env, environment: [A=$KEY]}}"
+    async with open_dashboard(shoald, dist_dir) as client:
+        project = await client.json("POST", "/dashboard/project", {"name": "stored", "text": text})
+        await client.json("POST", "/shoal/v1/cluster/stacks/stored?dry-run=1", project["deployment"])
+    assert project["deployment"]["Project"]["services"]["web"]["environment"] == {"KEY": "hunter2", "A": "hunter2"}
+
+
 async def test_all_compose_errors_are_reported_with_line_numbers(shoald: Daemon, dist_dir: Path) -> None:
     text = "services:\n  web:\n    image: busybox\n    ports: ['99999']\n  db:\n    image: busybox\n    tty: maybe\n"
     async with open_dashboard(shoald, dist_dir) as client:

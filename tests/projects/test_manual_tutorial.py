@@ -6,6 +6,7 @@ from contextlib import contextmanager
 import pytest
 
 from examples.lab.layout import OUTSIDE
+from tests.harness.git_server import git_server
 from tests.harness.manual import Reader
 from tests.harness.pebble import Pebble, pebble
 from tests.harness.s3 import s3_server
@@ -38,6 +39,35 @@ def wait_until_protected(reader: Reader) -> None:
     until(is_protected, "the volumes have their copies and backups", timeout=RECOVERY_TIMEOUT, every=10)
 
 
+def deploy_from_other_checkouts(reader: Reader, servers: Servers) -> None:
+    """Check that a fresh clone, a CI job and a followed repository deploy the revision that the laptop has deployed."""
+    history = "shoal stack history gallery --format '{{.Number}} {{.Changes}}' 2>/dev/null"
+    revisions = reader.run(history)
+    with git_server(servers.lab) as server:
+        url = server.repository("gallery").url
+        reader.run(f"""
+            git init -q -b main
+            git add .gitignore app initdb nginx.conf compose*.yaml
+            git -c user.name=me -c user.email=me@example.com commit -qm gallery
+            git push -q {url} main
+            git clone -q {url} ../clone
+            (cd ../clone && shoal up --wait)
+        """)
+        assert reader.run(history) == revisions
+
+        reader.run(f"""
+            shoal cluster api enable
+            git clone -q {url} ../ci
+            shoal swarm ca > ../ci/ca.pem
+            token=$(shoal user create ci --role deploy --stack gallery --web {DOMAIN} --token)
+            (cd ../ci && SHOAL_HOST=tcp://{servers.hosts[0].ip}:2376 SHOAL_TOKEN=$token SHOAL_CERT_PATH=. shoal up --wait)
+        """)
+        assert reader.run(history) == revisions
+
+        reader.run(f"shoal stack follow --user ci {url}; shoal stack sync gallery; shoal stack follow --stop gallery")
+        assert reader.run(history) == revisions
+
+
 def follow_tutorial(reader: Reader, servers: Servers, ca: Pebble) -> None:
     gallery = Gallery(servers)
     assert reader.run_through("shoal cluster create").count(" Ready ") == 3
@@ -56,6 +86,10 @@ def follow_tutorial(reader: Reader, servers: Servers, ca: Pebble) -> None:
     gallery.upload("over HTTPS")
 
     database = running_task(servers, "db", "ID")
+    assert "environment.DJANGO_SECRET_KEY" in reader.run_through("--apply")
+    deploy_from_other_checkouts(reader, servers)
+    gallery.assert_intact()
+
     reader.run_through("Our photos")
     assert "<title>Our photos" in gallery.wait_for_page()
     reader.run_through("shoal rollback")
@@ -80,10 +114,11 @@ def test_tutorial_leads_from_empty_servers_to_a_domain_with_backups() -> None:
         *nodes, storage = servers.hosts
         storage.kill()
         storage.boot()  # as an ordinary lab host, which sees SeaweedFS wherever the checkout is
-        directory = str(Checkout(servers, "gallery").directory)
+        directory = Checkout(servers, "gallery").directory
+        (directory / ".env").unlink()
 
         with s3_server(storage) as repository:
             addresses = {f"203.0.113.{number}": host.ip for number, host in enumerate(nodes, 1)}
             addresses["s3:https://s3.example.com/backups"] = repository
-            with Reader(servers.lab, "docs/tutorial.md", directory, servers.laptop.command, addresses) as reader:
+            with Reader(servers.lab, "docs/tutorial.md", str(directory), servers.laptop.command, addresses) as reader:
                 follow_tutorial(reader, servers, ca)
