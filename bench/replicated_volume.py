@@ -99,7 +99,11 @@ class ReplicatedVolume:
 
     def wait_for_replica(self) -> None:
         since = time.time()
-        self.lab.cluster.until(lambda: read_snapshot_time(self.replica) > since, "the replica is current", timeout=3600)
+        self.lab.cluster.until(lambda: self.healthy_snapshot_time() > since, "the replica is current", timeout=3600)
+
+    def healthy_snapshot_time(self) -> float:
+        """Return the Unix time of the first replica's data. After a move, the old primary may hold that replica."""
+        return max(map(read_snapshot_time, self.lab.workers[:2]))
 
     def observe(self, seconds: float) -> SyncFigures:
         """Observe whole syncs for at least `seconds`. The volume must be changing."""

@@ -47,7 +47,7 @@ def _measure_worst_lag(volume: ReplicatedVolume, operation: Callable[[Replicated
     def sample() -> float:
         worst = 0.0
         while not done.wait(_SAMPLE_INTERVAL):
-            worst = max(worst, time.time() - read_snapshot_time(volume.replica))
+            worst = max(worst, time.time() - volume.healthy_snapshot_time())
         return worst
 
     with ThreadPoolExecutor() as executor:
