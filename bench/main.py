@@ -38,6 +38,7 @@ BENCHMARKS = (
     "scale",
     "stall",
     "failover",
+    "app_failover",
     "move",
     "recover",
     "data_loss",

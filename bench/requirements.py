@@ -18,6 +18,7 @@ _PROGRAMS_BY_BENCHMARK = {
     "remote_up": (*_LAB_PROGRAMS, "ssh", "curl", "mkfs.ext4"),
     "follow": (*_LAB_PROGRAMS, "git", "curl", "ss"),
     "failover": (*_LAB_PROGRAMS, "etcd", "haproxy"),
+    "app_failover": (*_LAB_PROGRAMS, "curl", "pgbench"),
     "pull": (*_NODE_PROGRAMS, "docker-registry", "skopeo", "curl", "mkfs.ext4"),
     "serve": (*_NODE_PROGRAMS, "docker-registry", "curl", "ss"),
     "fanout": (*_LAB_PROGRAMS, "docker-registry", "skopeo", "mkfs.ext4"),

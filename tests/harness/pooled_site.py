@@ -23,7 +23,7 @@ _DATABASE_SCRIPTS = {
         chown postgres /data
         [ -d /data/db ] || $as_postgres initdb -D /data/db --auth=trust --locale=C
         echo 'host all all all trust' >/data/db/pg_hba.conf
-        exec $as_postgres postgres -D /data/db -h '*' -k ''
+        exec $as_postgres postgres -D /data/db -h '*' -k '' 2>&1
     """,
 }
 
