@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -81,6 +82,9 @@ def test_encrypted_networks_are_probed_through_wireguard(cluster: ClusterLab) ->
         service(cluster, "web", 3, "--mode", "global", "--network", "safe"),
     ):
         cluster.cluster.until(lambda: data_path_findings(cluster) == [], "all tunnels are up")
+        for host in cluster.hosts:
+            keepalives = partial(host.run, "wg", "show", "wg-shoal", "persistent-keepalive")
+            cluster.cluster.until(lambda show=keepalives: show().count("\t25") == 2, "delayed keepalives are enabled")
         with dropping(cluster.workers[0], "udp dport 51820"):
             ((node, text, step),) = data_path_findings(cluster)
     assert (node, text.startswith("encrypted overlay traffic from manager1, worker2 ")) == ("worker1", True)

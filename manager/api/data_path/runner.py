@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from typing import NamedTuple
@@ -28,7 +29,9 @@ from manager.store.base import StoreView
 MAX_PROBED_NODES = 200
 MAX_CONCURRENT_REQUESTS = 100
 MAX_SENDING_ROUNDS = 8
-MAX_ENCRYPTED_ROUNDS = 24  # WireGuard retries a failed handshake only after 5 seconds
+# WireGuard retries a failed handshake after 5 seconds, and replaces a session that works in only one direction after 15.
+MAX_ENCRYPTED_ROUNDS = 75
+MAX_DURATION = 45.0  # seconds; slow rounds must end before the doctor's request times out
 ROUND_INTERVAL = 0.3  # seconds for packets to arrive
 REQUEST_TIMEOUT = 10.0  # seconds
 _PROBE_VNIS = range(0xF00000, 0xFFFFFE, 2)  # above those that the allocator picks; a test also uses the next VNI
@@ -135,9 +138,10 @@ class _ProbeRounds:
     async def run(self) -> dict[str, str]:
         """Run the test, and return why nodes dropped out, by node ID. The first round only opens the devices and tests TCP."""
         await asyncio.gather(*(self._run_round(node_id, connect=True) for node_id in self._results.peers))
+        deadline = time.monotonic() + MAX_DURATION
         for number in range(MAX_ENCRYPTED_ROUNDS):
             pending = self._results.nodes_with_missing_packets(encrypted_only=number >= MAX_SENDING_ROUNDS)
-            if not pending:
+            if not pending or time.monotonic() > deadline:
                 break
             await asyncio.sleep(ROUND_INTERVAL if number else 0)
             await asyncio.gather(*(self._run_round(node_id, connect=False) for node_id in pending))

@@ -8,6 +8,7 @@ enforces the same in the firewall.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from ipaddress import ip_address
@@ -26,6 +27,7 @@ from worker.network.model.live import LiveNetwork
 from worker.network.wireguard import config, device, keys, leak_guard
 from worker.network.wireguard.config import WireGuardConfig, WireGuardPeer
 from worker.network.wireguard.device import AppliedWireGuardDevice, WireGuardDeviceSpec
+from worker.network.wireguard.handshakes import HandshakeOrder
 from worker.network.wireguard.keychain import WireGuardKeyringStore
 from worker.runtime import process
 
@@ -52,6 +54,7 @@ class WireGuardTunnel:
         self._local_node = local_node
         self._peers: dict[str, WireGuardPeer] = {}
         self._test_peers: dict[str, dict[str, WireGuardPeer]] = {}  # by the test's key in `_networks`
+        self._handshakes = HandshakeOrder()
         self._has_closed_tests = False
         self._is_recovered = False  # until then, networks that are not registered yet may use the device
         self._distributed_keys: WireGuard | None = None  # this node's keys, if its own peer entry shows them
@@ -136,8 +139,7 @@ class WireGuardTunnel:
         async with self._lock:
             await self._update_mtu()
             await self._sync_guard_table()
-            previous = self._applied.spec.config.peers if self._applied else {}
-            await self._sync_device({**previous, **self._peers})
+            await self._sync_device({**self._handshakes.peers, **self._peers})
 
     async def unregister_network(self, network: LiveNetwork) -> None:
         """Unregister a network whose devices are removed. Delete the WireGuard device if no network remains. Idempotent."""
@@ -160,7 +162,9 @@ class WireGuardTunnel:
         return bool(self._applied and self._applied.pid)
 
     def desired_device(self) -> WireGuardDeviceSpec | None:
-        return self._build_device_spec(self._peers) if self._networks and self._local_address else None
+        if not (self._networks and self._local_address):
+            return None
+        return self._build_device_spec(self._with_test_peers(self._peers))
 
     def desired_leak_guard_table(self) -> tuple[str, str] | None:
         """Return the name and script of the leak guard table, or None if none is expected."""
@@ -188,6 +192,8 @@ class WireGuardTunnel:
             self._mtu, self._local_address = device.mtu_for_underlay(underlay, ip_address(local).version), local
 
     async def _sync_device(self, remotes: dict[str, WireGuardPeer]) -> None:
+        own_key = self.keychain.ring.current.public
+        remotes = self._handshakes.stagger(self._with_test_peers(remotes), own_key, time.monotonic())
         before = self._applied
         self._applied = await self._threads.run(
             partial(
@@ -195,13 +201,19 @@ class WireGuardTunnel:
             )
         )
         self._cache_valid = True
+        self._handshakes.record_applied(time.monotonic())
+        if remotes != self._handshakes.peers:
+            self._wakeup.set()  # schedules the delayed keepalives
         if self._applied.pid and (before is None or before.pid != self._applied.pid):
             process.on_process_exit(self._applied.pid, self._on_process_exit)
 
-    def _build_device_spec(self, remotes: dict[str, WireGuardPeer]) -> WireGuardDeviceSpec:
-        ring = self.keychain.ring
+    def _with_test_peers(self, remotes: dict[str, WireGuardPeer]) -> dict[str, WireGuardPeer]:
         for peers in self._test_peers.values():
             remotes = peers | remotes
+        return remotes
+
+    def _build_device_spec(self, remotes: dict[str, WireGuardPeer]) -> WireGuardDeviceSpec:
+        ring = self.keychain.ring
         return WireGuardDeviceSpec(
             name=self._name,
             mtu=self._mtu,
@@ -216,6 +228,7 @@ class WireGuardTunnel:
 
     async def _remove_device(self) -> None:
         """Remove the device and then its leak guard table, including any left by a previous daemon."""
+        self._handshakes = HandshakeOrder()
         if self._applied is not None or self._guarded_networks != frozenset():
             await self._threads.run(partial(device.remove_wireguard_device, self._name))
             await self._threads.run(partial(nft.apply_nft_script, leak_guard.nft_delete_table_script(self._table)))
@@ -226,7 +239,9 @@ class WireGuardTunnel:
     async def run(self, repair: Callable[[], Awaitable[None]]) -> None:
         """Rotate keys when due, and call `repair` whenever the device no longer matches the applied state. Runs forever."""
         while True:
-            await wait_event(min(POLL_INTERVAL, self.keychain.seconds_until_due(self._rank)), self._wakeup)
+            rotation_delay = self.keychain.seconds_until_due(self._rank)
+            keepalive_delay = self._handshakes.seconds_until_due(time.monotonic())
+            await wait_event(min(POLL_INTERVAL, rotation_delay, keepalive_delay), self._wakeup)
             self._wakeup.clear()
             self.keychain.advance_rotation(self._rank)
             if self._has_closed_tests:
@@ -234,6 +249,12 @@ class WireGuardTunnel:
                 await self.prune()
             if self._networks and self._local_address:
                 await self._repair_if_needed(repair)
+            await self._enable_due_keepalives()
+
+    async def _enable_due_keepalives(self) -> None:
+        async with self._lock:
+            if self._handshakes.seconds_until_due(time.monotonic()) == 0:
+                await self._sync_device(dict(self._handshakes.peers))
 
     async def _repair_if_needed(self, repair: Callable[[], Awaitable[None]]) -> None:
         try:

@@ -96,13 +96,13 @@ async def test_encrypted_links_are_probed_until_a_retried_handshake_completes() 
     class SlowHandshakes(SimulatedNodes):
         async def send(self, node_id: str, request: NetworkRequest) -> NetworkReport:
             report = (await super().send(node_id, request)).data_path
-            is_connected = self.requests[node_id] > 20  # 6 seconds of rounds
+            is_connected = self.requests[node_id] > 70  # 21 seconds: a failed handshake, then a one-way session
             tunnel = replace(report.plain, received=report.plain.received if is_connected else {})
             return NetworkReport(id="", data_path=replace(report, encrypted=tunnel, encrypted_peers=[*"abc"]))
 
     simulation = SlowHandshakes()
     assert (await simulation.check(*NODES)).findings == []
-    assert min(simulation.requests.values()) > 20
+    assert min(simulation.requests.values()) > 70
 
 
 async def test_blocked_sender_is_blamed_instead_of_its_receivers() -> None:
