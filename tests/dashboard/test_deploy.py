@@ -85,6 +85,7 @@ def test_the_file_of_a_stack_can_be_edited(page: Page) -> None:
     show_plan(page, "blog", COMPOSE_FILE)
     deploy(page, "blog")
     open_route(page, "deploy?stack=blog", fresh=True)
+    button(page, "Reveal values and edit").click()
     text = page.get_by_label("Compose file")
     expect(text).to_have_value(
         'services:\n  web:\n    command: sleep 100000\n    environment:\n      COLOUR: "<b>red</b>"\n    image: busybox\n'
@@ -115,6 +116,7 @@ def test_editing_a_stack_keeps_its_file_based_secret(page: Page, shoald: Daemon,
     button(page, "Preview changes").click()
     expect(page.get_by_text("No changes: wiki already matches the compose file.")).to_be_visible()
     expect(page.get_by_text("secrets.key keeps its deployed content")).to_be_visible()
+    button(page, "Reveal values and edit").click()
     show_plan(page, "wiki", page.get_by_label("Compose file").input_value().replace("red", "blue"))
     deploy(page, "wiki")
     assert shoald.docker("secret", "ls", "-q") == secrets
@@ -131,7 +133,7 @@ def test_overview_and_stack_show_which_revision_failed(page: Page, shoald: Daemo
         newest = page.get_by_role("region", name="Recent deploys").get_by_role("listitem").first
         expect(newest).to_contain_text(f"orders_web: exit 1: {cause}" if text == crashing else "orders #2succeeded")
     expect(page.get_by_role("table", name="Stacks")).to_contain_text("127.0.0.1:5432:5432/tcp")
-    open_route(page, "stacks/orders")
+    open_route(page, "stacks/orders/deploys")
     revisions = page.get_by_role("list", name="Revisions").get_by_role("listitem")
     expect(revisions.first).to_contain_text("web: command, ports")
     expect(revisions.last).to_contain_text("failed")

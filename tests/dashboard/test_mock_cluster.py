@@ -14,6 +14,7 @@ PAGES = [
     "/nodes/node0000",
     "/stacks",
     "/stacks/shop",
+    "/stacks/shop/deploys",
     "/services",
     "/services/service0000",
     "/web",

@@ -17,6 +17,8 @@ interface Props {
   volumes: readonly Volume[];
   /** If set, only the backups of this volume are listed. */
   only?: Volume;
+  /** If set, selects the volumes whose backups are listed, by name. */
+  includes?: (volume: string) => boolean;
   onRestored: () => unknown;
 }
 
@@ -46,7 +48,7 @@ const SNAPSHOT_COLUMNS: Column<Snapshot>[] = [
   },
 ];
 
-function SnapshotTable({ target, volumes, only, onRestored }: Props & { target: Target }) {
+function SnapshotTable({ target, volumes, only, includes = () => true, onRestored }: Props & { target: Target }) {
   const [snapshots, setSnapshots] = useState<Snapshot[] | null>(null);
   const [error, setError] = useState("");
   const [selected, setSelected] = useState<Snapshot | null>(null);
@@ -65,7 +67,8 @@ function SnapshotTable({ target, volumes, only, onRestored }: Props & { target: 
 
   if (error) return <EmptyState title={`Cannot list the backups in ${target.Name}`}>{error}</EmptyState>;
   if (!snapshots) return <Loading />;
-  if (!snapshots.length) return <EmptyState title={`No backups in ${target.Name}`} />;
+  const included = snapshots.filter(({ Volume }) => includes(Volume));
+  if (!included.length) return <EmptyState title={`No backups in ${target.Name}`} />;
 
   const restoreColumn: Column<Snapshot> = {
     title: "",
@@ -82,7 +85,7 @@ function SnapshotTable({ target, volumes, only, onRestored }: Props & { target: 
       <Table
         rowHeight={isNarrow.value ? 60 : 40}
         label="Backups"
-        rows={snapshots.filter(({ Volume, ID }) => matchesSearch(searchText(), Volume, ID.slice(0, 8)))}
+        rows={included.filter(({ Volume, ID }) => matchesSearch(searchText(), Volume, ID.slice(0, 8)))}
         rowKey={({ ID }) => ID}
         columns={[...(only ? [] : [VOLUME_COLUMN]), ...SNAPSHOT_COLUMNS, restoreColumn]}
       />
@@ -99,10 +102,10 @@ function SnapshotTable({ target, volumes, only, onRestored }: Props & { target: 
   );
 }
 
-/** Lists the backups in one target at a time, starting with the target of the volume's schedule. Admins only. */
+/** Lists the backups in one target at a time, starting with the target of a volume's schedule. Admins only. */
 export function BackupList(props: Props) {
   const [targets, error] = useFetch<Target[]>(`${BACKUPS_PATH}/targets`);
-  const [selected, setSelected] = useState(props.only?.Target);
+  const [selected, setSelected] = useState(props.volumes.find(({ Target }) => Target)?.Target);
   if (error) return <EmptyState title="Failed to load backup targets">{error}</EmptyState>;
   if (!targets) return <Loading />;
 
@@ -116,7 +119,7 @@ export function BackupList(props: Props) {
   return (
     <section>
       <div class="section-header">
-        {props.only && <h2>Backups</h2>}
+        {(props.only || props.includes) && <h2>Backups</h2>}
         <label class="inline">
           Target
           <select value={target.Name} onChange={(event) => setSelected(event.currentTarget.value)}>

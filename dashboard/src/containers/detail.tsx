@@ -1,3 +1,4 @@
+import { useState } from "preact/hooks";
 import { sendJson } from "../api";
 import { navigate, pageUrl } from "../router";
 import { canCall } from "../session";
@@ -10,6 +11,8 @@ import { RelativeTime } from "../ui/time";
 import { runWithToast } from "../ui/toast";
 import { commandCodec } from "../services/codecs";
 import { type Container, containerTone } from "./requests";
+import { Checkbox } from "../ui/checkbox";
+import { maskSettings } from "../variables/masking";
 
 interface ContainerDetails {
   Config: { Entrypoint?: string[] | null; Cmd?: string[] | null; Env?: string[] | null };
@@ -57,7 +60,9 @@ function Actions({ container: { id, name, state }, reload }: { container: Contai
 }
 
 export function ContainerDetail({ container, reload }: { container: Container; reload: () => Promise<void> }) {
-  const [details, error] = useFetch<ContainerDetails>(`/containers/${container.id}/json`);
+  const [inspected, error] = useFetch<ContainerDetails>(`/containers/${container.id}/json`);
+  const [showsValues, setShowsValues] = useState(false);
+  const details = showsValues ? inspected : inspected && { ...inspected, Config: maskSettings(inspected.Config) };
   const renderLines = (lines: readonly string[] | null | undefined) =>
     Boolean(lines?.length) && <pre>{lines!.join("\n")}</pre>;
   return (
@@ -67,6 +72,7 @@ export function ContainerDetail({ container, reload }: { container: Container; r
         breadcrumbs={[{ title: "Containers", href: pageUrl("containers") }]}
         note={<Status tone={containerTone(container)}>{container.status || container.state}</Status>}
       >
+        <Checkbox label="Show values" checked={showsValues} onChange={setShowsValues} />
         <Actions container={container} reload={reload} />
       </PageHeader>
       <PropertyList

@@ -2,6 +2,7 @@ import { useEffect, useRef } from "preact/hooks";
 
 interface Props {
   text: string;
+  readOnly: boolean;
   onChange: (text: string) => void;
   /** The line to jump to. Each new object triggers a jump, even to the same line. */
   jumpTarget: { line: number } | null;
@@ -10,7 +11,7 @@ interface Props {
 }
 
 /** Renders a compose file editor with line numbers. */
-export function ComposeEditor({ text, onChange, jumpTarget, errorLines }: Props) {
+export function ComposeEditor({ text, readOnly, onChange, jumpTarget, errorLines }: Props) {
   const textarea = useRef<HTMLTextAreaElement>(null);
   const gutter = useRef<HTMLDivElement>(null);
   useEffect(() => {
@@ -49,6 +50,7 @@ export function ComposeEditor({ text, onChange, jumpTarget, errorLines }: Props)
         spellcheck={false}
         autocapitalize="off"
         value={text}
+        readOnly={readOnly}
         onInput={(event) => onChange(event.currentTarget.value)}
         onKeyDown={autoIndent}
         onScroll={(event) => (gutter.current!.scrollTop = event.currentTarget.scrollTop)}

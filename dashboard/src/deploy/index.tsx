@@ -16,8 +16,8 @@ import { RolloutProgress } from "./progress";
 import { type Deployment, fetchDeployedSpecs, withRunningImages } from "./running-images";
 import { type ComposeError, type Plan, parseComposeErrors } from "./steps";
 
-/** The draft is module state so that it survives navigation to other pages. */
-const draft = signal({ name: "", text: "", isEdited: false });
+/** The draft is module state so that it survives navigation to other pages. `maskedText` is shown instead of `text`. */
+const draft = signal({ name: "", text: "", maskedText: "", isEdited: false });
 
 /** A pending plan. `apply` applies it and returns the changes that were made. */
 interface PendingPlan {
@@ -50,9 +50,11 @@ export default function Deploy({ query }: PageProps) {
   useLayoutEffect(() => {
     // Text without pending edits is loaded again, because the stack may have been deployed since.
     const hasPendingEdits = draft.value.name === requestedStack && draft.value.isEdited;
-    if (requestedStack && !hasPendingEdits) updateDraft({ name: requestedStack, text: "", isEdited: false });
+    if (requestedStack && !hasPendingEdits)
+      updateDraft({ name: requestedStack, text: "", maskedText: "", isEdited: false });
   }, [requestedStack]);
-  const { name, text, isEdited } = draft.value;
+  const { name, text, maskedText, isEdited } = draft.value;
+  const isMasked = maskedText !== "" && maskedText !== text;
   const [errors, setErrors] = useState<ComposeError[]>([]);
   const [jumpTarget, setJumpTarget] = useState<{ line: number } | null>(null);
   const [pendingPlan, setPendingPlan] = useState<PendingPlan | null>(null);
@@ -86,7 +88,7 @@ export default function Deploy({ query }: PageProps) {
       toast(`Deployed ${Name} (revision ${Revision}).`);
     });
   const openFile = async (file: File | undefined): Promise<void> => {
-    if (file) updateDraft({ text: await file.text(), isEdited: true });
+    if (file) updateDraft({ text: await file.text(), maskedText: "", isEdited: true });
   };
   return (
     <>
@@ -122,9 +124,14 @@ export default function Deploy({ query }: PageProps) {
               name={name}
               revision={stacks.value.get(name)?.revision ?? 0}
               autoLoad={name === requestedStack && !text && !isEdited}
-              onEdit={(text) => updateDraft({ text, isEdited: false })}
+              onEdit={(text, maskedText) => updateDraft({ text, maskedText, isEdited: false })}
               onRollback={(revision) => void previewPlan(() => planRollback(name, revision))}
             />
+          )}
+          {isMasked && (
+            <button type="button" onClick={() => updateDraft({ maskedText: "" })}>
+              Reveal values and edit
+            </button>
           )}
           <label class="button deploy-file">
             Open file…
@@ -139,8 +146,9 @@ export default function Deploy({ query }: PageProps) {
           </label>
         </div>
         <ComposeEditor
-          text={text}
-          onChange={(text) => updateDraft({ text, isEdited: true })}
+          text={isMasked ? maskedText : text}
+          readOnly={isMasked}
+          onChange={(text) => updateDraft({ text, maskedText: "", isEdited: true })}
           jumpTarget={jumpTarget}
           errorLines={new Set(errors.map((item) => item.line))}
         />

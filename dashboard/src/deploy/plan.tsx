@@ -13,6 +13,8 @@ import {
   maskValues,
   variableValues,
 } from "./steps";
+import { Checkbox } from "../ui/checkbox";
+import { useStoredValues } from "../variables/requests";
 
 const ACTIONS: Record<string, [sign: string, label: string]> = {
   create: ["+", "Create"],
@@ -31,6 +33,7 @@ export function PlanView({ plan }: { plan: Plan }) {
       ))}
       <Masked
         plan={plan}
+        stack={plan.Name}
         render={(shown) => (
           <ul>
             {changedSteps(shown).map((step) => (
@@ -43,22 +46,22 @@ export function PlanView({ plan }: { plan: Plan }) {
   );
 }
 
-/** Renders the plan without the values of environment variables, until the user asks for them. */
-export function Masked({ plan, render }: { plan: Plan; render: (shown: Plan) => ComponentChildren }) {
+interface MaskedProps {
+  plan: Plan;
+  stack: string;
+  render: (shown: Plan) => ComponentChildren;
+}
+
+/** Renders the plan without the values of variables, until the user asks for them. */
+export function Masked({ plan, stack, render }: MaskedProps) {
   const [showsValues, setShowsValues] = useState(false);
+  const stored = useStoredValues(stack);
+  if (!stored) return null;
+  const hasValues = plan.Changed && variableValues(plan).length + stored.length > 0;
   return (
     <>
-      {render(showsValues ? plan : maskValues(plan))}
-      {variableValues(plan).length > 0 && (
-        <label class="inline">
-          <input
-            type="checkbox"
-            checked={showsValues}
-            onChange={(event) => setShowsValues(event.currentTarget.checked)}
-          />
-          Show values
-        </label>
-      )}
+      {render(showsValues ? plan : maskValues(plan, stored))}
+      {hasValues && <Checkbox label="Show values" checked={showsValues} onChange={setShowsValues} />}
     </>
   );
 }

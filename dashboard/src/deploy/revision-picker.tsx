@@ -3,6 +3,8 @@ import { type Revision, stackPath } from "../stacks/history";
 import { useFetch } from "../ui/data-hooks";
 import { formatAge } from "../ui/time";
 import { toComposeYaml } from "./yaml";
+import { useStoredValues } from "../variables/requests";
+import { maskSettings } from "../variables/masking";
 
 interface RevisionWithProject extends Revision {
   Project: Record<string, object>;
@@ -14,7 +16,7 @@ interface Props {
   revision: number;
   /** If set, the current revision is loaded into the editor as soon as it arrives. */
   autoLoad: boolean;
-  onEdit: (text: string) => void;
+  onEdit: (text: string, maskedText: string) => void;
   onRollback: (to: number) => void;
 }
 
@@ -22,17 +24,23 @@ interface Props {
 export function RevisionPicker({ name, revision: currentRevision, autoLoad, onEdit, onRollback }: Props) {
   const [stack, , reload] = useFetch<{ Revisions: RevisionWithProject[] }>(stackPath(name));
   const [selected, setSelected] = useState(0);
+  const stored = useStoredValues(name);
+  const edit = ({ Project }: RevisionWithProject): void =>
+    onEdit(
+      toComposeYaml(Project),
+      toComposeYaml(Project, (project) => maskSettings(project, stored ?? [])),
+    );
   const newest = stack?.Revisions.at(-1)?.Number ?? currentRevision;
   useEffect(() => {
     if (newest !== currentRevision) void reload();
   }, [newest, currentRevision, reload]);
   useEffect(() => {
     const current = stack?.Revisions.at(-1);
-    if (autoLoad && current) onEdit(toComposeYaml(current.Project));
-  }, [autoLoad, stack]);
+    if (autoLoad && current && stored) edit(current);
+  }, [autoLoad, stack, stored]);
   const revisions = [...(stack?.Revisions ?? [])].reverse();
   const revision = revisions.find((candidate) => candidate.Number === selected) ?? revisions[0];
-  if (!revision) return null;
+  if (!revision || !stored) return null;
   return (
     <div class="deploy-revisions">
       <select
@@ -48,7 +56,7 @@ export function RevisionPicker({ name, revision: currentRevision, autoLoad, onEd
           </option>
         ))}
       </select>
-      <button type="button" onClick={() => onEdit(toComposeYaml(revision.Project))}>
+      <button type="button" onClick={() => edit(revision)}>
         Load into editor
       </button>
       <button type="button" disabled={revision === revisions[0]} onClick={() => onRollback(revision.Number)}>

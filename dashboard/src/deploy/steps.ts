@@ -1,6 +1,7 @@
 /** Pure functions that format deployment plans and compose file errors for display. */
 import { escapeInvisible } from "../logs/ansi";
 import { formatCount } from "../ui/units";
+import { MASK, maskText, recognizableValues } from "../variables/masking";
 
 export interface FieldChange {
   Name: string;
@@ -71,10 +72,9 @@ export function changedFields(step: PlanStep): FieldChange[] {
   return (step.Shown ?? step.Fields ?? []).map((field) => ({ ...field, Name: field.DisplayName ?? field.Name }));
 }
 
-const MASK = "***";
 const VARIABLE_FIELD = /^(environment\..+|.+\.Env)$/; // of the container, or of a hook
 const COMMAND_FIELD = /^(command|entrypoint|healthcheck\.Test|.+\.Command)$/;
-const MIN_SECRET_LENGTH = 6; // shorter values, such as "1" or "true", occur in commands by chance
+const PUBLIC_FIELD = /^(image|ports|networks|secrets|configs|volumes|environment)$/; // these hold only names
 
 /** Returns the values of the environment variables that the plan changes, longest first. */
 export function variableValues(plan: Plan): string[] {
@@ -84,17 +84,18 @@ export function variableValues(plan: Plan): string[] {
 }
 
 /** Hides the variables' values, including where a command repeats them. cli/stack/plan_masking.py has the same rules. */
-export function maskValues(plan: Plan): Plan {
-  const secrets = variableValues(plan).filter((value) => value.length >= MIN_SECRET_LENGTH);
-  const mask = (name: string, value = ""): string => {
-    if (value && VARIABLE_FIELD.test(name)) return MASK;
-    if (!COMMAND_FIELD.test(name)) return value;
-    return secrets.reduce((text, secret) => text.replaceAll(secret, MASK), value);
+export function maskValues(plan: Plan, stored: readonly string[] = []): Plan {
+  const secrets = variableValues(plan);
+  const mask = ({ Name, Old = "", New = "" }: FieldChange, value = ""): string => {
+    const hasStoredValue = recognizableValues(stored).some((each) => Old.includes(each) || New.includes(each));
+    const isHidden = VARIABLE_FIELD.test(Name) || (hasStoredValue && !PUBLIC_FIELD.test(Name));
+    if (value && isHidden) return MASK;
+    return COMMAND_FIELD.test(Name) ? maskText(value, secrets) : value;
   };
   const maskField = (field: FieldChange): FieldChange => ({
     ...field,
-    Old: mask(field.Name, field.Old),
-    New: mask(field.Name, field.New),
+    Old: mask(field, field.Old),
+    New: mask(field, field.New),
   });
   const maskStep = (step: PlanStep): PlanStep => ({
     ...step,

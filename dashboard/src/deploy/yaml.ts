@@ -23,6 +23,7 @@ function toYamlLines(value: object, indent: string): string[] {
   });
 }
 
+type Project = Record<string, object>;
 type Entry = Record<string, unknown>;
 
 const AS_PROJECT_LABEL = "shoal.as-project"; // marks services parsed with `docker compose` semantics
@@ -53,12 +54,12 @@ function hasDefaultRestartPolicy(service: Entry, deploy: Entry): boolean {
 }
 
 /** Serializes `project`, which maps section names to their contents. Empty sections are omitted. */
-export function toComposeYaml(project: Record<string, object>): string {
+export function toComposeYaml(project: Project, mask = (unmasked: Project) => unmasked): string {
   const services = Object.entries(project.services ?? {}).map(([name, service]) => [
     name,
     stripParserDefaults(service as Entry),
   ]);
-  const sections = Object.entries({ ...project, services: Object.fromEntries(services) as object }).sort(
+  const sections = Object.entries(mask({ ...project, services: Object.fromEntries(services) as object })).sort(
     ([a], [b]) => Number(b === "services") - Number(a === "services"),
   );
   return sections

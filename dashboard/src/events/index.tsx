@@ -12,6 +12,7 @@ import { isNarrow } from "../ui/viewport";
 import "./events.css";
 import { type EventRow, rowMatches } from "./rows";
 import { EventStream } from "./stream";
+import { isInternalLabel } from "../variables/masking";
 
 const timeFormat = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
 const dateTimeFormat = new Intl.DateTimeFormat(undefined, { dateStyle: "short", timeStyle: "medium" });
@@ -152,7 +153,7 @@ function columns(audit: boolean, open: (row: EventRow) => void): Column<EventRow
   return [
     timeColumn,
     ...(audit ? [actorColumn] : []),
-    { title: "Event", width: audit ? "30%" : "140px", cell: eventCell },
+    { title: "Event", width: audit ? "30%" : "200px", cell: eventCell },
     ...(audit ? [] : [nameColumn]),
     { title: "Details", cell: detailsCell },
   ];
@@ -171,7 +172,7 @@ function EventDialog({ row, onClose }: { row: EventRow; onClose: () => void }) {
         <dt>Time</dt>
         <dd>{dateTimeFormat.format(row.at * 1000)}</dd>
         {row.details
-          .filter(([, value]) => value)
+          .filter(([name, value]) => value && !isInternalLabel(name))
           .map(([name, value], index) => (
             <div key={index}>
               <dt>{name}</dt>

@@ -3,6 +3,7 @@ import { taskHealth } from "../health";
 import type { Node, Service, Task } from "../state";
 import { summarizeError } from "../ui/errors";
 import { shortenHexIds, taskName } from "../ui/names";
+import { isInternalLabel } from "../variables/masking";
 
 export interface EventRow {
   at: number; // Unix seconds
@@ -42,7 +43,11 @@ export interface AuditRecord {
  */
 export function summarizeAttributes(attributes: Record<string, string>): string {
   const entries = Object.entries(attributes).filter(
-    ([name]) => name !== "name" && !name.endsWith(".old") && !/^(com\.docker|org\.opencontainers)\./.test(name),
+    ([name]) =>
+      name !== "name" &&
+      !name.endsWith(".old") &&
+      !isInternalLabel(name) &&
+      !/^(com\.docker|org\.opencontainers)\./.test(name),
   );
   return entries
     .map(([name, text]) => {

@@ -47,7 +47,7 @@ export default function Logs({ query }: PageProps) {
   );
 }
 
-function resolveLogTarget(stack: string, service: string, task: string, container: string): LogTarget | null {
+export function resolveLogTarget(stack: string, service: string, task: string, container: string): LogTarget | null {
   const logPath = (...parts: string[]): string => `/${[...parts.map(encodeURIComponent), "logs"].join("/")}`;
   if (container)
     return { name: container, path: logPath("containers", container), services: [], isComplete: () => true };

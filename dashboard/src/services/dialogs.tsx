@@ -101,7 +101,7 @@ function RollbackForm({
   return (
     <Form action="Roll back" canSubmit={canSubmit(plan)} submit={submit} onCancel={onClose}>
       {details.PreviousSpec ? (
-        <UpdatePreview plan={plan} />
+        <UpdatePreview plan={plan} stack={service.stack} />
       ) : (
         <p>This service has no previous version to roll back to.</p>
       )}

@@ -40,13 +40,14 @@ const PREVIEW_UNSUPPORTED = "The managers run an earlier release that cannot pre
 export const canSubmit = (plan: Plan | string | null): boolean =>
   plan === PREVIEW_UNSUPPORTED || (typeof plan === "object" && Boolean(plan?.Changed));
 
-export function UpdatePreview({ plan }: { plan: Plan | string | null }) {
+export function UpdatePreview({ plan, stack }: { plan: Plan | string | null; stack: string }) {
   if (typeof plan === "string") return <p class="error-text">{plan}</p>;
   if (!plan) return <p class="hint">Loading preview…</p>;
   const [step] = plan.Steps;
   return plan.Changed && step ? (
     <Masked
       plan={plan}
+      stack={stack}
       render={(shown) => (
         <ul class="plan">
           <StepView step={shown.Steps[0]!} />

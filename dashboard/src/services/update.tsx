@@ -14,6 +14,9 @@ import {
 import type { LoadedService } from "./use-service-details";
 import { UpdatePreview, canSubmit, useUpdatePlan } from "./plan";
 import { pinImageDigest, updateService } from "./requests";
+import { Checkbox } from "../ui/checkbox";
+import { maskSettings } from "../variables/masking";
+import { useStoredValues } from "../variables/requests";
 
 interface Props {
   loaded: LoadedService;
@@ -40,6 +43,8 @@ export function UpdateForm({ loaded: { details, names }, service, onClose }: Pro
     [names, details],
   );
   const [texts, setTexts] = useState<Texts>({});
+  const [isRevealed, setIsRevealed] = useState(false);
+  const stored = useStoredValues(service.stack);
   const updated = useMemo(() => tryApplyEdits(details.Spec, fields, texts), [details, fields, texts]);
   const error = typeof updated === "string" ? updated : "";
   const plan = useUpdatePlan(details, typeof updated === "string" || updated === details.Spec ? null : updated);
@@ -49,11 +54,17 @@ export function UpdateForm({ loaded: { details, names }, service, onClose }: Pro
     toast(`Updating ${service.name}.`);
     onClose();
   };
+  if (!stored) return null;
+
+  const shownSpec = isRevealed ? details.Spec : maskSettings(details.Spec, stored);
+  const isMasked = (field: SettingField): boolean =>
+    formatSetting(field, shownSpec) !== formatSetting(field, details.Spec);
   const input = (field: SettingField) => (
     <SettingInput
       key={field.path}
       field={field}
-      text={texts[field.path] ?? formatSetting(field, details.Spec)}
+      text={texts[field.path] ?? formatSetting(field, shownSpec)}
+      disabled={isMasked(field)}
       onChange={(text) => setTexts({ ...texts, [field.path]: text })}
     />
   );
@@ -65,6 +76,7 @@ export function UpdateForm({ loaded: { details, names }, service, onClose }: Pro
           This service belongs to the stack {service.stack}. The next deployment resets it to the compose file.
         </p>
       )}
+      <Checkbox label="Edit masked values" checked={isRevealed} onChange={setIsRevealed} />
       {groups.map((group, index) => (
         <details key={group} open={!index} class="services-group">
           <summary>{group}</summary>
@@ -77,7 +89,7 @@ export function UpdateForm({ loaded: { details, names }, service, onClose }: Pro
       ) : updated === details.Spec ? (
         <p class="hint">No changes.</p>
       ) : (
-        <UpdatePreview plan={plan} />
+        <UpdatePreview plan={plan} stack={service.stack} />
       )}
     </Form>
   );
@@ -86,10 +98,12 @@ export function UpdateForm({ loaded: { details, names }, service, onClose }: Pro
 function SettingInput({
   field,
   text,
+  disabled,
   onChange,
 }: {
   field: SettingField;
   text: string;
+  disabled: boolean;
   onChange: (text: string) => void;
 }) {
   const { title, choices, multiline, example } = field;
@@ -98,7 +112,7 @@ function SettingInput({
     <label class={multiline ? "long" : ""}>
       {title}
       {choices ? (
-        <select value={text} onChange={change}>
+        <select value={text} disabled={disabled} onChange={change}>
           {choices.map((choice) => (
             <option key={choice} value={choice}>
               {choice || "default"}
@@ -111,10 +125,11 @@ function SettingInput({
           spellcheck={false}
           placeholder={example}
           value={text}
+          disabled={disabled}
           onInput={change}
         />
       ) : (
-        <input class="mono" placeholder={example} value={text} onInput={change} />
+        <input class="mono" placeholder={example} value={text} disabled={disabled} onInput={change} />
       )}
     </label>
   );

@@ -1,21 +1,33 @@
-import { useState } from "preact/hooks";
 import { sendJson } from "../api";
 import { services } from "../live";
+import { resolveLogTarget } from "../logs";
+import { LogPanel } from "../logs/panel";
 import { navigate, pageUrl } from "../router";
+import { ServiceEndpoints } from "../services/endpoints";
 import { ServiceTable } from "../services/list";
 import { StopStartButtons } from "../services/stop-start";
 import { canManage } from "../session";
-import type { Stack } from "../state";
+import type { Service, Stack } from "../state";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
-import { PropertyList } from "../ui/property-list";
+import { summarizeError } from "../ui/errors";
+import { Loading } from "../ui/loading";
+import { Notice } from "../ui/notice";
 import { PageHeader } from "../ui/page-header";
+import { PropertyList } from "../ui/property-list";
+import { Status } from "../ui/status";
 import { RelativeTime } from "../ui/time";
 import { runWithToast } from "../ui/toast";
 import { formatCount } from "../ui/units";
-import { type Revision, type StackDetails, stackPath, useStackDetails } from "./history";
-import { RevisionItem } from "./revision-item";
-import { RollbackDialog } from "./rollback";
+import { StackVariables } from "../variables/list";
+import { Builds } from "./builds";
+import { Commit } from "./commit";
+import { type StackDetails, stackPath, useStackDetails } from "./history";
+import { summarizeStack } from "./list";
+import { Revisions } from "./revisions";
+import { StackStorage } from "./storage";
+
+const TABS = { status: "Status", deploys: "Deploys", variables: "Variables", logs: "Logs", storage: "Storage" };
 
 async function remove(name: string, serviceCount: number): Promise<void> {
   const text = `This removes ${formatCount(serviceCount, "service")} and the stack's networks, secrets and configs that nothing else uses. Volumes are kept.`;
@@ -23,57 +35,67 @@ async function remove(name: string, serviceCount: number): Promise<void> {
   if (await runWithToast(() => sendJson("DELETE", stackPath(name)), `Removed ${name}.`)) navigate(pageUrl("stacks"));
 }
 
-function Revisions({ stack, details }: { stack: Stack; details: StackDetails }) {
-  const [rollbackTarget, setRollbackTarget] = useState<Revision | null>(null);
+function Summary({ stack, details, members }: { stack: Stack; details: StackDetails | undefined; members: Service[] }) {
+  const current = details?.Revisions.at(-1);
+  const hasAddresses = members.some(({ urls, ports }) => urls?.length || ports.length);
   return (
-    <section>
-      <div class="section-header">
-        <h2>Revisions</h2>
-      </div>
-      <ul aria-label="Revisions">
-        {details.Revisions.toReversed().map((revision) => (
-          <RevisionItem key={revision.Number} revision={revision} title={`Revision ${revision.Number}`}>
-            {revision.Number === stack.revision ? (
-              <span class="hint">current</span>
-            ) : (
-              canManage(stack.name) && (
-                <button
-                  class={revision.Status === "failed" ? "small quiet" : "small"}
-                  onClick={() => setRollbackTarget(revision)}
-                >
-                  {revision.Status === "failed" ? "Retry" : "Roll back"}
-                </button>
-              )
-            )}
-          </RevisionItem>
-        ))}
-      </ul>
-      {rollbackTarget !== null && (
-        <RollbackDialog name={stack.name} target={rollbackTarget} onClose={() => setRollbackTarget(null)} />
+    <>
+      {details?.Trouble && <Notice tone="bad">{details.Trouble}</Notice>}
+      {current?.Status === "failed" && (
+        <Notice tone="warn">
+          Revision {current.Number} failed: {summarizeError(current.Message ?? "")}
+        </Notice>
       )}
-    </section>
+      <PropertyList
+        items={[
+          ["Addresses", hasAddresses && <ServiceEndpoints services={members} />],
+          ["Revision", stack.revision || "none"],
+          ["Commit", current?.Source && <Commit source={current.Source} />],
+          ["Deployed", stack.at > 0 && <RelativeTime at={stack.at} />],
+          ["Deployed by", stack.by],
+          ["Git repository", details?.Follow && [details.Follow.URL, details.Follow.Branch].filter(Boolean).join(" ")],
+        ]}
+      />
+      {members.length ? <ServiceTable services={members} /> : <EmptyState title="No services" />}
+    </>
   );
 }
 
-export function StackDetail({ stack }: { stack: Stack }) {
+function Deploys({ stack, details }: { stack: Stack; details: StackDetails | undefined }) {
+  if (!details) return <Loading />;
+  if (!details.Follow && !details.Revisions.length)
+    return <EmptyState title="No revisions">docker stack deploy does not record them.</EmptyState>;
+  return (
+    <>
+      <Builds stack={stack.name} isFollowing={Boolean(details.Follow)} />
+      {details.Revisions.length > 0 && <Revisions stack={stack} details={details} />}
+    </>
+  );
+}
+
+function StackLogs({ stack }: { stack: string }) {
+  const target = resolveLogTarget(stack, "", "", "");
+  if (!target) return <EmptyState title="No services" />;
+  return (
+    <div class="logs stacks-logs">
+      <LogPanel {...target} />
+    </div>
+  );
+}
+
+/** Shows everything about one application. `tab` is a key of `TABS`. */
+export function StackDetail({ stack, tab }: { stack: Stack; tab: string }) {
   const [loaded, error] = useStackDetails([stack.name]);
   const details = loaded?.[0];
   const members = [...services.value.values()].filter((service) => service.stack === stack.name);
-  const running = members.reduce((sum, service) => sum + (service.health?.running ?? 0), 0);
+  const { tone, label } = summarizeStack(stack, members);
   return (
     <>
       <PageHeader
         title={stack.name}
         breadcrumbs={[{ title: "Stacks", href: pageUrl("stacks") }]}
-        note={
-          <span class="hint">
-            {formatCount(members.length, "service")}, {formatCount(running, "task")} running
-          </span>
-        }
+        note={<Status tone={tone}>{label}</Status>}
       >
-        <a class="button" href={pageUrl("logs", { stack: stack.name })}>
-          Logs
-        </a>
         {canManage(stack.name) && (
           <>
             <a class="button" href={pageUrl("deploy", { stack: stack.name })}>
@@ -86,19 +108,20 @@ export function StackDetail({ stack }: { stack: Stack }) {
           </>
         )}
       </PageHeader>
-      <PropertyList
-        items={[
-          ["Revision", stack.revision || "none (not deployed with shoal)"],
-          ["Deployed", stack.at > 0 && <RelativeTime at={stack.at} />],
-          ["Deployed by", stack.by],
-          ["Git repository", details?.Follow && [details.Follow.URL, details.Follow.Branch].filter(Boolean).join(" ")],
-          ["Commit", details?.Commit && <span class="mono">{details.Commit.slice(0, 12)}</span>],
-          ["Git sync error", details?.Trouble],
-        ]}
-      />
-      {members.length ? <ServiceTable services={members} /> : <EmptyState title="No services" />}
+      <nav class="tabs" aria-label="Application">
+        {Object.entries(TABS).map(([key, title]) => (
+          <a key={key} href={pageUrl("stacks", stack.name, key)} aria-current={key === tab ? "page" : undefined}>
+            {title}
+          </a>
+        ))}
+      </nav>
       {error && <p class="error-text">{error}</p>}
-      {details && details.Revisions.length > 0 && <Revisions stack={stack} details={details} />}
+      {tab === "status" && <Summary stack={stack} details={details} members={members} />}
+      {tab === "deploys" && <Deploys stack={stack} details={details} />}
+      {tab === "variables" && <StackVariables stack={stack} />}
+      {tab === "logs" && <StackLogs stack={stack.name} />}
+      {tab === "storage" && <StackStorage stack={stack.name} members={members} />}
+      {!Object.hasOwn(TABS, tab) && <EmptyState title="Page not found" />}
     </>
   );
 }

@@ -3,12 +3,19 @@ import { useEffect, useState } from "preact/hooks";
 import { getJson } from "../api";
 import { healthByService, services, stacks } from "../live";
 
-/** Managers of the previous release omit `Status`, `Message` and `Changes`. */
+export interface RevisionSource {
+  Commit: string;
+  Subject: string;
+  Uncommitted: boolean;
+}
+
+/** Managers before version 0.2.0 omit `Status`, `Message` and `Changes`. */
 export interface Revision {
   Number: number;
   By?: string;
   At: string;
   Note?: string;
+  Source?: RevisionSource | null;
   Status?: "deploying" | "succeeded" | "failed" | "superseded" | "";
   Message?: string; // the error, or what the deploy is waiting for
   Changes?: string[] | null; // null if the preceding revision is no longer retained
@@ -19,7 +26,6 @@ export interface StackDetails {
   Name: string;
   Revisions: Revision[];
   Follow?: { URL: string; Branch?: string };
-  Commit?: string;
   Trouble?: string;
 }
 

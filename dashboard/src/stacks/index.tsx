@@ -10,10 +10,10 @@ import { formatCount } from "../ui/units";
 import { StackDetail } from "./detail";
 import { StackTable } from "./list";
 
-export default function Stacks({ segments: [name] }: PageProps) {
+export default function Stacks({ segments: [name, tab] }: PageProps) {
   if (connection.value.state === "waiting") return <LoadingPage title="Stacks" />;
   const stack = name === undefined ? undefined : stacks.value.get(name);
-  if (stack) return <StackDetail key={stack.name} stack={stack} />;
+  if (stack) return <StackDetail key={stack.name} stack={stack} tab={tab || "status"} />;
   return (
     <>
       <PageHeader title="Stacks" note={<span class="hint">{formatCount(stacks.value.size, "stack")}</span>}>

@@ -16,7 +16,7 @@ interface StackRow extends Stack {
 }
 
 /** Returns a stack's row, which has the status of its least healthy service. */
-function toRow(stack: Stack, members: readonly Service[]): StackRow {
+export function summarizeStack(stack: Stack, members: readonly Service[]): StackRow {
   const tones = members.map(({ id }) => healthByService.value.get(id)!.tone);
   const tone = tones.reduce((worst, next) => (TONE_RANK[next] < TONE_RANK[worst] ? next : worst), "off");
   const count = (...wanted: Tone[]): number => tones.filter((each) => wanted.includes(each)).length;
@@ -65,7 +65,7 @@ export function StackTable({ search = "", limit }: Props) {
   const members = groupBy(services.value.values(), (service) => service.stack);
   const rows = [...stacks.value.values()]
     .filter(({ name, by }) => matchesSearch(search, name, by))
-    .map((stack) => toRow(stack, members.get(stack.name) ?? []))
+    .map((stack) => summarizeStack(stack, members.get(stack.name) ?? []))
     .sort((a, b) => TONE_RANK[a.tone] - TONE_RANK[b.tone] || compareNames(a.name, b.name));
   return (
     <div class="stacks-list">

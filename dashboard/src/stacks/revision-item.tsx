@@ -3,6 +3,7 @@ import { summarizeError } from "../ui/errors";
 import { Status, type Tone } from "../ui/status";
 import { RelativeTime } from "../ui/time";
 import type { Revision } from "./history";
+import { Commit } from "./commit";
 import "./stacks.css";
 
 const STATUS_TONES: Record<string, Tone> = { deploying: "busy", succeeded: "good", failed: "bad" };
@@ -18,9 +19,9 @@ interface Props {
 export function RevisionItem({ revision, title, children }: Props) {
   const { At, By, Note, Status: status, Message, Changes } = revision;
   return (
-    <li class="stacks-revision">
+    <li class="stacks-item">
       <div>
-        <p class="stacks-revision-heading">
+        <p class="stacks-item-heading">
           <strong>{title}</strong>
           <Status tone={STATUS_TONES[status ?? ""] ?? "off"}>{status || "outcome unknown"}</Status>
           <span class="hint">
@@ -29,6 +30,7 @@ export function RevisionItem({ revision, title, children }: Props) {
             {Note && `, ${Note}`}
           </span>
         </p>
+        {revision.Source && <Commit source={revision.Source} />}
         {Message && (
           <p class={status === "failed" ? "error-text" : "hint"} title={Message}>
             {summarizeError(Message)}

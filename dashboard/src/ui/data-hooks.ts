@@ -59,3 +59,12 @@ export function useEvents(kinds: readonly string[], onEvent: () => unknown): voi
     };
   }, [kinds.join()]);
 }
+
+/** Calls `reload` periodically while `isActive` is true and the page is visible. */
+export function usePolling(reload: () => unknown, intervalMs: number, isActive = true): void {
+  useEffect(() => {
+    if (!isActive) return;
+    const timer = setInterval(() => document.hidden || reload(), intervalMs);
+    return () => clearInterval(timer);
+  }, [reload, intervalMs, isActive]);
+}

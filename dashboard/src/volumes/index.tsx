@@ -18,6 +18,7 @@ import { type Volume, volumeHealth, newestSnapshotTime, toUnixSeconds } from "./
 import { VolumeDetail } from "./detail";
 import { CreateVolumeDialog } from "./dialogs";
 import { useMeasuredVolumes, useVolumes } from "./use-volumes";
+import { isNarrow } from "../ui/viewport";
 
 /** Lists the volumes of all nodes. */
 export default function Volumes({ segments: [name] }: PageProps) {
@@ -61,7 +62,7 @@ export default function Volumes({ segments: [name] }: PageProps) {
 }
 
 /** Returns a function that lists the cluster's services and stacks, and this node's containers, that need a volume. */
-function useConsumers(): (volume: Volume) => Consumer[] {
+export function useConsumers(): (volume: Volume) => Consumer[] {
   const [references, , reloadReferences] = useFetch<Reference[]>(referencesPath("volume"));
   const [containers, , reloadContainers] = useFetch<ContainerReferences[]>("/containers/json?all=1");
   useEvents(["service", "volume", "container"], () => Promise.all([reloadReferences(), reloadContainers()]));
@@ -89,7 +90,7 @@ function ReplicaSummary({ volume }: { volume: Volume }) {
   ) : null;
 }
 
-function VolumeTable({
+export function VolumeTable({
   volumes,
   consumersOf,
 }: {
@@ -116,7 +117,7 @@ function VolumeTable({
       columns={[
         {
           title: "Volume",
-          width: "22%",
+          width: isNarrow.value ? "44%" : "22%",
           sortKey: ({ Name }) => Name,
           cell: ({ Name }) => (
             <a href={pageUrl("volumes", Name)} title={Name}>

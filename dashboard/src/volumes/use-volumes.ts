@@ -1,7 +1,7 @@
 import { useEffect, useState } from "preact/hooks";
 import { getJson } from "../api";
 import { canCall, session } from "../session";
-import { useEvents, useFetch } from "../ui/data-hooks";
+import { useEvents, useFetch, usePolling } from "../ui/data-hooks";
 import { type Volume, mergeVolumes } from "./cluster";
 
 export const VOLUMES_PATH = "/shoal/v1/cluster/volumes";
@@ -26,10 +26,7 @@ export function useVolumes(): { volumes: Volume[] | null; error: string; reload:
     await Promise.all([reloadCluster(), reloadLocal()]);
   };
   useEvents(["volume", "service", "node"], reload);
-  useEffect(() => {
-    const timer = setInterval(() => document.hidden || void reloadCluster(), POLL_INTERVAL_MS);
-    return () => clearInterval(timer);
-  }, [reloadCluster]);
+  usePolling(reloadCluster, POLL_INTERVAL_MS);
   const names = (local?.Volumes ?? []).map(({ Name }) => Name);
   const volumes = cluster && local && mergeVolumes(cluster, names, session.value?.server ?? "this node");
   return { volumes, error, reload };

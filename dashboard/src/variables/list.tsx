@@ -1,0 +1,127 @@
+import { useEffect, useState } from "preact/hooks";
+import { sendJson } from "../api";
+import { canManage } from "../session";
+import { PlanDialog } from "../stacks/plan-dialog";
+import type { Stack } from "../state";
+import { useFetch } from "../ui/data-hooks";
+import { askConfirmation } from "../ui/dialog";
+import { EmptyState } from "../ui/empty-state";
+import { Loading } from "../ui/loading";
+import { RelativeTime } from "../ui/time";
+import { runWithToast, toast } from "../ui/toast";
+import { MASK } from "./masking";
+import { type Variable, fetchValues, updateVariables, variablesPath } from "./requests";
+import { SetVariableDialog } from "./set-dialog";
+
+interface ItemProps {
+  stack: string;
+  variable: Variable;
+  onEdit: () => void;
+  onRemoved: () => void;
+}
+
+function VariableItem({ stack, variable: { Name, By, At }, onEdit, onRemoved }: ItemProps) {
+  const [value, setValue] = useState<string | null>(null);
+  const toggleLabel = value === null ? "Show" : "Hide";
+  const toggle = (): void => {
+    if (value !== null) return setValue(null);
+    fetchValues(stack).then(
+      (values) => setValue(values[Name] ?? null),
+      (error: Error) => toast(error.message, true),
+    );
+  };
+  const remove = async (): Promise<void> => {
+    const text = "The stored value will be deleted. The services keep it until you apply the change or deploy.";
+    if (!(await askConfirmation({ title: `Remove ${Name}?`, text, action: "Remove", danger: true }))) return;
+    await runWithToast(() => updateVariables(stack, { Unset: [Name] }), `Removed ${Name}.`);
+    onRemoved();
+  };
+  return (
+    <li class="stacks-item">
+      <div>
+        <p class="stacks-item-heading">
+          <strong class="mono">{Name}</strong>
+          <span class="hint">
+            <RelativeTime at={Date.parse(At) / 1000} />
+            {By && ` by ${By}`}
+          </span>
+        </p>
+        <pre class="stacks-text">{value ?? MASK}</pre>
+      </div>
+      {canManage(stack) && (
+        <span class="actions">
+          <button class="small" aria-label={`${toggleLabel} ${Name}`} onClick={toggle}>
+            {toggleLabel}
+          </button>
+          <button class="small" aria-label={`Change ${Name}`} onClick={onEdit}>
+            Change
+          </button>
+          <button class="small destructive" aria-label={`Remove ${Name}`} onClick={() => void remove()}>
+            Remove
+          </button>
+        </span>
+      )}
+    </li>
+  );
+}
+
+/** Lists and edits a stack's stored variables. */
+export function StackVariables({ stack: { name, revision } }: { stack: Stack }) {
+  const [variables, error, reload] = useFetch<Variable[]>(variablesPath(name));
+  const [edited, setEdited] = useState<string | null>(null);
+  const [isApplying, setIsApplying] = useState(false);
+  useEffect(() => void (variables && reload()), [revision]); // a rollback restores values
+
+  if (error) return <EmptyState title="Failed to load variables">{error}</EmptyState>;
+  if (!variables) return <Loading />;
+  return (
+    <section>
+      <div class="stacks-tools">
+        <p class="hint">Changes take effect when you apply them, or with the next deploy.</p>
+        {canManage(name) && (
+          <span class="actions">
+            <button onClick={() => setEdited("")}>Add</button>
+            <button class="primary" onClick={() => setIsApplying(true)}>
+              Apply
+            </button>
+          </span>
+        )}
+      </div>
+      {!variables.length && (
+        <EmptyState title="No stored variables">
+          Import a file with <code>shoal env import .env</code>.
+        </EmptyState>
+      )}
+      <ul aria-label="Variables">
+        {variables.map((variable) => (
+          <VariableItem
+            key={`${variable.Name} ${variable.At}`}
+            stack={name}
+            variable={variable}
+            onEdit={() => setEdited(variable.Name)}
+            onRemoved={reload}
+          />
+        ))}
+      </ul>
+      {edited !== null && (
+        <SetVariableDialog
+          stack={name}
+          existing={edited}
+          onClose={() => {
+            setEdited(null);
+            void reload();
+          }}
+        />
+      )}
+      {isApplying && (
+        <PlanDialog
+          title={`Apply the variables of ${name}`}
+          action="Apply"
+          successMessage={`Updating ${name}.`}
+          send={(isDryRun) => sendJson("POST", `${variablesPath(name)}/apply?dry-run=${isDryRun}`, {})}
+          onClose={() => setIsApplying(false)}
+        />
+      )}
+    </section>
+  );
+}

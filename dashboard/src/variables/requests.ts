@@ -1,0 +1,37 @@
+import { useEffect, useState } from "preact/hooks";
+import { getJson, sendJson } from "../api";
+import { stacks } from "../live";
+import { canManage } from "../session";
+import { stackPath } from "../stacks/history";
+
+export interface Variable {
+  Name: string;
+  By: string;
+  At: string;
+}
+
+export const variablesPath = (stack: string): string => `${stackPath(stack)}/variables`;
+
+export const fetchValues = (stack: string): Promise<Record<string, string>> =>
+  getJson(`${variablesPath(stack)}/values`);
+
+export const updateVariables = (stack: string, update: { Set?: Record<string, string>; Unset?: string[] }) =>
+  sendJson("POST", variablesPath(stack), update);
+
+/** Returns the stored values that a page has to mask, or null until they are loaded. */
+export function useStoredValues(stack: string): string[] | null {
+  const isReadable = stack !== "" && canManage(stack);
+  const [values, setValues] = useState<string[] | null>(isReadable ? null : []);
+  useEffect(() => {
+    if (!isReadable) return;
+    let isCurrent = true;
+    // Earlier values stay masked, because the page may still show the previous revision.
+    const add = (added: string[]) => isCurrent && setValues((known) => [...new Set([...(known ?? []), ...added])]);
+    fetchValues(stack).then(
+      (fetched) => add(Object.values(fetched)),
+      () => add([]), // managers of version 0.2.0 store no variables
+    );
+    return () => void (isCurrent = false);
+  }, [stack, stacks.value.get(stack)?.revision]);
+  return values;
+}
