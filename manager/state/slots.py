@@ -84,8 +84,7 @@ def choose_task_version(service: Service, slot_tasks: Sequence[Task] = (), prede
         return current if previous == current else stable_spec_version(service)
 
     stable = Version(index=service.fallback.spec_version) if service.fallback else None
-    is_serving = predecessor is not None and predecessor.status.state is TaskState.RUNNING
-    if stable and (previous == stable or (is_serving and previous != current)):
+    if stable and (previous == stable or _runs_earlier_version(service, predecessor)):
         return stable
     if not awaits_dependencies(service):
         return current
@@ -97,6 +96,10 @@ def choose_task_version(service: Service, slot_tasks: Sequence[Task] = (), prede
     was_released = previous is not None and previous.index == service.unblocked_generation[0]
     has_run = predecessor is not None and predecessor.status.up_since is not None
     return previous if previous and (was_released or has_run) else current
+
+
+def _runs_earlier_version(service: Service, task: Task | None) -> bool:
+    return task is not None and task.status.state is TaskState.RUNNING and task.spec_version != service.spec_version
 
 
 def has_desired_version(service: Service, task: Task) -> bool:
