@@ -3,6 +3,7 @@
 import shutil
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import count
 from pathlib import Path
 
@@ -102,12 +103,15 @@ class Application:
 
         def attempt() -> list:
             try:
-                return [run_in_netns(self._outside, visit)]
+                return [visit()]
             except (*REQUEST_ERRORS, AssertionError) as error:
                 errors.append(error)
                 return []
 
-        (result,) = until(attempt, lambda: self._describe_failure(errors[-1]), timeout=RECOVERY_TIMEOUT, every=1)
+        attempt_from_outside = partial(run_in_netns, self._outside, attempt)
+        (result,) = until(
+            attempt_from_outside, lambda: self._describe_failure(errors[-1]), timeout=RECOVERY_TIMEOUT, every=1
+        )
         return result
 
     def _describe_failure(self, error: Exception) -> str:
