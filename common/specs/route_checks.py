@@ -61,7 +61,7 @@ def check_web_route(route: WebRoute) -> None:
             raise InvalidArgument(
                 f"{prefix}: unknown {field.replace('_', ' ')} {value!r}: use {', '.join(filter(None, choices))}"
             )
-    if route.port > MAX_PORT:
+    if not 0 <= route.port <= MAX_PORT:
         raise InvalidArgument(f"{prefix}: port {route.port} is out of range (1 to {MAX_PORT})")
     if route.rate and not RATE.fullmatch(route.rate):
         raise InvalidArgument(
@@ -69,6 +69,8 @@ def check_web_route(route: WebRoute) -> None:
         )
     if not 0 <= route.timeout <= MAX_ROUTE_TIMEOUT:
         raise InvalidArgument(f"{prefix}: the timeout is out of range: use a duration of up to 576h (24 days)")
+    if route.max_body < 0:
+        raise InvalidArgument(f"{prefix}: the request body limit is negative: omit it to allow any size")
     if route.max_body > _MAX_BODY_LIMIT:
         raise InvalidArgument(f"{prefix}: the request body limit is too large: omit it to allow any size")
     _check_strings(route, prefix)

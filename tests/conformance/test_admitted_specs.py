@@ -184,6 +184,7 @@ def test_base_spec_is_admitted(view: StoreView) -> None:
 )
 @example(routes=[WebRoute(host="*.example.com"), WebRoute(host="_.example.com")])
 @example(routes=[WebRoute(host="a.example.com", max_body=INT64[-1])])
+@example(routes=[WebRoute(host="a.example.com", max_body=INT64[0]), WebRoute(host="b.example.com", port=-1)])
 @example(routes=[WebRoute(host="a.example.com", allow=["fe80::1%a"])])
 @example(routes=[WebRoute(host="a.example.com", login="http://[a")])
 def test_haproxy_accepts_admitted_routes(view: StoreView, routes: list[WebRoute]) -> None:
