@@ -12,8 +12,8 @@ from common.compose.variables import SELECTION_VARIABLES
 from common.composefile.env_files import find_env_files, read_env_files
 from common.composefile.variable_uses import find_variable_uses
 
-# An invalid name, another user's stack, an older release, and a node that is not a manager. A deploy reports those that matter.
-_STATUSES_WITHOUT_VARIABLES = (400, 403, 404, 503)
+# An invalid name, another user's stack, and an older release. A deploy reports those that matter.
+_STATUSES_WITHOUT_VARIABLES = (400, 403, 404)
 
 
 def stored_values_path(stack: str) -> str:
@@ -21,12 +21,13 @@ def stored_values_path(stack: str) -> str:
 
 
 def fetch_stored_variables(client: DaemonClient, stack: str) -> dict[str, str]:
+    """Raises ApiError if the managers are unavailable, because a deploy without the variables could strip production."""
     try:
         return dict(client.get(stored_values_path(stack)))
     except ApiError as error:
-        if error.status not in _STATUSES_WITHOUT_VARIABLES:
-            raise
-        return {}
+        if error.status in _STATUSES_WITHOUT_VARIABLES or "not a swarm manager" in error.reason:
+            return {}
+        raise
 
 
 def with_stored_variables(client: DaemonClient, loader: ProjectLoader) -> ProjectLoader:
