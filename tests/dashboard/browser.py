@@ -78,5 +78,6 @@ def navigate(page: Page, *parts: str) -> None:
     """Navigate to another dashboard page without reloading."""
     path = "/".join(parts)
     page.evaluate("hash => { location.hash = hash }", f"#/{path}")
-    expect(page.locator("nav a[aria-current=page]")).to_have_attribute("href", f"#/{path.partition('/')[0]}")
+    current_link = page.locator("nav:not([aria-label=Application]) a[aria-current=page]")
+    expect(current_link).to_have_attribute("href", f"#/{path.partition('/')[0]}")
     expect(page.locator("h1")).to_be_visible()

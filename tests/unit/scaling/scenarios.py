@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from common.api.parse import convert_json_object
 from common.compose.names import COMPOSE_MODE_LABEL, SECTIONS
+from common.compose.variables import MAX_VARIABLES
 from common.errors import InvalidArgument, ShoalError
 from common.limits import MAX_PLACEMENT_PREFERENCES, InputLimits
 from common.model import (
@@ -101,6 +102,13 @@ async def _validate_container(api: Api, body: Json, *, kind: type[Any]) -> None:
         mounts.parse_mounts(request, host, lambda _: ())
 
 
+async def _update_variables(api: Api, body: Json) -> None:
+    send = _post(f"{CLUSTER_API}/stacks/shop/variables")
+    if "Unset" in body:
+        await send(api, {"Set": dict.fromkeys(body["Unset"], "value")})
+    await send(api, body)
+
+
 async def _parse(api: Api, body: Json, *, kind: type[Any]) -> None:
     with suppress(InvalidArgument):  # required fields are checked last
         convert_json_object(body, kind)
@@ -124,6 +132,7 @@ _ENDPOINTS: dict[str, tuple[Json, Send]] = {
         {"node_id": NODE, "container_id": "c", "network": "open"},
         _post(attachment_api.ATTACHMENTS_PATH),
     ),
+    "VariablesUpdate": ({}, _update_variables),
     "ReferenceQuery": ({}, _post(references.PATH)),
     "PutManifest": (
         {"node_id": NODE, "repository": "app", "manifest": _MANIFEST, "lacking": True},
@@ -150,6 +159,7 @@ _PARSED_ONLY = {
     *("VolumeCreateRequest", "ContainerUpdateRequest", "ExecRequest", "_ExecStartRequest", "_RemovePathsRequest"),
     *("ContainerConfig", "FetchGitProjectRequest", "BackupRequest", "SetBackupScheduleRequest", "RecoverRequest"),
     *("StartServicesRequest", "StopServicesRequest", "StackRemovalRequest", "BeginRestoreRequest"),
+    "DeployCommitRequest",
 }
 # Lists that another check limits further than the parser does.
 _LOWER_LIMITS = {
@@ -157,6 +167,8 @@ _LOWER_LIMITS = {
     "ServiceSpec.web": InputLimits().routes,
     "WebRoute.redirect_from": InputLimits().routes - 1,
     "Placement.preferences": MAX_PLACEMENT_PREFERENCES,
+    "VariablesUpdate.values": MAX_VARIABLES,
+    "VariablesUpdate.unset": MAX_VARIABLES,
     "PutManifest.blobs": MAX_REFERENCES,
     "PutManifest.children": MAX_REFERENCES,
 }

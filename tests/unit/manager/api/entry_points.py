@@ -144,7 +144,7 @@ async def roll_back_automatically(manager: Api, user: Caller, before: Json, afte
 async def follow_repository(manager: Api, user: Caller, before: Json, after: Json) -> Response:
     """Follow a repository whose only commit holds `after`."""
     repository = FakeRepository(manager)
-    repository.web = {"x-spec": json.dumps(after)}
+    repository.web |= {"x-spec": json.dumps(after)}
     if (response := await post(manager, user, f"{STACK_PATH}/follow", {"URL": URL}))[0] >= 300:
         return response
     await GitOpsHarness(manager, repository).poll()
