@@ -18,7 +18,6 @@ class AnonymousVolume(msgspec.Struct, frozen=True, array_like=True, gc=False):
     spec_version: int = 0  # of the task that created it
     path: str = ""  # in the container
     has_data: bool = False
-    name: str = ""  # set only for the volume that the slot's next task would mount at `path`
 
 
 class SlotPinSpec(Spec, frozen=True, kw_only=True):

@@ -167,6 +167,7 @@ def _description_json(raw: Json) -> Json:
     raw.setdefault("Resources", {})
     raw.setdefault("Engine", {})
     raw.pop("AnonymousVolumes", None)
+    raw.pop("CurrentAnonymousVolumes", None)
     for name in ("KnownKeys", "Volumes", "VolumeStacks", "VolumeMarks", "VolumeCopies", "Room", "FromBackup"):
         raw.pop(name, None)
     return raw

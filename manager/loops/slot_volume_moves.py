@@ -80,7 +80,8 @@ class SlotVolumeMoveLoop:
 def _relevant_node_fields(node: object) -> object:
     if not isinstance(node, Node):
         return None
-    return node.status.state, node.spec.availability, node.description.anonymous_volumes
+    volumes = (node.description.anonymous_volumes, node.description.current_anonymous_volumes)
+    return node.status.state, node.spec.availability, volumes
 
 
 def _is_draining(node: Node) -> bool:
@@ -96,13 +97,20 @@ def _services_to_evacuate(node: Node) -> set[str]:
 def _start_moves(view: StoreView, service: Service) -> Iterator[VolumePlacement]:
     """Yield a placement for each volume of the service that must leave its node and has none."""
     for node in filter(_is_draining, view.find(Node, "anonymous_volume", service.spec.name)):
-        for volume in select_inheritable(service, node.description.anonymous_volumes or ()):
-            existing = find_volume_placement(view, volume.name)
-            if not volume.name or (existing and not (existing.retired and existing.primary == node.id)):
+        for name, volume in _current_volumes(service, node).items():
+            existing = find_volume_placement(view, name)
+            if existing and not (existing.retired and existing.primary == node.id):
                 continue
             if not _must_move(view, service, volume.slot, node) or find_outdated_manager(view, SLOT_VOLUME_MOVES):
                 continue
-            yield replace(existing or _new_placement(view, volume.name, node), owner=volume, retired=False)
+            yield replace(existing or _new_placement(view, name, node), owner=volume, retired=False)
+
+
+def _current_volumes(service: Service, node: Node) -> dict[str, AnonymousVolume]:
+    """Return, by name, the anonymous volumes that the service's next tasks on the node would mount."""
+    current = node.description.current_anonymous_volumes
+    inheritable = set(select_inheritable(service, current.values()))
+    return {name: volume for name, volume in current.items() if volume in inheritable}
 
 
 def _new_placement(view: StoreView, name: str, node: Node) -> VolumePlacement:
@@ -171,7 +179,7 @@ def _is_placement_needed(view: StoreView, service: Service, placement: VolumePla
 
     siblings = find_slot_placements(view, service.id, owner.slot)
     volumes = inherited_volumes(service, owner.slot, node)
-    if _awaits_report(siblings, volumes) or _must_move(view, service, owner.slot, node):
+    if _awaits_report(service, siblings, node) or _must_move(view, service, owner.slot, node):
         return True
 
     is_moving = any(sibling.move_target for sibling in siblings)
@@ -180,8 +188,9 @@ def _is_placement_needed(view: StoreView, service: Service, placement: VolumePla
     return is_moving or not _last_started_on(view, service, owner.slot, node)
 
 
-def _awaits_report(placements: Sequence[VolumePlacement], reported: Sequence[AnonymousVolume]) -> bool:
-    return not {placement.spec.name for placement in placements} <= {volume.name for volume in reported}
+def _awaits_report(service: Service, placements: Sequence[VolumePlacement], node: Node) -> bool:
+    reported = _current_volumes(service, node)
+    return any(placement.spec.name not in reported for placement in placements)
 
 
 def _last_started_on(view: StoreView, service: Service, slot: int, node: Node) -> bool:

@@ -474,7 +474,7 @@ def awaits_volume_move(view: StoreView, service: Service, task: Task) -> bool:
 def _may_have_volume(node: Node, name: str) -> bool:
     if node.description.volumes is None or name in node.description.volumes:
         return True
-    return any(volume.name == name for volume in node.description.anonymous_volumes or ())
+    return name in node.description.current_anonymous_volumes
 
 
 def _has_task_using_volume(view: StoreView, node: Node, name: str) -> bool:

@@ -33,7 +33,7 @@ class SlotVolume(SimulatedVolume):
         deploy(self.cluster, spec)
         (self.source,) = self.task_nodes()
         self.data[self.source] = NodeData(1, 1)
-        self._report = AnonymousVolume("db", "db", 1, 1, "/cache", has_data, self.name)
+        self._report = AnonymousVolume("db", "db", 1, 1, "/cache", has_data)
         self._report_holders()
 
     def task_nodes(self) -> set[str]:
@@ -42,7 +42,8 @@ class SlotVolume(SimulatedVolume):
     def _report_holders(self) -> None:
         for id in filter(self.is_ready, NODES):
             has_volume = id in self.data and self.data[id].taken_at is None
-            describe_node(self.cluster, id, anonymous_volumes=[self._report] if has_volume else [])
+            volumes = {self.name: self._report} if has_volume else {}
+            describe_node(self.cluster, id, anonymous_volumes=[*volumes.values()], current_anonymous_volumes=volumes)
 
     def drain(self) -> None:
         self.cluster.set_node(self.source, availability="drain")

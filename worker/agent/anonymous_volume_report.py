@@ -44,18 +44,21 @@ class AnonymousVolumeReporter:
         }
         reported, size = [], 0
         for volume in sorted(dict.fromkeys(volumes.values()), key=lambda volume: not volume.has_data):
-            size += _ENTRY_SIZE + len(volume.service_name) + len(volume.path.encode())
+            size += _encoded_size(volume)
             if size > MAX_REPORT_SIZE:
                 break
             reported.append(volume)
 
         names = {volumes[name]: name for name in self._current_names()}
-        for index, volume in enumerate(reported):
-            name = names.get(volume, "")
-            size += len(name)
-            if size <= MAX_REPORT_SIZE:
-                reported[index] = replace(volume, name=name)
-        return replace(node, anonymous_volumes=reported)
+        current = {}
+        for volume in reported:
+            if volume not in names:
+                continue
+            size += len(names[volume]) + _encoded_size(volume)
+            if size > MAX_REPORT_SIZE:
+                break
+            current[names[volume]] = volume
+        return replace(node, anonymous_volumes=reported, current_anonymous_volumes=current)
 
     def _current_names(self) -> list[str]:
         """Return the volume that each slot last used at each path, or else its newest one."""
@@ -66,6 +69,10 @@ class AnonymousVolumeReporter:
 
     def _last_use(self, name: str) -> tuple[bool, float]:
         return max(map(last_run_key, self._find_writers(name)), default=(False, 0.0))
+
+
+def _encoded_size(volume: AnonymousVolume) -> int:
+    return _ENTRY_SIZE + len(volume.service_name) + len(volume.path.encode())
 
 
 def _parse_labels(info: VolumeInfo) -> AnonymousVolume | None:

@@ -38,8 +38,8 @@ def test_only_volumes_of_numbered_slots_are_reported() -> None:
         volumes.add(name, slot)
     volumes.populated.add("a")
     assert msgspec.to_builtins(report(volumes)) == [
-        ["id", "db", 1, 3, "/data", True, "a"],
-        ["id", "db", 2, 3, "/data", False, "b"],
+        ["id", "db", 1, 3, "/data", True],
+        ["id", "db", 2, 3, "/data", False],
     ]
 
 
@@ -68,4 +68,4 @@ def test_volume_in_use_is_named_instead_of_a_newer_one() -> None:
     volumes.add("b", "1")  # left by a failed update
     running: Any = SimpleNamespace(running=True, state=SimpleNamespace(finished_at=None))
     reporter = AnonymousVolumeReporter(volumes, lambda name: [running] if name == "a" else [])
-    assert [volume.name for volume in reporter.describe(NodeDescription()).anonymous_volumes] == ["a"]
+    assert [*reporter.describe(NodeDescription()).current_anonymous_volumes] == ["a"]
