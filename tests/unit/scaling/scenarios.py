@@ -109,6 +109,16 @@ async def _update_variables(api: Api, body: Json) -> None:
     await send(api, body)
 
 
+def _stored_variables(count: int) -> Json:
+    return {f"v{n}": "x" for n in range(count)}
+
+
+async def _deploy_with_variables(api: Api, variables: Json) -> None:
+    await _update_variables(api, {"Set": variables})
+    templates = {"services.web": {"Values": variables, "Stored": variables}}
+    await _deploy_stack(api, {"Project": {"services": {"web": {"image": "busybox"}}}, "Templates": templates})
+
+
 async def _parse(api: Api, body: Json, *, kind: type[Any]) -> None:
     with suppress(InvalidArgument):  # required fields are checked last
         convert_json_object(body, kind)
@@ -184,6 +194,8 @@ def _list_scenario(found: RequestList) -> Scenario:
     kind = found.request
     if found.name == "Deployment.keep_contents":  # its entries must name deployed secrets
         return Scenario(found.name, 999, partial(_project, "secrets"), _redeploy_stack)
+    if found.name == "VariableTemplate.stored":  # its entries must match the stored variables
+        return Scenario(found.name, MAX_VARIABLES, _stored_variables, _deploy_with_variables)
     if kind.__name__ == "ContainerCreateRequest":
         base, send = {"Cmd": ["true"]}, partial(_validate_container, kind=kind)
     elif kind.__name__ in _PARSED_ONLY:
