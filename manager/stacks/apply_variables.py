@@ -27,6 +27,7 @@ from manager.stacks.variable_templates import (
     with_stored_values,
 )
 from manager.stacks.variables import read_stored_variables, store_variables
+from manager.state.dependencies import find_stopped_dependency
 from manager.state.lookup import summarize_names
 from manager.state.progress_lookup import find_running_revision
 from manager.state.vault import Vault
@@ -68,12 +69,23 @@ def plan_apply_variables(
         plan = DeployPlan(name=name, revision=stack.current_revision.number, changed=False, notes=notes)
         return PlannedDeploy(plan, storing)
 
-    services = (each for key in deployment.only for each in view.find(Service, "name", cluster_service_name(name, key)))
+    services = [each for key in deployment.only for each in view.find(Service, "name", cluster_service_name(name, key))]
+    _check_dependencies_started(view, services)
     newest = max((find_running_revision(stack, service) for service in services), key=lambda each: each.number)
     prepared = prepare_deployment(name, replace(deployment, source=newest.source, notes=notes))
     planned = plan_deploy(view, prepared, vault, note=f"variables {summarize_names(names)}", keeps_release=True)
     planned = without_starting_services(view, planned, _is_stopped)
     return PlannedDeploy(planned.plan, [*_record_variables(planned.changes, names), *storing])
+
+
+def _check_dependencies_started(view: StoreView, services: Collection[Service]) -> None:
+    """Raise Conflict if an update would wait forever. Unlike a deploy, applying variables starts no stopped service."""
+    for service in services:
+        if not service.stopped and (stopped := find_stopped_dependency(view, service)):
+            raise Conflict(
+                f"service {service.spec.name} depends on {stopped.spec.name}, which is stopped: "
+                f"run `shoal start {stopped.spec.name}`, then apply the variables again"
+            )
 
 
 def _running_deployment(view: StoreView, stack: Stack, vault: Vault, author: str) -> Deployment:

@@ -52,6 +52,24 @@ def first_unmet_dependency(view: StoreView, service: Service) -> Dependency | No
     return None
 
 
+def find_stopped_dependency(view: StoreView, service: Service) -> Service | None:
+    """Return a stopped service that a new version of `service` would wait for, directly or through other waiting services."""
+    visited = {service.id}
+    waiting = [service]
+    while waiting:
+        dependent = waiting.pop()
+        for dependency in dependent.spec.depends_on:
+            target = resolve_dependency(view, dependent, dependency)
+            if target is None or not dependency.required or _is_condition_met(view, target, dependency.condition):
+                continue
+            if target.stopped:
+                return target
+            if target.id not in visited and awaits_dependencies(target):
+                visited.add(target.id)
+                waiting.append(target)
+    return None
+
+
 def _is_required(view: StoreView, service: Service, dependency: Dependency, target: Service | None) -> bool:
     """Return whether to wait even if that looks hopeless. A later release's migration or removal never blocks a stable version."""
     if not dependency.required:
