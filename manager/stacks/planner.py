@@ -43,6 +43,7 @@ from manager.stacks.secrets_configs import plan_secret_or_config, secret_and_con
 from manager.stacks.services import DesiredService, MissingReference, plan_service
 from manager.stacks.translate import PreparedDeployment
 from manager.stacks.volumes import plan_new_volumes
+from manager.state.dependencies import is_awaited_to_complete
 from manager.state.legacy_progress import convert_legacy_stack
 from manager.state.path_files import with_deployed_files
 from manager.state.progress import advance_stack
@@ -196,6 +197,7 @@ class _DeployPlanner:
             for key, request in requests.items():
                 self._plan_secret_or_config(section, key, request)
         self._plan_services(services, spared)
+        self.changes = [_without_migration_fallback(self.planned_view, change) for change in self.changes]
         self.changes = with_rename_fallbacks(view, self.planned_view, name, self.changes, vault)
         for change in self.changes:
             if isinstance(change, PutObject) and isinstance(change.object, Service) and change.object.fallback:
@@ -298,6 +300,16 @@ class _DeployPlanner:
             if owned and object.spec.name.lower() not in names:
                 step = DeployPlanStep(kind=kind_noun(kind), name=object.spec.name, action="remove")
                 self._add_object_plan(ObjectDeployPlan(step, (PutObject(replace(object, pending_delete=True)),)))
+
+
+def _without_migration_fallback(planned: StoreView, change: Change) -> Change:
+    """Keep a migration from being rolled back. Admission cannot recognize one whose dependents are planned after it."""
+    service = change.object
+    if not isinstance(change, PutObject) or not isinstance(service, Service):
+        return change
+    if service.fallback and is_awaited_to_complete(planned, service):
+        return PutObject(replace(service, fallback=None))
+    return change
 
 
 def _without_allocated_ports(service: Service) -> Service:

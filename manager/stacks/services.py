@@ -109,13 +109,13 @@ def plan_service(
     _check_image_exists(desired)
     credentials, previous_credentials = pull_credentials.credentials_after_update(vault, existing, header)
     policies = (runtime_policy(existing.spec.labels), runtime_policy(spec.labels))
-    reruns = not existing.stopped and all(policy.restarts_as_container for policy in policies)
+    reruns = all(policy.restarts_as_container for policy in policies)
 
     has_same_spec = is_same_service_spec(_without_markers(existing.spec), _without_markers(updated.spec))
     if has_same_spec and not _is_update_stuck(existing):
         kept = existing if existing.spec.labels == updated.spec.labels else updated
         kept = replace(kept, credentials=credentials)
-        return _plan_unchanged_service(view, desired, existing, kept, ids, reruns=reruns)
+        return _plan_unchanged_service(view, desired, existing, kept, ids, reruns=reruns and not existing.stopped)
 
     step = _describe_update(view, desired, existing, updated)
     if is_retagged:
@@ -125,7 +125,7 @@ def plan_service(
         updated = admit_service_update(view, existing, replace(spec, labels=labels), desired.middlewares)
     updated = replace(updated, credentials=credentials, previous_credentials=previous_credentials)
 
-    if reruns and (tasks := finished_tasks(view, updated)):  # excludes tasks of earlier versions
+    if reruns and not updated.stopped and (tasks := finished_tasks(view, updated)):  # only those of this version
         return ObjectDeployPlan(step, rerun_tasks(view, updated, tasks, ids))
     return ObjectDeployPlan(step, (PutObject(updated),))
 

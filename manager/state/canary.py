@@ -9,7 +9,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from common.model import Service, ServiceSpec, Task, UpdateStatus
+from common.model import Service, ServiceSpec, Task, TaskState, UpdateStatus
 from common.model.service import CanaryState
 from manager.state.policy import service_policy
 from manager.state.progress_lookup import is_marked_stable
@@ -63,11 +63,18 @@ def _start_canary(view: StoreView, before: Service, after: Service) -> CanarySta
     return CanaryState(previous_spec_version=old_version, since=view.now, superseded_versions=sorted(unapproved & live))
 
 
+def _runs_current_version(view: StoreView, service: Service) -> bool:
+    running = (task for task in view.find(Task, "service", service.id) if task.status.state is TaskState.RUNNING)
+    return any(task.spec_version == service.spec_version for task in running)
+
+
 def _find_approved_version(view: StoreView, service: Service) -> int | None:
-    """Return the version for the tasks outside a new canary. With `shoal up`, it is never one that still waits for its dependencies."""
+    """Return the version for the tasks outside a new canary. With `shoal up`, it is never one that has yet to start."""
     if service.canary_state:
         return service.canary_state.previous_spec_version
     if service.fallback and (awaits_dependencies(service) or service.spec.canary is None):
+        return service.fallback.spec_version
+    if service.fallback and not _runs_current_version(view, service):
         return service.fallback.spec_version
     is_unproven = service_policy(service).tracks_stable_version and not is_marked_stable(view, service)
     if is_unproven and awaits_dependencies(service):

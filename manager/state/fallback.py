@@ -95,7 +95,8 @@ def describe_working_version(view: StoreView, service: Service) -> UpdateFallbac
     tasks = [task for task in view.find(Task, "service", service.id) if _has_current_version(service, task)]
     live = [task for task in tasks if should_task_run(task)]
     is_proven = is_marked_stable(view, service) or state == "rollback_completed"
-    if not (live or service.stopped) or not (is_proven or any(_has_worked(view, task) for task in tasks)):
+    is_expected_to_run = bool(live) or service.stopped or state == "updating"
+    if not is_expected_to_run or not (is_proven or any(_has_worked(view, task) for task in tasks)):
         return None
     return _describe_tasks(view, service, live)
 

@@ -27,6 +27,20 @@ SEQUENCES = {
     "variables around a failure and a rollback": (
         f"edit uploads path; up; variable apply 1; {NEXT}; edit fault web-crash; up; variable apply 2; rollback; heal"
     ),
+    "variables with a stopped dependency": "up; stop db; variable apply 1; start db; stop migrate; variable apply 2",
+    "failed migration whose dependent is renamed": (
+        "edit worker none; edit canary yes; up; interrupt KILL 2 up; edit web app; edit fault migrate-crash; detach"
+    ),
+    "killed migration after a rollback": f"up; {NEXT}; interrupt INT 1 up; crash migrate; rollback; up",
+    "failed deploy during a return to the stable version": (
+        f"edit db store; edit uploads shared; up; {NEXT}; edit db db; up; interrupt KILL 4 rollback; reboot 2 1; "
+        "interrupt INT 2 rollback; edit fault web-crash; leader-kill 5"
+    ),
+    "canary after an unfinished update that crashes": (
+        "edit db store; drain 1; edit canary yes; edit fault web-slow; up; edit port 81; up; rollback; edit web app; "
+        "edit fault web-unhealthy; edit replicas 1; edit uploads shared; up; edit db db; edit fault web-crash; "
+        "interrupt INT 4 up; reboot 0 80; edit replicas 2; edit fault db-slow; leader-kill 8"
+    ),
     "repeated up": "up; edit fault web-hang; interrupt INT 4 up; up",
     "good up after a stop": "up; edit fault web-crash; up; stop all; edit undo all; up",
     "rollback to a partial revision": (
