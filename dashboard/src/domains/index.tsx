@@ -14,6 +14,7 @@ import { TONE_RANK, compareNames } from "../ui/order";
 import { Table } from "../ui/table";
 import { now } from "../ui/time";
 import { formatCount } from "../ui/units";
+import { WrappableName } from "../ui/wrappable-name";
 import { formatRate } from "../usage/charts";
 import { useUsage } from "../usage/use-usage";
 import {
@@ -66,7 +67,7 @@ function RouteTable({ routes }: { routes: readonly Route[] }) {
           sortKey: ({ route }) => route.Address,
           cell: ({ route }) => (
             <a href={pageUrl("web", route.Address)} title={route.Address}>
-              {displayAddress(route)}
+              <WrappableName name={displayAddress(route)} />
             </a>
           ),
         },

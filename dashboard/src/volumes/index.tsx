@@ -19,6 +19,7 @@ import { VolumeDetail } from "./detail";
 import { CreateVolumeDialog } from "./dialogs";
 import { useMeasuredVolumes, useVolumes } from "./use-volumes";
 import { isNarrow } from "../ui/viewport";
+import { WrappableName } from "../ui/wrappable-name";
 
 /** Lists the volumes of all nodes. */
 export default function Volumes({ segments: [name] }: PageProps) {
@@ -121,7 +122,7 @@ export function VolumeTable({
           sortKey: ({ Name }) => Name,
           cell: ({ Name }) => (
             <a href={pageUrl("volumes", Name)} title={Name}>
-              {shortenHexIds(Name)}
+              <WrappableName name={shortenHexIds(Name)} />
             </a>
           ),
         },
