@@ -51,6 +51,7 @@ from common.projectfiles.host_data import find_host_data
 from common.projectfiles.layout import VolumeLayout, nearest_ancestor
 from common.projectfiles.listing import FileEntry
 from common.projectfiles.moves import MOVE_SETTINGS, PathMoves, without_move_settings
+from common.projectfiles.parent_mounts import find_included_roots, is_parent_directory
 from common.projectfiles.replaced import check_data_not_replaced
 from common.projectfiles.sharing import describe_unshared_volume
 
@@ -151,7 +152,7 @@ class _MountPlanner:
     def _note_unshared_volumes(self) -> None:
         for path, content in DeployedPaths(self._plan.project).contents().items():
             if content.kind == DATA_PATH and self._moves.current_path(path) not in self._deployed.volumes:
-                self._plan.notes.extend(describe_unshared_volume(self._stack, path, self._paths.writable))
+                self._plan.notes.extend(describe_unshared_volume(self._stack, path))
 
     def _keep_mounted_images(self) -> None:
         """Give each service the version of a read-only path that it runs. They differ after a partial deploy."""
@@ -265,9 +266,17 @@ class _MountPlanner:
             return False
         return not self._choose_content(root, where, is_volume=True).image
 
+    def _nested_roots(self, path: str) -> dict[str, str]:
+        nested = self._layout.nested_roots(path)
+        if not is_parent_directory(path):
+            return nested
+        roots = {self._layout.find_root(each) for each in self._paths.writable}
+        locations = {**self._locations, path: self._find_location(path)}
+        return nested | find_included_roots(path, roots, locations, self._deployed)
+
     def _nested_mounts(self, mount: Mount, path: str, where: str) -> list[Mount]:
         mounts = []
-        for root, relative in self._layout.nested_roots(path).items():
+        for root, relative in self._nested_roots(path).items():
             target = posixpath.normpath(f"{mount.get('target')}/{relative}")
             mounts.append(self._volume_mount({**mount, "target": target}, root, "", where))
         return mounts
@@ -347,7 +356,7 @@ class _MountPlanner:
 
     def _find_mount_points(self, path: str) -> dict[str, FileEntry]:
         mount_points = {}
-        for root, relative in self._layout.nested_roots(path).items():
+        for root, relative in self._nested_roots(path).items():
             deployed = self._deployed_contents.get(root, DeployedContent())
             mount_points[relative] = choose_mount_point(self._find_location(root), deployed)
         return mount_points
@@ -360,7 +369,9 @@ class _MountPlanner:
             directory = os.path.realpath(self._locations[outer])
             location = os.path.normpath(os.path.join(directory, str(path_below(outer, path))))
             return location if os.path.realpath(location) == location else ""  # only a mount's source is followed
-        inner = next(inner for inner in self._locations if path_below(path, inner))
+        inner = next((inner for inner in self._locations if path_below(path, inner)), "")
+        if not inner:
+            return ""
         steps_up = [os.pardir for _ in str(path_below(path, inner)).split("/")]
         return os.path.normpath(os.path.join(self._locations[inner], *steps_up))
 

@@ -131,5 +131,27 @@ def test_the_first_deploy_of_a_path_outside_the_project_says_what_is_not_shared(
     directory = checkout(tmp_path / "project", {"web": ["..:/www", "./logs:/logs"]})
     first = plan(directory)
     assert "other stacks that mount this directory do not see its data" in first.notes[0]
-    assert "a mount of .. does not include the data of ./logs" in first.notes[1]
     assert plan(directory, after(first)).notes == []
+
+
+def mounted_roots(planned):
+    return {mount.target: mount.root for mount in data_mounts(planned.project) if mount.service == "web"}
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+@pytest.mark.parametrize("later_mount", ["./logs:/logs", "./cache:/cache"])
+def test_parent_mount_keeps_the_volumes_of_its_first_deploy(tmp_path, is_down, later_mount):
+    first = plan(checkout(tmp_path / "project", {"web": ["..:/www"], "proxy": ["./logs:/logs"]}))
+    assert mounted_roots(first) == {"/www": "..", "/www/project/logs": "logs"}
+
+    deployed = after(first)
+    if is_down:
+        deployed = DeployedPaths(volumes=deployed.volumes, former_mounts=[*data_mounts(first.project)])
+    clone = checkout(tmp_path / "clone", {"web": ["..:/www"], "proxy": [later_mount]})
+    assert mounted_roots(plan(clone, deployed)) == mounted_roots(first)
+
+
+def test_new_volume_does_not_hide_data_in_a_deployed_parent_mount(tmp_path):
+    first = plan(checkout(tmp_path / "project", {"web": ["..:/www"]}))
+    directory = checkout(tmp_path / "project", {"web": ["..:/www"], "proxy": ["./logs:/logs"]})
+    assert mounted_roots(plan(directory, after(first))) == {"/www": ".."}
