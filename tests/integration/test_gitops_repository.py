@@ -193,6 +193,22 @@ async def test_kept_checkout_is_updated_or_replaced(
     assert (checkout / "deploy/web.env").read_bytes() == b"A=1\r\n"
 
 
+async def test_update_fetches_only_new_objects(
+    repository: HttpRepository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pack = tmp_path / "received.pack"
+    environment = isolated_git_environment() | {"GIT_ALLOW_PROTOCOL": "file", "GIT_TRACE_PACKFILE": str(pack)}
+    monkeypatch.setattr("worker.api.projects.repository.isolated_git_environment", lambda: environment)
+    request = PollRepositoryRequest(stack="shop", follow=GitOpsSource(url=f"file://{repository.directory}"))
+    await check_out_repository(request, tmp_path)
+    pack.unlink()
+
+    repository.commit({"conf": "two"})
+    await check_out_repository(request, tmp_path)
+    object_count = int.from_bytes(pack.read_bytes()[8:12])
+    assert object_count == 3  # the commit, its tree and the file
+
+
 async def test_missing_branch_is_reported(repository: HttpRepository, tmp_path: Path) -> None:
     await asyncio.to_thread(repository.git, "branch", "-m", "other")
     await asyncio.to_thread(repository.git, "update-server-info")

@@ -85,7 +85,8 @@ async def update_git_checkout(source: GitSource, checkout: Path, environment: Ma
     settings = ("gc.autoDetach=false", "maintenance.autoDetach=false", "gc.pruneExpire=now", "gc.reflogExpire=now")
     git = ["git", "-C", str(checkout), *(word for setting in settings for word in ("-c", setting))]
     commands = [
-        [*git, "fetch", "-q", "--depth", "1", source.url, source.reference or "HEAD"],
+        # By default, git advertises only refs to the server. The checkout has none, so it would receive every file again.
+        [*git, "fetch", "-q", "--depth", "1", "--negotiation-tip=HEAD", source.url, source.reference or "HEAD"],
         # git would not rewrite the other files for new line endings
         [*git, "diff", "--quiet", "HEAD", "FETCH_HEAD", "--", "*.gitattributes"],
         [*git, "checkout", "-q", "--force", "--detach", "FETCH_HEAD"],
