@@ -23,6 +23,8 @@ from tests.harness.lab import lab
 from tests.harness.link import link_to
 
 ROUNDS = 11
+ROUND_TRIP = 0.1  # seconds
+UPLINK_RATE = 10e6 / 8  # bytes per second
 FILE_COUNTS = (5_000, 50_000)
 SMALL_UPLOAD_MB = 20
 LARGE_UPLOAD_MB = 800
@@ -72,6 +74,15 @@ def measure_unchanged_up(host: Host, baseline: BuildClients, count: int, mode: s
         ups = [partial(each.time_shoal, host.url, "up", "-d") for each in (client, baseline)]
         with_files, without_files = interleaved_medians(ROUNDS, *ups)
         yield BenchResult(name=f"{name}_ms", value=with_files, unit="ms", peer="no mount", peer_value=without_files)
+
+        with link_to(
+            host.url, client.project_dir.with_name("slow.sock"), round_trip=ROUND_TRIP, rate=UPLINK_RATE
+        ) as link:
+            ups = [partial(each.time_shoal, link.url, "up", "-d") for each in (client, baseline)]
+            with_files, without_files = interleaved_medians(ROUNDS, *ups)
+        yield BenchResult(
+            name=f"{name}_slow_link_ms", value=with_files, unit="ms", peer="no mount", peer_value=without_files
+        )
 
         sent = _count_sent_bytes(host, client)
         baseline_sent = _count_sent_bytes(host, baseline)

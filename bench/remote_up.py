@@ -1,7 +1,7 @@
 """Measures `shoal up` over a link with a round trip of 100 ms and an uplink of 10 Mbit/s, for a project of 30 MB in 3,700 files.
 
 It reports the upload for a one-line edit, the sequential requests of an unchanged deploy, and the time until an edit is served, compared
-with Docker Compose over SSH with ControlMaster. The cost of 50,000 unchanged files is measured without the link, which would hide it.
+with Docker Compose over SSH with ControlMaster. The cost of 50,000 unchanged files is also measured without the link, which hides part of it.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from typing import Any
 from bench.build_clients import BuildClients, build_clients, comparison_ms, has_plugin
 from bench.daemons import IMAGE, USER_ENV, run_dockerd
 from bench.figure import BenchResult, interleaved_medians
-from bench.project_files import deploy_baseline, measure_unchanged_up
+from bench.project_files import ROUND_TRIP, UPLINK_RATE, deploy_baseline, measure_unchanged_up
 from examples.lab.host import Host
 from tests.harness.lab import lab
 from tests.harness.link import link_to
@@ -34,8 +34,6 @@ from tests.harness.plugins import PLUGINS
 from tests.harness.servers import Laptop, start_sshd
 from tests.harness.wait import until
 
-ROUND_TRIP = 0.1  # seconds
-UPLINK_RATE = 10e6 / 8  # bytes per second
 FILE_COUNT = 3_700
 PROJECT_SIZE = 30_000_000  # bytes
 MOUNTED_FILE_COUNT = 50_000
