@@ -1,7 +1,7 @@
 """Measures `shoal up` over a link with a round trip of 100 ms and an uplink of 10 Mbit/s, for a project of 30 MB in 3,700 files.
 
 It reports the upload for a one-line edit, the sequential requests of an unchanged deploy, and the time until an edit is served, compared
-with Docker Compose over SSH with ControlMaster. The cost of 50,000 unchanged files is also measured without the link, which hides part of it.
+with Docker Compose over SSH with ControlMaster. The cost of 50,000 unchanged files is also measured without the link, which hides it.
 """
 
 from __future__ import annotations
