@@ -71,23 +71,23 @@ def measure_unchanged_up(host: Host, baseline: BuildClients, count: int, mode: s
         if len(listing.splitlines()) != count:
             raise RuntimeError(f"the task of {name} has {len(listing.splitlines())} of {count} files")
 
-        ups = [partial(each.time_shoal, host.url, "up", "-d") for each in (client, baseline)]
-        with_files, without_files = interleaved_medians(ROUNDS, *ups)
-        yield BenchResult(name=f"{name}_ms", value=with_files, unit="ms", peer="no mount", peer_value=without_files)
+        yield _compare_ups(f"{name}_ms", host.url, client, baseline)
 
         with link_to(
             host.url, client.project_dir.with_name("slow.sock"), round_trip=ROUND_TRIP, rate=UPLINK_RATE
         ) as link:
-            ups = [partial(each.time_shoal, link.url, "up", "-d") for each in (client, baseline)]
-            with_files, without_files = interleaved_medians(ROUNDS, *ups)
-        yield BenchResult(
-            name=f"{name}_slow_link_ms", value=with_files, unit="ms", peer="no mount", peer_value=without_files
-        )
+            yield _compare_ups(f"{name}_slow_link_ms", link.url, client, baseline)
 
         sent = _count_sent_bytes(host, client)
         baseline_sent = _count_sent_bytes(host, baseline)
         yield BenchResult(name=f"{name}_sent", value=sent, unit="bytes", peer="no mount", peer_value=baseline_sent)
         client.time_shoal(host.url, "down")
+
+
+def _compare_ups(name: str, url: str, client: BuildClients, baseline: BuildClients) -> BenchResult:
+    ups = [partial(each.time_shoal, url, "up", "-d") for each in (client, baseline)]
+    with_files, without_files = interleaved_medians(ROUNDS, *ups)
+    return BenchResult(name=name, value=with_files, unit="ms", peer="no mount", peer_value=without_files)
 
 
 def _count_sent_bytes(host: Host, client: BuildClients) -> int:
