@@ -11,7 +11,7 @@ from common.model import Service, Task, TaskState
 from manager.loops.base import Requeue, TaskEvent
 from manager.loops.ordered import has_ordered_slots, removable_slots, startable_tasks, task_became_healthy
 from manager.loops.stopped import stop_slots
-from manager.state.canary import requires_approval
+from manager.state.canary import keeps_approved_slot
 from manager.state.policy import service_policy
 from manager.state.slots import (
     MAX_TASKS_PER_RECONCILE,
@@ -133,7 +133,7 @@ def _surplus_slots(service: Service, filled: Slots, done: Slots, desired: int) -
     """
     finished_first = sorted(done, reverse=True)[: max(len(filled) + len(done) - desired, 0)]
     ranked = _rank_slots(service, filled)
-    if requires_approval(service):  # keep one slot with the approved version
+    if keeps_approved_slot(service):
         approved = next((slot for slot in ranked if _has_approved_version(service, filled[slot])), None)
         ranked.sort(key=lambda slot: slot != approved)
     return [*finished_first, *ranked[desired - len(done) + len(finished_first) :]]

@@ -20,7 +20,7 @@ from manager.loops.handover import expects_freed_resources, is_prepared
 from manager.loops.restart_backoff import is_task_start_held
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.usage import NO_RESERVATION, task_reservation
-from manager.state.canary import requires_approval
+from manager.state.canary import keeps_approved_slot
 from manager.state.fallback import runs_fallback_version
 from manager.state.policy import is_exposed, service_policy
 from manager.state.slots import (
@@ -130,8 +130,8 @@ class Rollout:
     def _select_canary_slots(self, outdated: list[SlotUpdateProgress]) -> list[SlotUpdateProgress]:
         """Select the canary slots. Slots from an earlier canary are always included, because their version was never approved."""
         size = self._canary.tasks
-        if requires_approval(self._service):
-            size = min(size, len(self.slots) - 1)  # one slot keeps the approved version
+        if keeps_approved_slot(self._service):
+            size = min(size, len(self.slots) - 1)
         free = max(size - len(self.canary_slots), 0)
         others = (slot for slot in outdated if not self._is_canary_slot(slot) and self._node_allows_new_version(slot))
         return [*filter(self._is_canary_slot, outdated), *islice(others, free)]

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from common.model import Service, ServiceSpec, Task, TaskState, UpdateStatus
 from common.model.service import CanaryState
+from common.specs.project_mounts import project_volume_images
 from manager.state.policy import service_policy
 from manager.state.progress_lookup import is_marked_stable
 from manager.state.slots import awaits_dependencies, desired_replicas, group_by_slot, is_job, should_task_run
@@ -72,9 +73,8 @@ def _find_approved_version(view: StoreView, service: Service) -> int | None:
     """Return the version for the tasks outside a new canary. With `shoal up`, it is never one that has yet to start."""
     if service.canary_state:
         return service.canary_state.previous_spec_version
-    if service.fallback and (awaits_dependencies(service) or service.spec.canary is None):
-        return service.fallback.spec_version
-    if service.fallback and not _runs_current_version(view, service):
+    was_promoted = service.spec.canary is not None and not awaits_dependencies(service)
+    if service.fallback and not (was_promoted and _runs_current_version(view, service)):
         return service.fallback.spec_version
     is_unproven = service_policy(service).tracks_stable_version and not is_marked_stable(view, service)
     if is_unproven and awaits_dependencies(service):
@@ -83,9 +83,16 @@ def _find_approved_version(view: StoreView, service: Service) -> int | None:
     return service.spec_version.index
 
 
-def requires_approval(service: Service) -> bool:
-    """Return whether the service has a canary update that only a user can promote."""
-    return service.canary_state is not None and service.spec.canary is not None and not service.spec.canary.quiet_period
+def keeps_approved_slot(service: Service) -> bool:
+    """Return whether one slot stays on the approved version until a user promotes the canary, even after a scale-down.
+
+    That is impossible if the update changes the files in a project volume, because all tasks share them.
+    """
+    if service.canary_state is None or service.spec.canary is None or service.spec.canary.quiet_period:
+        return False
+    approved_files = project_volume_images(service.previous_spec.task_template if service.previous_spec else None)
+    canary_files = project_volume_images(service.spec.task_template)
+    return all(canary_files.get(volume, image) == image for volume, image in approved_files.items())
 
 
 def awaits_approval(service: Service) -> bool:

@@ -87,6 +87,12 @@ SEQUENCES = {
     "shared files after an unapproved canary": (
         f"edit canary yes; edit uploads path; edit replicas 3; up; {NEXT}; detach; {NEXT}; edit fault worker-crash; up"
     ),
+    "single replica before a canary with shared files": (
+        f"edit replicas 2; edit canary yes; edit uploads path; up; {NEXT}; interrupt KILL 1 up; scale 1"
+    ),
+    "single replica during a canary with shared files": (
+        f"edit replicas 2; edit canary yes; edit uploads path; up; {NEXT}; detach; wait 35; scale 1"
+    ),
     "rollback to a partial deploy's files": f"edit uploads path; up; {NEXT}; partial web no-deps; up; rollback",
     "configured rollback after a stop": "edit canary yes; up; stop all; edit fault web-crash; up; start all",
     "broken release after a stopped canary": (
