@@ -40,8 +40,8 @@ EXPECTED_STARTS = {
     "gets-up": 3,
     "until-well": 2,
 }
-ROOT_OWNED_NOTE = "secrets and configs are read-only files owned by root with mode 444"
-LOG_ROTATION_NOTE = "Unlike with Docker Compose, logs are rotated even if the service sets no `max-size`"
+ROOT_OWNED_NOTE = "the files are read-only, and belong to root with mode 444"
+LOG_ROTATION_NOTE = "even if the service sets no `max-size`"
 KNOWN_DIFFERENCES = {
     r"\S+ -logging: \{'Config': \{\}": LOG_ROTATION_NOTE,
     r"\S+ [+]logging: .*'max-size': '20m'": LOG_ROTATION_NOTE,
@@ -120,7 +120,7 @@ def test_containers_see_the_same_environment(comparison: ComposeComparison) -> N
             "all services that exit have exited",
         )  # type: ignore[misc]
     diff_lines = differences(comparison)
-    manual = (REPO / "docs" / "reference" / "stacks.md").read_text()
+    manual = (REPO / "docs" / "reference" / "stack-services.md").read_text()
     for pattern, sentence in KNOWN_DIFFERENCES.items():
         assert sentence in manual
         assert any(re.match(pattern, line) for line in diff_lines), f"known difference no longer occurs: {pattern}"
