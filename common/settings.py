@@ -141,7 +141,7 @@ class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", fo
 
     @property
     def former_cgroup_root(self) -> str:
-        """Return the previous release's parent cgroup, in which its containers keep running."""
+        """Return the parent cgroup of versions before 0.2.0, in which their containers keep running."""
         return self.cgroup_parent or ("/shoal-" + self.instance_suffix if self.instance_suffix else "/shoal")
 
     @property

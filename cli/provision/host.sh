@@ -241,7 +241,7 @@ begin_upgrade() {
 
 revert_upgrade() {
     [ -d "$BASE/rollback" ] || return 0
-    report "reverting to the previous release"
+    report "reverting to the version that was installed before"
     for file in $SELECTING_FILES; do
         if exists "$BASE/rollback/${file##*/}"; then
             cp -aT --remove-destination "$BASE/rollback/${file##*/}" "$file.new"

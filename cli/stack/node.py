@@ -38,7 +38,7 @@ class DeployTargetNode:
 
     @property
     def resolves_digests(self) -> bool:
-        """Whether the daemon resolves a stack's image digests. The previous release leaves that to the client."""
+        """Whether the daemon resolves a stack's image digests. Daemons before 0.2.0 leave that to the client."""
         return bool((self._info.get("RegistryConfig") or {}).get("Asks"))
 
     @property
@@ -112,7 +112,7 @@ class DeployTargetNode:
         before = self._stamps_before_request.get(path) or read_file_stamp(path)
         try:
             return self.client.get(FILE_STAMP_PATH, file=path)["Stamp"] in {before, read_file_stamp(path)} - {""}
-        except ApiError as error:  # a restricted user, or the previous release, for which the hostname must do
+        except ApiError as error:  # a restricted user, or a version before 0.2.0, for which the hostname must do
             return error.status == 404 and self._info["Name"] == gethostname()
 
 

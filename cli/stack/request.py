@@ -117,7 +117,7 @@ def add_user_and_registry_auth(
 def _adapt_for_older_daemon(
     client: DaemonClient, name: str, body: DeploymentBody, images: Mapping[str, str]
 ) -> DeploymentBody:
-    """Adapt a deployment for the previous release: resolve digests here, and deploy a stack without revisions whole."""
+    """Adapt a deployment for a version before 0.2.0: resolve digests here, and deploy a stack without revisions whole."""
     pins = {
         key: resolve_image_digest(client, image) for key, image in images.items() if key not in body["Images"] and image
     }

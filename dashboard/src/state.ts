@@ -34,7 +34,7 @@ export interface Service {
   update: { state: string; message: string } | null;
   created: number;
   updated: number;
-  /** Health as computed by the managers. Managers of the previous release omit it. */
+  /** Health as computed by the managers. Managers before 0.2.0 omit it. */
   health?: {
     state: "well" | "changing" | "troubled" | "failing" | "failed";
     why: string;

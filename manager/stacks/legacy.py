@@ -39,7 +39,7 @@ def keep_legacy_service_specs(view: StoreView, prepared: PreparedDeployment) -> 
         deployment, project={**deployment.project, "services": {**services, **unchanged}}, legacy_services={}
     )
     prepared = prepare_deployment(name, deployment)._replace(spared=prepared.spared)
-    note = "keeping the behavior of the previous release until the definition changes in the compose file"
+    note = "keeping the behavior from before 0.2.0 until the definition changes in the compose file"
     prepared.translated.notes.append(f"services {', '.join(sorted(unchanged))}: {note}")
     return prepared
 

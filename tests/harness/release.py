@@ -1,4 +1,4 @@
-"""Lab hosts that run the previous release, for compatibility tests.
+"""Lab hosts that run a released version, for compatibility tests.
 
 The release is extracted from the git history and runs in a separate virtual environment. That environment has the
 dependencies of the development environment but not the checkout, so the daemon and every child that it starts through

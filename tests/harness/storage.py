@@ -29,7 +29,7 @@ def create_backup_operations(
 
 
 def erase_lineages(volumes: Path, *, keep_epochs: bool) -> None:
-    """Rewrite a node's volume records as the previous release stored them, or without `keep_epochs`, as the first releases did."""
+    """Rewrite a node's volume records as versions before 0.2.0 stored them, or without `keep_epochs`, as the first releases did."""
     if not keep_epochs:
         shutil.rmtree(volumes / ".copies", ignore_errors=True)
     for path in (*volumes.glob("*/home.json"), *volumes.glob(".copies/*/copy.json")):

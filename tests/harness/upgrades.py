@@ -69,7 +69,7 @@ def build_previous_wheel(directory: Path) -> Path:
 
 
 def write_previous_client(laptop: Laptop) -> list[str]:
-    """Return the command that runs the previous release's client."""
+    """Return the command that runs the client of `PREVIOUS_RELEASE`."""
     source = laptop.directory.with_name("previous-client")
     _extract_previous_release(source)
     return laptop.command(f"PYTHONPATH={source}", sys.executable, "-m", "shoal")

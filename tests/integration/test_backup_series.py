@@ -40,7 +40,7 @@ class Node:
         return str(messages[-1]["aux"]["ID"][:8])
 
     async def back_up_without_series(self) -> str:
-        """Back up as a plan of the previous release did, with only the cluster tag."""
+        """Back up as a plan from before 0.2.0 did, with only the cluster tag."""
         await self.backups.ensure_repository(self.target)
         progress = self.backups.repository(self.target).save("data", self.directory, tags=[self.backups.cluster_tag])
         return str([message async for message in progress][-1]["aux"]["ID"][:8])

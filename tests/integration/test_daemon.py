@@ -33,7 +33,7 @@ def shoald() -> Iterator[Daemon]:
 @pytest.fixture
 def node_with_former_cgroup() -> Iterator[Daemon]:
     with daemon(new=True, start=False) as node:
-        # as in the previous release
+        # as in versions before 0.2.0
         node.flags = (
             "--cgroup-parent",
             DaemonSettings(root=node.root).former_cgroup_root,

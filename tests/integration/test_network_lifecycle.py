@@ -104,7 +104,7 @@ async def test_partially_created_sandboxes_are_removed_on_start() -> None:
         stray = state / "netns" / "stray"
         await asyncio.to_thread(namespaces.create_netns, stray, lambda: None)
         (state / "netns" / "empty").touch()
-        (state / "network" / "files" / "stray").mkdir(parents=True)  # the previous release's layout
+        (state / "network" / "files" / "stray").mkdir(parents=True)  # the layout before 0.2.0
         (state / "network" / "sandboxes" / ".torn.json.new").write_text("{")
         node.networks = type(node.networks)(node.settings, node.events, node.control_plane)
         await node.start([one.container_id])

@@ -1,4 +1,4 @@
-"""A daemon of the previous release is upgraded in the middle of failed deploys. Each daemon also serves the other version's client."""
+"""A daemon of version 0.2.0 is upgraded in the middle of failed deploys. Each daemon also serves the other version's client."""
 
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

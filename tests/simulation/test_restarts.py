@@ -159,7 +159,7 @@ def test_waiting_task_reports_previous_error_and_next_attempt_time(cluster: Simu
 
 
 def test_task_without_attempt_count_keeps_its_restart_delay(cluster: Simulation) -> None:
-    """The previous release did not count attempts. A task that it left waiting must keep its delay."""
+    """Versions before 0.2.0 did not count attempts. A task that they left waiting must keep its delay."""
     cluster.create("web", spec(delay=HOUR))
     cluster.work()
     cluster.report(cluster.running("web")[0], TaskState.FAILED)

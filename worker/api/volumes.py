@@ -132,7 +132,7 @@ class _VolumeEndpoints:
         candidates = [candidate for info in idle.values() if (candidate := _as_candidate(info))]
         referenced = await fetch_referenced_names(self._manager, ReferenceQuery(kind="volume", candidates=candidates))
         if referenced is None:
-            # Managers of the previous release lack the endpoint. Keep every volume that was created for a service.
+            # Managers before 0.2.0 lack the endpoint. Keep every volume that was created for a service.
             primaries = self._volumes.epochs()
             return {
                 name

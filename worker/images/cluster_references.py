@@ -17,7 +17,7 @@ async def fetch_needed_image_ids(
     *,
     ignore_pinned_tags: bool = False,
 ) -> set[str] | None:
-    """Return the IDs of the needed images, or None if the managers run the previous release. Raises Unavailable."""
+    """Return the IDs of the needed images, or None if the managers run a version before 0.2.0. Raises Unavailable."""
     needed = await fetch_needed_image_names(manager, catalog, images, ignore_pinned_tags=ignore_pinned_tags)
     return None if needed is None else set(needed.values())
 

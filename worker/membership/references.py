@@ -11,7 +11,7 @@ from worker.membership.manager_api import LocalManagerClient
 
 
 async def fetch_referenced_names(manager: LocalManagerClient, query: ReferenceQuery) -> set[str] | None:
-    """Return the names of the referenced candidates, or None if the managers run the previous release. Raises Unavailable."""
+    """Return the names of the referenced candidates, or None if the managers run a version before 0.2.0. Raises Unavailable."""
     if not query.candidates:
         return set()
     try:

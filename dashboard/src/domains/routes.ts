@@ -15,7 +15,7 @@ export interface Route {
   Port: number; // target port of the tasks; 0 if unknown
   Troubles: string[]; // node errors come last
   Until: string | null;
-  // Managers of the previous release omit the following fields.
+  // Managers before 0.2.0 omit the following fields.
   Shown?: string; // the URL with its hostname in Unicode
   Nodes?: Record<string, string>; // nodes that do not serve the route: name to reason
   Steps?: Record<string, string>; // suggested fixes for some of the errors

@@ -126,7 +126,7 @@ def test_changed_code_is_built_until_the_user_pulls_again(cluster: FakeCluster) 
 def test_built_image_is_not_replaced_by_a_published_one(cluster: FakeCluster) -> None:
     assert cluster.up() == BUILT
     cluster.in_registry.add(PUBLISHED)
-    del cluster.revisions[-1]["BuildInputs"]  # as recorded by the previous release
+    del cluster.revisions[-1]["BuildInputs"]  # as recorded by versions before 0.2.0
     assert cluster.up() == BUILT
 
     cluster.revisions.clear()  # `shoal down`

@@ -149,7 +149,7 @@ def test_ctrl_c_leaves_operation_running_in_background(
 
 
 def legacy_manager(*tasks: str, mode: str = "Replicated", update: str = "") -> Any:
-    """Return a client for a manager of the previous release, which reports counts but no health.
+    """Return a client for a manager from before 0.2.0, which reports counts but no health.
 
     `tasks` are "SLOT STATE DESIRED", oldest first.
     """

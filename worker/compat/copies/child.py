@@ -1,4 +1,4 @@
-"""Runs `worker.storage.replication.child` for a daemon of the previous release."""
+"""Runs `worker.storage.replication.child` for a daemon from before 0.2.0."""
 
 import sys
 

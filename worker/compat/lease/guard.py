@@ -1,4 +1,4 @@
-"""Runs `worker.storage.fencing.guard` for a daemon of the previous release."""
+"""Runs `worker.storage.fencing.guard` for a daemon from before 0.2.0."""
 
 from worker.storage.fencing.guard import main
 

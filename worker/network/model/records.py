@@ -86,7 +86,7 @@ class NetworkRecordStore:
         self._sandboxes_dir = settings.state / "network" / "sandboxes"
         # Applications in containers rely on this directory name to find their container ID in /proc/self/mountinfo.
         self._etc_dir = settings.state / "network" / "containers"
-        # The previous release used this directory, and running containers still have its files mounted.
+        # Versions before 0.2.0 used this directory, and running containers still have its files mounted.
         self._legacy_etc_dir = settings.state / "network" / "files"
         self._namespaces_dir = settings.state / "netns"
         self.resolver_dir = settings.state / "network"  # holds the resolver's socket

@@ -40,7 +40,7 @@ async def test_missing_image_rejects_the_whole_deploy(manager: Api) -> None:
 
 
 async def test_platform_is_added_with_the_next_changed_image(manager: Api) -> None:
-    await manager.post(f"{PATH}/shop", pinned_request("a"))  # as the previous release deployed a built image
+    await manager.post(f"{PATH}/shop", pinned_request("a"))  # as versions before 0.2.0 deployed a built image
     plan = await manager.post(f"{PATH}/shop", pinned_request("a", "one", Platforms=[ARM]))
     assert (plan["Changed"], plan["Revision"]) == (False, 1)
 

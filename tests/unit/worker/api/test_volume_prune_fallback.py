@@ -1,4 +1,4 @@
-"""Tests pruning on a node whose managers run the previous release, which cannot report volume references."""
+"""Tests pruning on a node whose managers run a version before 0.2.0, which cannot report volume references."""
 
 from pathlib import Path
 from types import SimpleNamespace

@@ -26,7 +26,7 @@ def snapshot(
 ) -> BackupSnapshot:
     """Return a snapshot whose ID is its node and hour, such as `a3`.
 
-    `born` is the hour in which its lineage started, and also the lineage's ID. Snapshots of the previous release have none.
+    `born` is the hour in which its lineage started, and also the lineage's ID. Snapshots from before 0.2.0 have none.
     """
     tags = [*([] if manual else [f"cluster-{cluster}"]), *([EMPTY_TAG] if empty else [])]
     if born is not None:
@@ -51,7 +51,7 @@ def expire(snapshots: Sequence[BackupSnapshot], **keep: int) -> list[str]:
         pytest.param(snapshot("a1", "old", born=0), snapshot("b3", born=2), id="new cluster"),
         pytest.param(snapshot("a1", "old", born=0), snapshot("b300", born=2), id="new cluster, weeks later"),
         pytest.param(snapshot("a1", "old"), snapshot("b3", born=2), id="upgraded after the loss"),
-        pytest.param(snapshot("a1", "old"), snapshot("b3"), id="previous release"),
+        pytest.param(snapshot("a1", "old"), snapshot("b3"), id="before 0.2.0"),
         pytest.param(snapshot("a1", manual=True), snapshot("b3", born=2), id="manual backup of a lost node"),
         pytest.param(snapshot("b1", born=0), snapshot("b3", born=2), id="recreated in the same cluster"),
         pytest.param(snapshot("b1"), snapshot("b3", born=2), id="recreated before the upgrade"),
