@@ -149,8 +149,9 @@ class _ContextScanner:
         return "" if first == name else first
 
 
-def _digest_file(path: str, size: int) -> bytes:
-    """Digest the first `size` bytes, because a log file may keep growing."""
+def _digest_file(path: str, status: os.stat_result) -> bytes:
+    """Digest the file up to its scanned size, because a log file may keep growing."""
+    size = status.st_size
     digest = hashlib.sha256()
     with open(path, "rb", buffering=0, opener=open_scanned_file) as file:
         while size and (chunk := file.read(min(size, CHUNK_SIZE))):

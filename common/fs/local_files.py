@@ -21,6 +21,28 @@ def open_scanned_file(path: str, flags: int) -> int:
     return os.open(path, flags)
 
 
+def stat_children(path: str) -> dict[str, os.stat_result]:
+    """Return the status of each entry of a directory, by name. Symlinks are not followed."""
+    if sys.platform == "win32":
+        with os.scandir(path) as entries:
+            return {entry.name: entry.stat(follow_symlinks=False) for entry in entries}
+
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)  # saves resolving the path again for each entry
+    statuses = {}
+    try:
+        for name in os.listdir(descriptor):
+            try:
+                statuses[name] = os.lstat(name, dir_fd=descriptor)
+            except FileNotFoundError:
+                continue  # a running program has removed its temporary file
+    except OSError as error:
+        error.filename = path
+        raise
+    finally:
+        os.close(descriptor)
+    return statuses
+
+
 def archive_permissions(mode: int) -> int:
     """Return a local file's mode for an archive. Windows has no executable bit, so there every file gets one, as in Docker."""
     if sys.platform == "win32":

@@ -6,11 +6,10 @@ import hashlib
 import os
 import stat
 import sys
-from collections.abc import Collection, Iterator, Mapping
-from functools import cache
+from collections.abc import Collection, Iterator, KeysView, Mapping
 from typing import NamedTuple
 
-from common.fs.local_files import archive_permissions, open_scanned_file, to_posix_path
+from common.fs.local_files import archive_permissions, open_scanned_file, stat_children, to_posix_path
 from common.fs.scan_cache import ScanCache
 from common.project_paths import CONTENT_NAME
 
@@ -48,6 +47,7 @@ class FileEntry(NamedTuple):
     content: str = ""
 
 
+_FileFields = tuple[str, int, int, str]  # a FileEntry as the cache stores it
 # By name in the volume or image: CONTENT_NAME for the path itself, and CONTENT_NAME/… for everything in it.
 Listing = Mapping[str, FileEntry]
 EMPTY_DIRECTORY = FileEntry(DIRECTORY, 0o755)
@@ -83,7 +83,10 @@ def scan_path(
     `excluded` holds relative paths that other mounts cover. They are omitted, as are sockets, FIFOs and devices. With a
     `cache_directory`, only files that have changed since the last scan are read.
     """
-    names = {f"{CONTENT_NAME}/{relative}" for relative in excluded}
+    names: dict[str, set[str]] = {}  # by directory
+    for relative in excluded:
+        parent, _, name = f"{CONTENT_NAME}/{relative}".rpartition("/")
+        names.setdefault(parent, set(SKIPPED_DIRECTORIES)).add(name)
     return _Scanner(os.path.realpath(source), names, skip_databases, limits, cache_directory).scan()
 
 
@@ -91,7 +94,7 @@ class _Scanner:
     def __init__(
         self,
         source: str,
-        excluded: Collection[str],
+        excluded: Mapping[str, Collection[str]],
         skip_databases: bool,
         limits: ScanLimits | None,
         cache_directory: str,
@@ -103,11 +106,15 @@ class _Scanner:
         self._max_files, self._max_size = limits or (sys.maxsize, sys.maxsize)
         self._result = ScannedPath(listing={}, databases=[])
         self._total_size = 0
-        self._permissions = cache(_permissions)
+        self._read_size = 0
         self._pending_directories: list[tuple[str, str, os.stat_result]] = []
 
     def scan(self) -> ScannedPath:
-        self._add(CONTENT_NAME, self._source, os.stat(self._source))
+        status = os.stat(self._source)
+        if stat.S_ISREG(status.st_mode):
+            self._add_files([CONTENT_NAME], [self._contents.get(self._source, status)])
+        elif stat.S_ISDIR(status.st_mode):
+            self._add_directory(CONTENT_NAME, self._source, status)
         while self._pending_directories:
             self._add_directory(*self._pending_directories.pop())
         self._contents.save()
@@ -117,60 +124,66 @@ class _Scanner:
                 self._result.listing.pop(database + suffix, None)
         return self._result
 
-    def _add(self, name: str, path: str, status: os.stat_result) -> None:
-        if len(self._result.listing) >= self._max_files:
+    def _add_children(self, name: str, path: str, children: Mapping[str, os.stat_result]) -> None:
+        files = []
+        statuses = []
+        for child, status in children.items():
+            if stat.S_ISREG(status.st_mode):
+                files.append(child)
+                statuses.append(status)
+            elif stat.S_ISDIR(status.st_mode):
+                self._pending_directories.append((f"{name}/{child}", os.path.join(path, child), status))
+            elif stat.S_ISLNK(status.st_mode):
+                target = to_posix_path(os.readlink(os.path.join(path, child)))
+                self._result.listing[f"{name}/{child}"] = FileEntry(SYMLINK, 0o777, content=target)
+
+        if len(self._result.listing) + len(files) > self._max_files:
             raise LimitExceeded
-        if stat.S_ISREG(status.st_mode):
-            self._add_file(name, path, status)
-        elif stat.S_ISDIR(status.st_mode):
-            self._pending_directories.append((name, path, status))
-        elif stat.S_ISLNK(status.st_mode):
-            self._result.listing[name] = FileEntry(SYMLINK, 0o777, content=to_posix_path(os.readlink(path)))
+        self._add_files([f"{name}/{file}" for file in files], self._contents.get_all(path, files, statuses))
 
     def _add_directory(self, name: str, path: str, status: os.stat_result) -> None:
         try:
-            with os.scandir(path) as entries:
-                children = list(entries)
+            children = stat_children(path)
         except PermissionError:
             if not self._skip_databases:
                 raise
             self._result.databases.append(name)  # database images make their directory private to their own user
             return
-        if self._skip_databases and _is_database_directory({child.name for child in children}):
+        if self._skip_databases and _is_database_directory(children.keys()):
             self._result.databases.append(name)
             return
 
-        self._result.listing[name] = FileEntry(DIRECTORY, self._permissions(status.st_mode))
-        for child in children:
-            child_name = f"{name}/{child.name}"
-            if child_name in self._excluded or child.name in SKIPPED_DIRECTORIES:
-                continue
-            if self._skip_databases and child.name in _REDIS_NAMES:
-                self._result.databases.append(child_name)
+        self._result.listing[name] = FileEntry(DIRECTORY, _permissions(status.st_mode))
+        for excluded in self._excluded.get(name, SKIPPED_DIRECTORIES):
+            children.pop(excluded, None)
+        if self._skip_databases:
+            for dump in children.keys() & _REDIS_NAMES:
+                self._result.databases.append(f"{name}/{dump}")
+                del children[dump]
+        self._add_children(name, path, children)
+
+    def _add_files(self, names: list[str], entries: list[_FileFields]) -> None:
+        listing = self._result.listing
+        for name, fields in zip(names, entries, strict=True):
+            kind, _, size, _ = fields
+            if kind == _DATABASE:
+                self._result.databases.append(name)
             else:
-                self._add(child_name, child.path, child.stat(follow_symlinks=False))
-
-    def _add_file(self, name: str, path: str, status: os.stat_result) -> None:
-        kind, content = self._contents.get(path, status)
-        if kind == _DATABASE:
-            self._result.databases.append(name)
-            return
-
-        self._total_size += status.st_size
+                self._total_size += size
+                listing[name] = tuple.__new__(FileEntry, fields)  # skips a Python call for each file
         if self._total_size > self._max_size:
             raise LimitExceeded
-        fields = (kind, self._permissions(status.st_mode), status.st_size, content)
-        self._result.listing[name] = tuple.__new__(FileEntry, fields)  # skips a Python call for each file
 
-    def _read_file(self, path: str, size: int) -> tuple[str, str]:
-        """Return the kind and the digest of a regular file."""
+    def _read_file(self, path: str, status: os.stat_result) -> _FileFields:
+        size = status.st_size
         descriptor = open_scanned_file(path, _READ_FLAGS)  # a file object would double the time for a small file
         try:
             head = os.read(descriptor, min(size, CHUNK_SIZE))
             if self._skip_databases and head.startswith(_SQLITE_HEADER):
-                return _DATABASE, ""
+                return _DATABASE, 0, 0, ""
 
-            if self._total_size + size > self._max_size:
+            self._read_size += size
+            if self._read_size > self._max_size:
                 raise LimitExceeded
             digest = hashlib.sha256(head)
             while size > len(head) and (chunk := os.read(descriptor, CHUNK_SIZE)):
@@ -178,10 +191,10 @@ class _Scanner:
         finally:
             os.close(descriptor)
         kind = BINARY if b"\0" in head else TEXT
-        return kind, format_digest(digest)
+        return kind, _permissions(status.st_mode), size, format_digest(digest)
 
 
-def _is_database_directory(names: set[str]) -> bool:
+def _is_database_directory(names: KeysView[str]) -> bool:
     if not names.isdisjoint(_DATABASE_MARKERS):
         return True
     return not names.isdisjoint(_REDIS_NAMES) and all(name.endswith(_REDIS_DIRECTORY_SUFFIXES) for name in names)
@@ -196,11 +209,11 @@ def format_digest(digest: hashlib._Hash) -> str:
 
 
 def listing_digest(listing: Listing) -> str:
-    lines = []
+    digest = hashlib.sha256()
     for name in sorted(listing):
         kind, mode, _, content = listing[name]
-        lines.append(f"{name}\0{kind} {mode} {content}\0")
-    return format_digest(hashlib.sha256("".join(lines).encode(errors="surrogateescape")))
+        digest.update(f"{name}\0{kind} {mode} {content}\0".encode("utf-8", "surrogateescape"))
+    return format_digest(digest)
 
 
 def has_files(listing: Listing) -> bool:

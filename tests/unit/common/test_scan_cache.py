@@ -8,13 +8,13 @@ import pytest
 
 from common.fs.scan_cache import MAX_CACHE_FILES, MIN_BYTES, ScanCache
 
-STATUS = {"st_size": MIN_BYTES, "st_mtime_ns": 1, "st_ctime_ns": 1, "st_ino": 1}
+STATUS = {"st_size": MIN_BYTES, "st_mtime_ns": 1, "st_ctime_ns": 1, "st_ino": 1, "st_mode": 1}
 
 
 def scan(directory: Path, content: str, name: str = "scan", **changes: int) -> str:
     cache = ScanCache(str(directory), name, lambda *_: content)
     status: Any = SimpleNamespace(**STATUS | changes)
-    result = cache.get("file", status)
+    [result] = cache.get_all("/site", ["file"], [status])
     cache.save()
     return result
 
@@ -37,6 +37,21 @@ def test_damaged_or_unwritable_cache_is_ignored(tmp_path: Path) -> None:
     path.write_bytes(path.read_bytes().replace(b"old", b"bad"))
     assert scan(tmp_path, "new") == "new"
     assert scan(path, "newer") == "newer"
+
+
+def test_change_in_a_directory_reads_only_the_changed_files(tmp_path: Path) -> None:
+    def find_read_files(directories: dict[str, dict[str, int]]) -> list[str]:
+        read = []
+        cache = ScanCache(str(tmp_path), "scan", lambda path, _: read.append(path) or path)
+        for parent, mtimes in directories.items():
+            statuses: Any = [SimpleNamespace(**STATUS | {"st_mtime_ns": mtime}) for mtime in mtimes.values()]
+            assert cache.get_all(parent, [*mtimes], statuses) == [f"{parent}/{name}" for name in mtimes]
+        cache.save()
+        return read
+
+    find_read_files({"/a": {"x": 1, "y": 1}, "/b": {"x": 1, "y": 1}})
+    assert find_read_files({"/a": {"x": 1, "y": 2}, "/b": {"x": 1, "y": 1}}) == ["/a/y"]
+    assert find_read_files({"/a": {"y": 2, "x": 1}, "/b": {"x": 1, "z": 1}}) == ["/b/z"]
 
 
 def test_number_of_caches_is_limited(tmp_path: Path) -> None:
