@@ -117,12 +117,28 @@ class FieldChange(Spec, frozen=True, kw_only=True):
 
 def diff_service_specs(view: StoreView, old: ServiceSpec, new: ServiceSpec) -> list[FieldChange]:
     old, new = (replace(spec, traefik_middlewares={}) for spec in (old, new))  # shown for the service that defines them
+    new = _share_equal_values(old, new)
     changes = _diff_values(_with_network_names(view, old), _with_network_names(view, new))
     return [field for field in changes if field.name not in _HIDDEN_FIELDS]
 
 
 def diff_structs(old: msgspec.Struct, new: msgspec.Struct) -> list[FieldChange]:
-    return _diff_values(msgspec.to_builtins(old), msgspec.to_builtins(new))
+    return _diff_values(msgspec.to_builtins(old), msgspec.to_builtins(_share_equal_values(old, new)))
+
+
+def _share_equal_values(old: Any, new: Any) -> Any:
+    """Return `new`, built from the objects of `old` where they are equal.
+
+    msgspec omits a default only if it is the same object, so a default that a client has sent back would look like a change.
+    """
+    if old == new:
+        return old
+    if isinstance(new, list) and isinstance(old, list):
+        return [*map(_share_equal_values, old, new), *new[len(old) :]]
+    if isinstance(new, msgspec.Struct) and type(old) is type(new):
+        fields = {name: _share_equal_values(getattr(old, name), getattr(new, name)) for name in new.__struct_fields__}
+        return replace(new, **fields)
+    return new
 
 
 def _with_network_names(view: StoreView, spec: ServiceSpec) -> dict[str, Any]:
