@@ -19,7 +19,8 @@ def test_token_is_scoped_to_its_browser_tab(browser: Browser, tmp_path: Path) ->
         services.create("web")
         services.until_running("web", 1)
         token = shoald.shoal("user", "create", "ann", "--role", "admin", "--token").stdout.strip()
-        launcher.write_text(f'#!/bin/sh\nexec {" ".join(shoald.inside("chromium"))} "$@"\n')
+        # Chromium aborts its requests whenever an interface changes, as those in the node's namespace do.
+        launcher.write_text(f'#!/bin/sh\nexec nsenter --net=/run/netns/{shoald.outside} chromium "$@"\n')
         launcher.chmod(0o755)
         host = f"https://{shoald.address}:2376"
         url = f"{host}/dashboard/"
