@@ -1,6 +1,7 @@
 """Stores notes through Celery jobs. A deferred note waits in a queue of the broker until a user resumes it."""
 
 import os
+from contextlib import suppress
 from pathlib import Path
 
 from celery import Celery
@@ -31,8 +32,8 @@ def defer_note():
 
 @app.post("/resume")
 def resume_notes():
-    with jobs.connection() as broker, broker.SimpleQueue("deferred") as queue:
-        while queue.qsize():
+    with jobs.connection() as broker, broker.SimpleQueue("deferred") as queue, suppress(queue.Empty):
+        while True:
             message = queue.get_nowait()
             store_note.delay(message.payload)
             message.ack()
