@@ -89,7 +89,11 @@ def _format_next_steps(client: DaemonClient, failed: DeployFailed) -> Iterator[s
     if _is_superseded(first):
         yield f"Next: see what replaced this deploy with `shoal stack history {failed.stack}`."
         return
-    if "no suitable node" in first.reason:
+    if " will fail over to " in first.reason or " is moving to " in first.reason:
+        yield f"Next: wait for the volume; follow it with `shoal status {failed.stack}`."
+    elif "which is down" in first.reason:
+        yield "Next: bring the node back (see `shoal node ls`), then run `shoal up` again."
+    elif "no suitable node" in first.reason:
         yield "Next: lower the service's reservations, relax its constraints or add a node, then run `shoal up` again."
     elif failed.heading:
         yield f"Next: the deploy continues in the background; follow it with `shoal status {failed.stack}`."

@@ -67,7 +67,7 @@ def _suggest_task_remedy(service: Service, health: ServiceHealth) -> str:
         return "wait for the move: see `shoal volume ls`"
     if "will fail over" in health.reason:
         return "wait for the failover, or bring the node back"
-    if NODE_WAIT_PREFIX in health.reason:
+    if NODE_WAIT_PREFIX in health.reason or "which is down" in health.reason:
         return "bring the node back: see `shoal node ls`"
     if "no suitable node" in health.reason:
         return "compare the service's reservations, constraints and volumes with `shoal node ls`, or add a node"

@@ -7,6 +7,7 @@ from common.model import ServiceSpec, Task, TaskState
 from common.model.service import TaskRestartPolicy
 from manager.api.serializers import task_json
 from manager.state.health import DEGRADED, HEALTHY, assess_health
+from manager.state.problems import find_task_problem
 from tests.simulation.cluster import Simulation
 from tests.simulation.test_slot_pins import LOOPBACK, bind, deploy, nodes_of, service, update
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec
@@ -83,6 +84,20 @@ def test_only_an_exit_in_the_outage_overrides_the_restart_policy(
     cluster.report(cluster.tasks("db")[0], state)
     cluster.advance(60)
     assert len(cluster.running("db")) == running
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+@pytest.mark.parametrize(("copies", "advice"), [("1", "wait for the failover"), ("0", "bring the node back")])
+def test_advice_names_the_outage(cluster: Simulation, copies: str, advice: str, is_replaced: bool) -> None:
+    deploy(cluster, volume_service_spec(copies=copies))
+    SimulatedVolume(cluster).run_round()
+    cluster.set_node(cluster.running("db")[0].node_id, state="down")
+    if is_replaced:
+        update(cluster)
+    cluster.advance(5)
+
+    db = cluster.service("db")
+    assert find_task_problem(db, assess_health(cluster.view, db)).remedy.startswith(advice)
 
 
 def test_wait_ends_when_an_eligible_node_joins(cluster: Simulation) -> None:

@@ -86,3 +86,18 @@ def test_outage_suggests_a_rollback_even_without_logs(tmp_path: Path) -> None:
     cause, serving, _, rollback = report_lines(tmp_path, failed, HISTORY)
     assert (cause, serving) == ("service web: exit 1", "  Serving now: nothing, the service is down")
     assert "`shoal rollback shop`" in rollback
+
+
+@pytest.mark.parametrize(
+    ("cause", "advice"),
+    [
+        ("insufficient memory", "lower the service's reservations"),
+        ("volume data is on node db1, which is down", "bring the node back"),
+        ("volume data is on node db1, which is down, and will fail over to a replica after 60s", "wait for the volume"),
+    ],
+)
+def test_advice_fits_the_scheduling_error(tmp_path: Path, cause: str, advice: str) -> None:
+    service = web("paused", "failed", 0)
+    service["Health"]["Why"] = service["UpdateStatus"]["Message"] = f"no suitable node ({cause})"
+    failed = fail_deploy("wait_until_converged", service)
+    assert report_lines(tmp_path, failed, {})[-1].startswith(f"Next: {advice}")
