@@ -40,6 +40,9 @@ def progress_json(view: StoreView, service: Service, health: ServiceHealth, numb
 
 def _has_tolerated_delay(view: StoreView, service: Service) -> bool:
     """Return whether a task waits for its volume, or the update is retrying one."""
+    waiting = next(tasks_in_phase(view, service, "waiting"), None)
+    if waiting and is_volume_wait(waiting.node_wait_reason):
+        return True
     task = next(tasks_in_phase(view, service, "delayed"), None)
     if task and is_volume_wait(task.status.err):
         return True

@@ -17,8 +17,9 @@ from manager.loops.base import Requeue
 from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
 from manager.scheduling.scheduler.pins import find_node_affinity
 from manager.scheduling.scheduler.usage import NodeLoad
+from manager.state.policy import service_policy
 from manager.state.slot_pins import has_task_started, is_pinnable
-from manager.state.slots import service_mode_name, should_task_run, shut_down_task
+from manager.state.slots import desired_replicas, service_mode_name, should_task_run, shut_down_task
 from manager.state.volumes import describe_nodes, explain_volume_pinning, nodes_with_volume, pinned_volume_names
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
@@ -110,9 +111,17 @@ def _can_wait(service: Service, task: Task) -> bool:
     """Return whether the task can stay. Updates, ordered starts and the autoscaler would take its last state for current."""
     if service_mode_name(service) != "replicated" or service.spec.one_by_one or service.spec.autoscale:
         return False
-    if service.update_status is not None and service.update_status.completed_at is None:
+    is_updating = service.update_status is not None and service.update_status.completed_at is None
+    if is_updating and not _is_starting_in_update(service, task):
         return False
     return has_task_started(task) and task.spec_version == service.spec_version
+
+
+def _is_starting_in_update(service: Service, task: Task) -> bool:
+    """Return whether an update has nothing to do but wait for this task, which may be migrating data."""
+    if not service_policy(service).tracks_stable_version or service.canary_state:
+        return False
+    return task.settled_at is None and desired_replicas(service.spec.mode) == 1
 
 
 def _has_other_eligible_node(view: StoreView, service: Service, own: Node) -> bool:
