@@ -134,7 +134,7 @@ test-projects:
 # Takes real applications through updates and failures. APPS="django sqlite" selects some.
 test-apps:
 	@packaging/setup apps
-	$(PYTEST) tests/apps
+	$(PYTEST) -vv --exitfirst --capture=no tests/apps
 
 test-traefik: setup
 	$(PYTEST) tests/release/traefik

@@ -70,6 +70,7 @@ UNHEALTHY_ERROR = "unhealthy container"  # in `err` of an unhealthy task, whethe
 PORT_WAIT_MESSAGE = "waiting for port"  # start of `message` while a route's port does not accept connections yet
 PORT_TIMEOUT_ERROR = f"timed out {PORT_WAIT_MESSAGE}"  # in `err` of a task whose port stayed closed
 LISTENING_UNHEALTHY_MESSAGE = "listening, but unhealthy"  # `message` of a task that is past its startup, and not ready
+LOADING_MESSAGE = "started, and still loading"  # `message` of a ready task that has not been idle yet
 RESTARTING_MESSAGE = "starting again"  # `message` of a task that is restarting in place and not yet healthy
 
 

@@ -16,6 +16,7 @@ from common.clock import MAX_CLOCK_SKEW, pending_deadline
 from common.model import EPOCH, Node, Service, Task, TaskState
 from common.model.service import Canary
 from common.model.service_policy import START_FIRST, UpdatePolicy
+from common.model.task import LOADING_MESSAGE
 from manager.loops.handover import expects_freed_resources, is_prepared
 from manager.loops.restart_backoff import is_task_start_held
 from manager.scheduling.scheduler.filters import node_satisfies_placement
@@ -112,6 +113,7 @@ class Rollout:
         self._canary_state, self._canary = service.canary_state, service.spec.canary or Canary()
         tasks = view.find(Task, "service", service.id)
         self._has_trial = config.has_trial
+        self._loading_tasks = _find_loading_tasks(service, tasks) if _waits_for_loading(service, config) else []
         slots = [
             tasks
             for tasks in group_by_slot(tasks).values()
@@ -236,10 +238,14 @@ class Rollout:
 
     @property
     def regressed_tasks(self) -> list[Task]:
-        """The canary tasks whose `settled_at` must be reset, because they became unhealthy or a manager's clock was ahead."""
+        """The tasks whose `settled_at` must be reset.
+
+        A new task has turned out to be still loading. A canary task has become unhealthy, or a manager's clock was ahead.
+        """
         future = self._view.now + MAX_CLOCK_SKEW
         settled = ((task, task.settled_at) for slot in self.canary_slots for task in slot.new if _is_running(task))
-        return [task for task, at in settled if at and (at > future or not self._is_serving(task))]
+        canaries = [task for task, at in settled if at and (at > future or not self._is_serving(task))]
+        return canaries or [task for task in self._loading_tasks if task.settled_at]
 
     @property
     def replaced_slots(self) -> list[SlotUpdateProgress]:
@@ -382,6 +388,8 @@ class Rollout:
 
     def _is_serving(self, task: Task) -> bool:
         """Return whether the task is running and healthy enough for the update to proceed."""
+        if task in self._loading_tasks:
+            return False
         return _is_running(task) and (task.status.healthy or (is_unhealthy(task) and self._tolerates_unhealthy))
 
     @cached_property
@@ -417,6 +425,25 @@ class Rollout:
             return True
         node = self._view.get(Node, task.node_id)
         return node is None or not node_satisfies_placement(node, service.spec.task_template)
+
+
+def _waits_for_loading(service: Service, config: UpdatePolicy) -> bool:
+    """Return whether this is a trial or its rollback, whose completion tells the user that the service works."""
+    is_rollback = service.update_status is not None and service.update_status.state == "rollback_started"
+    return config.has_trial or (is_rollback and service_policy(service).update.has_trial)
+
+
+def _find_loading_tasks(service: Service, tasks: Sequence[Task]) -> list[Task]:
+    """Return the new tasks that are still loading (worker/agent/loading_watch.py), unless another one has settled."""
+    loading = []
+    for task in tasks:
+        if task.spec_version != service.spec_version or not should_task_run(task) or not _is_running(task):
+            continue
+        if task.status.message == LOADING_MESSAGE:
+            loading.append(task)
+        elif task.settled_at:
+            return []
+    return loading
 
 
 def _last_stop_time(view: StoreView, tasks: Sequence[Task]) -> datetime | None:

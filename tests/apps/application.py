@@ -105,6 +105,8 @@ class Application:
             try:
                 return [visit()]
             except (*REQUEST_ERRORS, AssertionError) as error:
+                if not errors or repr(error) != repr(errors[-1]):
+                    print(f"{self.project.name}: retrying after {error!r:.200}", flush=True)  # noqa: T201
                 errors.append(error)
                 return []
 

@@ -21,6 +21,11 @@ from tests.harness.lab import lab as start_lab
 from tests.projects.mirror import MIRROR_URL, start_mirror
 
 NODES = ["manager1", "manager2", "manager3"]
+# Gunicorn already listens while it runs this code. To Apache, both are syntax errors.
+DEFECTS = {
+    "syntax": "this is a syntax error",
+    "slow-import": "import time\nend = time.monotonic() + 8\nwhile time.monotonic() < end: pass\nimport missing",
+}
 
 
 def run_for_each(apps: list[Application], action: Callable[[Application], object]) -> None:
@@ -91,11 +96,12 @@ def test_update_and_rollback(apps: list[Application]) -> None:
     run_for_each(apps, update_and_roll_back)
 
 
-def test_broken_update_is_rolled_back(apps: list[Application]) -> None:
-    def deploy_syntax_error(app: Application) -> None:
+@pytest.mark.parametrize("defect", DEFECTS)
+def test_broken_update_is_rolled_back(apps: list[Application], defect: str) -> None:
+    def deploy_defect(app: Application) -> None:
         source = app.source_file.read_text()
         app.write_next_release()
-        app.source_file.write_text(f"this is a syntax error\n{source}")
+        app.source_file.write_text(f"{DEFECTS[defect]}\n{source}")
         result = app.project.try_shoal("up", "--wait")
         app.source_file.write_text(source)
 
@@ -103,7 +109,7 @@ def test_broken_update_is_rolled_back(apps: list[Application]) -> None:
         assert "rolled back" in result.stdout + result.stderr
         app.check_works()
 
-    run_for_each(apps, deploy_syntax_error)
+    run_for_each(apps, deploy_defect)
 
 
 @pytest.mark.parametrize("node", NODES)

@@ -113,6 +113,9 @@ class FakeHost:
     async def list_tcp_sockets(self, task_id: str, *, listening: bool) -> list[TcpSocket]:
         return []
 
+    async def is_busy(self, task_id: str) -> bool:
+        return False
+
     async def update_project_files(self, task: Task) -> None:
         await self._record_call("deliver", task.id)
 

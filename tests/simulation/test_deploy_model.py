@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Deployment, Task, TaskState
-from common.model.task import LISTENING_UNHEALTHY_MESSAGE, UNHEALTHY_ERROR
+from common.model.task import LISTENING_UNHEALTHY_MESSAGE, LOADING_MESSAGE, UNHEALTHY_ERROR
 from manager.controllers.notifications.alert_rules import service_alerts
 from manager.stacks.planner import plan_deploy
 from manager.stacks.rerun import start_service
@@ -76,6 +76,49 @@ def test_unhealthy_task_that_listens_fails_before_the_deadline_unless_it_has_a_v
     site.advance(300)
     assert (site.serving(), site.outcomes()) == (["good"], ["succeeded", "failed"])
     assert [alert.topic for alert in service_alerts(site.view, site.named())] == ["deploys"]
+
+
+@pytest.mark.parametrize(("crashes", "served", "outcome"), [(True, "good", "failed"), (False, "better", "succeeded")])
+def test_trial_waits_for_a_task_that_is_still_loading(crashes: bool, served: str, outcome: str) -> None:
+    site = start_site(PORT)
+    site.deploy("better", PORT, 2)
+    task = site.tasks(site.named().id)[-1]
+    report_status(site, task, message=LOADING_MESSAGE)
+    site.run(20)
+    assert sorted(site.serving()) == ["better", "good"]
+
+    if crashes:
+        site.report(site.view.get(Task, task.id), TaskState.FAILED)
+    else:
+        report_status(site, task, message="started")
+    site.run(10)
+    assert (site.serving(), site.outcomes()[-1]) == ([served], outcome)
+
+
+def test_rollback_completes_after_the_restored_task_has_loaded() -> None:
+    site = start_site({})
+    site.deploy(FAILS, {}, 2)
+    task = site.tasks(site.named().id)[-1]
+    report_status(site, task, message=LOADING_MESSAGE)
+    site.run(20)
+    assert site.update_state() == "rollback_started"
+
+    report_status(site, task, message="started")
+    site.run(6)
+    assert site.update_state() == "rollback_completed"
+
+
+def test_slow_starter_survives_a_brief_outage_of_its_node() -> None:
+    site, task = start_slow_update("port-volume")
+    site.set_node(task.node_id, state="down")
+    site.advance(40)
+    assert site.outcomes() == ["succeeded", "deploying"]
+
+    site.set_node(task.node_id, state="ready")
+    report_status(site, task, healthy=True, err="")
+    site.run(6)
+    assert [serving.id for serving in site.serving_tasks()] == [task.id]
+    assert site.outcomes() == ["succeeded", "succeeded"]
 
 
 def test_rollback_ends_the_wait_for_a_slow_starter() -> None:

@@ -16,6 +16,7 @@ from common.protocol.wire import Assignments
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ObservedContainer, TaskContainerHost
 from worker.agent.executor import TaskActionExecutor
+from worker.agent.loading_watch import LoadingWatcher
 from worker.agent.metrics import SessionMetrics
 from worker.agent.outbox import TaskStatusOutbox
 from worker.agent.port_watch import PortWatcher, published_target_ports
@@ -50,6 +51,7 @@ class TaskAgent:
         self._port_watcher = PortWatcher(
             self._expected_ports, partial(host.list_tcp_sockets, listening=True), self._report_closed_ports
         )
+        self._loading_watcher = LoadingWatcher(self._reconciler.list_loading_tasks, host.is_busy, self._report_activity)
         self._state_changed = asyncio.Event()
         self._wait_drained = wait_drained
 
@@ -85,6 +87,13 @@ class TaskAgent:
         self._reconciler.record_closed_ports(task_id, closed)
         self._outbox.put(self._reconciler.take_status_changes())
 
+    async def watch_loading(self) -> None:
+        await self._loading_watcher.run()
+
+    def _report_activity(self, task_id: str, is_busy: bool) -> None:
+        self._reconciler.record_activity(task_id, datetime.now(UTC), is_busy=is_busy)
+        self._outbox.put(self._reconciler.take_status_changes())
+
     async def report_and_drain(self, task_id: str, observed: ObservedContainer) -> None:
         """Report the container's state, and wait until load balancing reflects it."""
         self._dispatch(self._reconciler.on_container_change(task_id, observed, datetime.now(UTC)))
@@ -115,5 +124,6 @@ class TaskAgent:
         self._outbox.put(changes)
         self._state_changed.set()
         self._port_watcher.wake()
+        self._loading_watcher.wake()
         for action in actions:
             self._executor.submit(action)

@@ -63,6 +63,9 @@ class TaskContainerHost(Protocol):
     async def list_tcp_sockets(self, task_id: str, *, listening: bool) -> Sequence[TcpSocket]:
         """Return the container's listening sockets or its connections. The result is empty unless it is running."""
 
+    async def is_busy(self, task_id: str) -> bool:
+        """Return whether the container is using or waiting for a processor or a disk at this moment."""
+
     async def remove(self, task_id: str) -> None:
         """Remove the container and its files, even if the task was never prepared."""
 

@@ -47,6 +47,9 @@ from worker.images.distribution.distribution import RegistryOperations
 from worker.images.store import LocalImageStore
 from worker.network.assembly.networks import LocalNetworkManager
 from worker.runtime.base import LogLine, LogReader
+from worker.runtime.cgroups import Cgroup
+from worker.runtime.layout import OciBundleLayout
+from worker.runtime.process import has_busy_thread
 from worker.storage.fencing.lease import VolumeLease
 from worker.volumes.local import LocalVolumeStore
 
@@ -177,6 +180,13 @@ class EngineTaskHost:
             return []
         return await asyncio.to_thread(read_tcp_sockets, process_net_dir(container.state.pid), listening=listening)
 
+    async def is_busy(self, task_id: str) -> bool:
+        try:
+            container = self.containers.get(self._container_id(task_id))
+        except NotFound:
+            return False
+        return await asyncio.to_thread(_is_container_busy, OciBundleLayout(container.id, container.bundle))
+
     async def remove(self, task_id: str) -> None:
         if (id := self._container_ids.get(task_id)) is not None:
             with suppress(NotFound):
@@ -302,3 +312,8 @@ def _with_networks(task: Task, assignments: Assignments) -> Task:
         for a in task.networks_attachments
     )
     return msgspec.structs.replace(task, networks_attachments=attachments)
+
+
+def _is_container_busy(bundle: OciBundleLayout) -> bool:
+    cgroup_path = bundle.cgroup_path()
+    return bool(cgroup_path) and has_busy_thread(Cgroup(cgroup_path).pids())

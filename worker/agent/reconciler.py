@@ -10,12 +10,12 @@ most one action in progress, so its actions run in order.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from datetime import datetime
+from datetime import datetime, timedelta
 
 import msgspec
 
 from common.model import Task, TaskState, TaskStatus
-from common.model.task import ClosedPorts
+from common.model.task import LOADING_MESSAGE, ClosedPorts
 from common.protocol.wire import Assignments
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase, ObservedContainer
@@ -30,6 +30,9 @@ from worker.agent.rules import (
     secret_and_config_ids,
 )
 from worker.runtime.start_errors import CREATE_ERROR_PREFIX
+
+MIN_REPORTED_LOADING_TIME = timedelta(seconds=1)
+MAX_LOADING_TIME = timedelta(minutes=1)  # a task that is busy for longer is assumed to be working
 
 
 class TaskReconciler:
@@ -176,6 +179,21 @@ class TaskReconciler:
     def record_closed_ports(self, task_id: str, closed: ClosedPorts | None) -> None:
         if self.has_visible_sockets(task_id) and (tracked := self._tasks[task_id]).status.closed_ports != closed:
             self._set_status(task_id, tracked, msgspec.structs.replace(tracked.status, closed_ports=closed))
+
+    def list_loading_tasks(self) -> list[str]:
+        return [task_id for task_id, tracked in self._tasks.items() if tracked.may_be_loading]
+
+    def record_activity(self, task_id: str, now: datetime, *, is_busy: bool) -> None:
+        tracked = self._tasks.get(task_id)
+        if tracked is None or not tracked.may_be_loading:
+            return
+        uptime = abs(now - (tracked.status.up_since or tracked.status.timestamp))  # the clock may have been set back
+        tracked.has_loaded = not is_busy or uptime >= MAX_LOADING_TIME
+
+        is_slow = not tracked.has_loaded and uptime >= MIN_REPORTED_LOADING_TIME
+        if is_slow != (tracked.status.message == LOADING_MESSAGE):
+            message = LOADING_MESSAGE if is_slow else "started"
+            self._set_status(task_id, tracked, msgspec.structs.replace(tracked.status, message=message))
 
     def started_container_id(self, task_id: str) -> str | None:
         """Return the task's container ID, or None until it has started and has a log to follow."""

@@ -35,6 +35,7 @@ class TrackedTask:
     dependencies_ready: bool = True  # all of the task's dependencies are assigned
     unhealthy: bool = False
     was_ready: bool = False
+    has_loaded: bool = False  # see worker/agent/loading_watch.py
     networks: tuple[str, ...] = ()
     files: tuple[str, ...] | None = None  # IDs of the container's secrets and configs; None if unknown
     project_files: dict[str, FilesGeneration] | None = None  # the generations that the host has adopted
@@ -70,6 +71,14 @@ class TrackedTask:
         if unhealthy_at is None or self.health != "unhealthy" or self.awaited_ports or not self.checked_ports:
             return False
         return self.readiness.has_finished_starting(unhealthy_at)
+
+    @property
+    def may_be_loading(self) -> bool:
+        """Return whether a `shoal up` task is ready without a health check, and has not been seen idle."""
+        if self.has_loaded or self.task is None or self.observed is None or self.observed.health:
+            return False
+        is_ready = self.status.state is TaskState.RUNNING and self.status.healthy
+        return is_ready and runtime_policy(self.task.service_annotations).guards_updates
 
     @property
     def has_own_network_stack(self) -> bool:

@@ -10,7 +10,7 @@ import asyncio
 import os
 import signal
 import subprocess
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from io import FileIO
 from pathlib import Path
@@ -91,6 +91,16 @@ async def wait_until_idle(pid: int) -> None:
     """Wait until a process sleeps or has exited. An event loop sleeps only after it has handled all pending events."""
     while not _is_idle(pid):  # noqa: ASYNC110 - the kernel has no notification for this
         await asyncio.sleep(_IDLE_POLL_INTERVAL)
+
+
+def has_busy_thread(pids: Iterable[int]) -> bool:
+    """Return whether any thread of these processes is neither asleep nor finished. This blocks."""
+    for pid in pids:
+        with suppress(FileNotFoundError, ProcessLookupError):
+            threads = Path(f"/proc/{pid}/task").iterdir()
+            if not all(_is_idle(int(thread.name)) for thread in threads):
+                return True
+    return False
 
 
 def _is_idle(pid: int) -> bool:
