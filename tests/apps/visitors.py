@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import closing
 from http.client import HTTPConnection, HTTPException
 from urllib.parse import urlencode, urlsplit
+from xml.parsers.expat import ExpatError
 
 import aiohttp
 
@@ -70,7 +71,10 @@ class WordPressVisitor(Visitor):
     def add_note(self, note: str) -> None:
         upload = {"name": f"{note}.txt", "type": "text/plain", "bits": note.encode()}
         response = self._request("/xmlrpc.php", xmlrpc.client.dumps((1, "test", "test", upload), "wp.uploadFile"))
-        xmlrpc.client.loads(response)  # raises if WordPress reports an error
+        try:
+            xmlrpc.client.loads(response)
+        except (xmlrpc.client.Error, ExpatError) as error:  # the status is 200 even without a database
+            raise HTTPException(f"the upload failed: {error}") from error
 
     def read_page(self) -> str:
         uploads = json.loads(self._request("/?rest_route=/wp/v2/media&per_page=100&_fields=source_url"))

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import socket
 import subprocess
-import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
@@ -29,11 +29,8 @@ def run(*command: str, check: bool = True, timeout: float = 120, stdin: str | No
 
 def run_in_netns(path: Path, function: Callable[[], T]) -> T:
     """Run `function` in a network namespace, on a separate thread."""
-    result: list[T] = []
-    thread = threading.Thread(target=lambda: result.append(namespaces.run_in_netns(path, function)))
-    thread.start()
-    thread.join()
-    return result[0]
+    with ThreadPoolExecutor(max_workers=1) as pool:
+        return pool.submit(namespaces.run_in_netns, path, function).result()
 
 
 @dataclass(frozen=True)
