@@ -117,6 +117,8 @@ class WebSocketVisitor(Visitor):
             raise ConnectionResetError(str(error)) from error
 
     async def _disconnect(self) -> None:
-        self._socket = None
+        if self._socket is not None:
+            await self._socket.close()
+            self._socket = None
         if self._session:
             await self._session.close()
