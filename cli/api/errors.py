@@ -43,6 +43,11 @@ class ApiError(CliError):
         self.reason = reason
         self.response_body = response_body
 
+    @property
+    def is_not_a_manager(self) -> bool:
+        """Whether the node is a worker or in no cluster. Docker's API gives this the same status as an outage."""
+        return "not a swarm manager" in self.reason
+
 
 class ConnectError(CliError):
     """The daemon is unreachable, or the connection was lost."""

@@ -25,7 +25,7 @@ def fetch_stored_variables(client: DaemonClient, stack: str) -> dict[str, str]:
     try:
         return dict(client.get(stored_values_path(stack)))
     except ApiError as error:
-        if error.status in _STATUSES_WITHOUT_VARIABLES or "not a swarm manager" in error.reason:
+        if error.status in _STATUSES_WITHOUT_VARIABLES or error.is_not_a_manager:
             return {}
         raise
 

@@ -63,7 +63,7 @@ def print_removed_logs(
     try:
         stream_logs(client, SEARCH_PATH, search, prefixer, details=bool(query.get("details")))
     except ApiError as error:
-        if error.status not in _SEARCH_UNSUPPORTED_STATUSES and "not a swarm manager" not in error.reason:
+        if error.status not in _SEARCH_UNSUPPORTED_STATUSES and not error.is_not_a_manager:
             raise
     if not prefixer.has_prefixed_task_line:
         raise not_found
