@@ -6,21 +6,23 @@ Paths carry no API version unless DOCKER_API_VERSION is set, so the daemon respo
 from __future__ import annotations
 
 import json
+import string
 import time
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
+from urllib.parse import quote
 
 from cli.api.address import Endpoint
 from cli.api.clock import Clock
 from cli.api.connection import DaemonConnection, connect_to_daemon
-from cli.api.errors import ApiError, ConnectError
+from cli.api.errors import ApiError
+from cli.api.exchange import Body, HttpExchange
 from cli.api.response import DaemonResponse
 from cli.api.ssh import resolve_ssh_hostname
 from cli.api.urls import with_query
 
-Body = bytes | Iterable[bytes] | None
 Transport = Callable[[Endpoint, float | None], DaemonConnection]
 
 USER_AGENT = "shoal"
@@ -28,7 +30,6 @@ UNKNOWN_ENDPOINT_MESSAGE = (
     "this command is not supported: the daemon is not a Shoal daemon, or it must be upgraded first"
 )
 MAX_PREFETCHED = 9  # by default, sshd allows 10 sessions on a shared login
-_MIN_CHUNK_SIZE = 1 << 16  # minimum bytes per chunk of a streamed body, except the last
 
 
 class DaemonClient:
@@ -52,7 +53,7 @@ class DaemonClient:
         self._endpoint = endpoint
         self._timeout = timeout
         self._prefix = f"/v{version.lstrip('v')}" if version else ""
-        self._prefetched: dict[str, DaemonConnection] = {}  # by path with query
+        self._prefetched: dict[str, HttpExchange] = {}  # by path with query
 
     @property
     def host(self) -> str:
@@ -89,14 +90,13 @@ class DaemonClient:
         try:
             for target in targets:
                 if target not in self._prefetched and len(self._prefetched) < MAX_PREFETCHED:
-                    self._prefetched[target] = self._connect(self._endpoint, self._timeout)
+                    self._prefetched[target] = self._send("GET", target, {})
                     sent.append(target)
-                    self._prefetched[target].send(self._encode_head("GET", target, {}, None, ""))
             yield
         finally:
             for target in sent:
                 if unread := self._prefetched.pop(target, None):
-                    unread.close()
+                    unread.connection.close()
 
     def delete(self, path: str, **query: Any) -> Any:
         return self._request_json("DELETE", path, query, None)
@@ -112,39 +112,21 @@ class DaemonClient:
         headers: Mapping[str, str] | None = None,
     ) -> DaemonResponse:
         """Send a request and return the unread response, which the caller must close. An iterable body uses chunked encoding."""
-        prefetched = self._prefetched.pop(with_query(path, query or {}), None) if method == "GET" else None
-        connection = prefetched or self._connect(self._endpoint, self._timeout)
-        try:
-            if not prefetched:
-                header_lines = "".join(f"{name}: {value}\r\n" for name, value in (headers or {}).items())
-                header_lines += "Connection: close\r\n"
-                connection.send(self._encode_head(method, path, query or {}, body, content_type, header_lines))
-            send_error = _send_body(connection, body)
-            response = DaemonResponse(connection, method)
-            _check_status(response, path)
-        except BaseException:
-            connection.close()
-            raise
-        if send_error is not None:
-            connection.close()
-            raise send_error
-        return response
+        target = with_query(path, query or {})
+        headers = dict(headers or {})
+        if content_type:
+            headers["Content-Type"] = content_type
+
+        prefetched = self._prefetched.pop(target, None) if method == "GET" else None
+        exchange = prefetched or self._send(method, target, headers, body)
+        return _read_successful_response(exchange, path)
 
     def hijack(self, path: str, body: Any = None, **query: Any) -> DaemonConnection:
         """Send a POST request and return the connection after the daemon has upgraded it to a raw stream."""
         data = b"" if body is None else json.dumps(body, separators=(",", ":")).encode()
-        connection = self._connect(self._endpoint, self._timeout)
-        try:
-            head = self._encode_head(
-                "POST", path, query, data, "application/json", "Connection: Upgrade\r\nUpgrade: tcp\r\n"
-            )
-            connection.send(head + data)
-            response = DaemonResponse(connection, "POST")
-            response.raise_for_status()
-        except BaseException:
-            connection.close()
-            raise
-        return connection
+        headers = {"Content-Type": "application/json", "Connection": "Upgrade", "Upgrade": "tcp"}
+        exchange = self._send("POST", with_query(path, query), headers, data)
+        return _read_successful_response(exchange, path).connection
 
     def _request_json(
         self, method: str, path: str, query: dict[str, Any], body: Any, headers: Mapping[str, str] | None = None
@@ -154,24 +136,33 @@ class DaemonClient:
         with self.stream(method, path, query=query, body=data, content_type=content_type, headers=headers) as response:
             return response.json()
 
-    def _encode_head(
-        self,
-        method: str,
-        path: str,
-        query: dict[str, Any],
-        body: Body,
-        content_type: str,
-        extra: str = "Connection: close\r\n",
-    ) -> bytes:
-        lines = [f"{method} {self._prefix}{with_query(path, query)} HTTP/1.1", f"Host: {self._endpoint.authority}"]
-        lines += [f"User-Agent: {USER_AGENT}", *map(": ".join, self._endpoint.auth_headers.items())]
-        if content_type:
-            lines.append(f"Content-Type: {content_type}")
-        if body is None or isinstance(body, bytes):
-            lines.append(f"Content-Length: {len(body or b'')}")
-        else:
-            lines.append("Transfer-Encoding: chunked")
-        return ("\r\n".join(lines) + "\r\n" + extra + "\r\n").encode()
+    def _send(self, method: str, target: str, headers: Mapping[str, str], body: Body = None) -> HttpExchange:
+        """Send a request on a new connection. `target` is a path with its query."""
+        defaults = {"Host": self._endpoint.authority, "User-Agent": USER_AGENT, "Connection": "close"}
+        headers = {**defaults, **self._endpoint.auth_headers, **headers}
+        target = quote(self._prefix + target, safe=string.punctuation)
+
+        exchange = HttpExchange(self._connect(self._endpoint, self._timeout), is_upgrade="Upgrade" in headers)
+        try:
+            exchange.send(method, target, headers, body)
+        except BaseException:
+            exchange.connection.close()
+            raise
+        return exchange
+
+
+def _read_successful_response(exchange: HttpExchange, path: str) -> DaemonResponse:
+    """Return the response, or close the connection and raise ApiError or ConnectError."""
+    try:
+        response = exchange.read_response()
+        _check_status(response, path)
+    except BaseException:
+        exchange.connection.close()
+        raise
+    if exchange.send_error is not None:
+        response.close()
+        raise exchange.send_error
+    return response
 
 
 def _check_status(response: DaemonResponse, path: str) -> None:
@@ -182,29 +173,3 @@ def _check_status(response: DaemonResponse, path: str) -> None:
         if error.reason == "page not found" and path.startswith("/shoal/"):
             raise ApiError(error.status, UNKNOWN_ENDPOINT_MESSAGE) from None
         raise
-
-
-def _coalesce_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """Merge small chunks, because each chunk has a fixed cost on both sides."""
-    buffer = b""
-    for chunk in chunks:
-        buffer += chunk
-        if len(buffer) >= _MIN_CHUNK_SIZE:
-            yield buffer
-            buffer = b""
-    if buffer:
-        yield buffer
-
-
-def _send_body(connection: DaemonConnection, body: Body) -> ConnectError | None:
-    """Send the body. If the daemon stops reading, return the error so that the caller can first check the response."""
-    try:
-        if isinstance(body, bytes):
-            connection.send(body)
-        elif body is not None:
-            for chunk in _coalesce_chunks(body):
-                connection.send(b"%x\r\n%b\r\n" % (len(chunk), chunk))
-            connection.send(b"0\r\n\r\n")
-    except ConnectError as error:
-        return error
-    return None

@@ -1,34 +1,31 @@
-"""Opens buffered connections to the daemon over a UNIX socket, TCP, TLS or SSH."""
+"""Opens connections to the daemon over a UNIX socket, TCP, TLS or SSH."""
 
 from __future__ import annotations
 
 import os
 import socket
+import ssl
 import sys
 from types import TracebackType
-from typing import TYPE_CHECKING
 
 from cli.api.address import Endpoint, TlsConfig
 from cli.api.errors import ConnectError
 from cli.api.ssh_login import RemoteStream, describe_daemon_failure, open_stream
-
-if TYPE_CHECKING:
-    import ssl
-
+from common.net import tls_trust
 
 CONNECT_TIMEOUT = 10.0  # seconds
-MAX_LINE_LENGTH = 64 * 1024
+READ_SIZE = 256 * 1024
 _SYSTEMD_RUN_DIR = "/run/systemd/system"  # exists if systemd is the init system; see sd_booted(3)
 
 
 class DaemonConnection:
-    """Wraps a connected socket with a read buffer. Callers that hijack the connection may use `sock` directly."""
+    """Wraps a connected socket, and explains its failures. Callers that hijack the connection may use `sock` directly."""
 
     def __init__(self, sock: socket.socket, endpoint: Endpoint, tunnel: RemoteStream | None = None) -> None:
         self.sock = sock
+        self.is_ssh = tunnel is not None
         self._tunnel = tunnel
         self._endpoint = endpoint
-        self._buffer = b""
         self._has_sent = False
 
     def send(self, data: bytes) -> None:
@@ -40,35 +37,8 @@ class DaemonConnection:
         except OSError as error:
             raise self._connection_error(error) from None
 
-    def read_some(self, limit: int = 256 * 1024) -> bytes:
+    def read_some(self, limit: int = READ_SIZE) -> bytes:
         """Return up to `limit` bytes as soon as any are available, or b"" at EOF."""
-        if self._buffer:
-            data, self._buffer = self._buffer[:limit], self._buffer[limit:]
-            return data
-        return self._receive(limit)
-
-    def read_line(self) -> bytes:
-        """Return the next line without its terminator. Raises ConnectError on a premature EOF."""
-        while b"\n" not in self._buffer:
-            if len(self._buffer) > MAX_LINE_LENGTH:
-                raise ConnectError(f"invalid HTTP response from {self._endpoint.url}: line too long")
-            data = self._receive(MAX_LINE_LENGTH)
-            if not data:
-                raise ConnectError(f"{self._endpoint.url} closed the connection before the response was complete")
-            self._buffer += data
-        line, _, self._buffer = self._buffer.partition(b"\n")
-        return line.rstrip(b"\r")
-
-    def read_status_line(self) -> bytes:
-        """Return the first line of a response. Over SSH without the relay, output of the login shell can precede it."""
-        line = self.read_line()
-        if self._tunnel is None:
-            return line
-        while b"HTTP/1." not in line:
-            line = self.read_line()
-        return line[line.index(b"HTTP/1.") :]
-
-    def _receive(self, limit: int) -> bytes:
         try:
             data = self.sock.recv(limit)
         except OSError as error:
@@ -85,9 +55,8 @@ class DaemonConnection:
         if result.exit_code:
             raise ConnectError(describe_daemon_failure(self._endpoint.ssh, result))
 
-    def take_buffered(self) -> bytes:
-        data, self._buffer = self._buffer, b""
-        return data
+    def unanswered_error(self) -> ConnectError:
+        return ConnectError(f"{self._endpoint.url} closed the connection before the response was complete")
 
     def close(self) -> None:
         (self._tunnel or self.sock).close()
@@ -186,8 +155,6 @@ def _connect_tcp(endpoint: Endpoint) -> socket.socket:
 
 
 def _wrap_tls(sock: socket.socket, host: str, tls: TlsConfig) -> socket.socket:
-    import ssl
-
     try:
         return tls_context(tls).wrap_socket(sock, server_hostname=host)
     except (ssl.SSLError, OSError) as error:
@@ -199,10 +166,6 @@ def _wrap_tls(sock: socket.socket, host: str, tls: TlsConfig) -> socket.socket:
 
 def tls_context(tls: TlsConfig) -> ssl.SSLContext:
     """Create the client's TLS context. Raises OSError or ssl.SSLError."""
-    import ssl
-
-    from common.net import tls_trust
-
     context = tls_trust.create_tls_client_context(tls.ca)
     if not tls.verify:
         context.check_hostname = False

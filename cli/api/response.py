@@ -1,35 +1,39 @@
-"""Parses HTTP responses and reads their bodies as bytes, chunks or a stream of JSON documents."""
+"""Reads the body of a response as bytes, chunks or a stream of JSON documents."""
 
 from __future__ import annotations
 
 import codecs
+import http.client
 import json
 from collections.abc import Iterator
 from types import TracebackType
 from typing import Any
 
-from cli.api.connection import DaemonConnection
+from cli.api.connection import READ_SIZE, DaemonConnection
 from cli.api.errors import ApiError, ConnectError
 
 
 class DaemonResponse:
     """Represents a response whose body is read on demand. Close it, or use it as a context manager."""
 
-    def __init__(self, connection: DaemonConnection, method: str = "GET") -> None:
-        """Read the status line and headers. Raises ConnectError if they are not HTTP."""
+    def __init__(self, connection: DaemonConnection, response: http.client.HTTPResponse) -> None:
         self.connection = connection
-        self._method = method
-        self.status, self.reason = _parse_status_line(connection.read_status_line())
-        self.headers = _read_headers(connection)
+        self.status = response.status
+        self.reason = response.reason
+        self.headers = {name.lower(): value for name, value in response.getheaders()}
+        self._response = response
 
     def chunks(self) -> Iterator[bytes]:
-        if self._method == "HEAD" or self.status in (101, 204, 304):
-            return iter(())
-        if "chunked" in self.headers.get("transfer-encoding", "").lower():
-            return _read_chunked(self.connection)
-        if "content-length" in self.headers:
-            return _read_fixed_length(self.connection, int(self.headers["content-length"]))
-        return iter(self.connection.read_some, b"")
+        """Yield the body as it arrives. Raises ConnectError if it is truncated."""
+        if self._response.length == 0:  # as for status 204, even if a proxy has declared chunks
+            return
+        try:
+            while data := self._response.read1(READ_SIZE):
+                yield data
+        except http.client.HTTPException:
+            raise ConnectError("the daemon closed the connection before the response was complete") from None
+        if self._response.length:
+            raise ConnectError(f"incomplete response from the daemon: {self._response.length} bytes missing")
 
     def read(self) -> bytes:
         return b"".join(self.chunks())
@@ -81,38 +85,3 @@ class DaemonResponse:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
-
-
-def _parse_status_line(line: bytes) -> tuple[int, str]:
-    version, _, rest = line.decode("latin-1").partition(" ")
-    code, _, reason = rest.partition(" ")
-    if not version.startswith("HTTP/1.") or not code.isdigit():
-        raise ConnectError(
-            f"invalid HTTP response from the daemon: {line[:60]!r}. Does the daemon require TLS (--tlsverify)?"
-        )
-    return int(code), reason
-
-
-def _read_headers(connection: DaemonConnection) -> dict[str, str]:
-    headers = {}
-    while line := connection.read_line():
-        name, _, value = line.decode("latin-1").partition(":")
-        headers[name.strip().lower()] = value.strip()
-    return headers
-
-
-def _read_fixed_length(connection: DaemonConnection, length: int) -> Iterator[bytes]:
-    while length:
-        data = connection.read_some(min(length, 256 * 1024))
-        if not data:
-            raise ConnectError(f"incomplete response from the daemon: {length} bytes missing")
-        length -= len(data)
-        yield data
-
-
-def _read_chunked(connection: DaemonConnection) -> Iterator[bytes]:
-    while size := int(connection.read_line().split(b";")[0], 16):
-        yield from _read_fixed_length(connection, size)
-        connection.read_line()
-    while connection.read_line():
-        pass

@@ -5,16 +5,15 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from typing import Any
+from urllib.parse import quote
 
 from cli.api.errors import CliError
-
-_UNRESERVED = frozenset(b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_.-~")
 
 CLUSTER_PATH = "/shoal/v1/cluster"
 
 
 def percent_encode(text: str, safe: bytes = b"") -> str:
-    return "".join(chr(b) if b in _UNRESERVED or b in safe else f"%{b:02X}" for b in text.encode())
+    return quote(text, safe)
 
 
 def object_path(kind: str, name: str, action: str = "") -> str:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import socket
+import ssl
 import sys
 from collections.abc import Callable
 
@@ -17,6 +18,9 @@ from cli.terminal.frames import StdioFrameDecoder, write_all, write_frame_to_std
 from cli.terminal.readiness import wait_until_ready
 
 _READ_SIZE = 64 * 1024
+_WOULD_BLOCK_ERRORS = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+_TLS_CLOSED_ERRORS = (ssl.SSLZeroReturnError, ssl.SSLEOFError)  # raised instead of EOF once both sides have closed
+_SEND_CLOSED_ERRORS = (BrokenPipeError, ConnectionResetError, *_TLS_CLOSED_ERRORS)
 
 
 class AttachStreamPump:
@@ -49,7 +53,6 @@ class AttachStreamPump:
 
         Raises BrokenPipeError if the reader of the output has exited.
         """
-        self._write_output(self._connection.take_buffered())
         self._sock.setblocking(False)
         if sys.platform == "win32" and isinstance(self._stdin, int):
             self._stdin = self._stdin_bridge = bridge_descriptor(self._stdin)
@@ -68,6 +71,9 @@ class AttachStreamPump:
 
     def _run_once(self) -> bool:
         """Wait for I/O and handle it. Return False at the end of the stream."""
+        if _has_buffered_tls_data(self._sock):  # poll does not see it
+            return self._receive()
+
         daemon = self._sock.fileno()
         inputs = []
         if self._stdin is not None and not self._outgoing:
@@ -97,9 +103,9 @@ class AttachStreamPump:
         try:
             is_raw = self._is_outgoing_encrypted
             sent = os.write(self._sock.fileno(), self._outgoing) if is_raw else self._sock.send(self._outgoing)
-        except _would_block_errors():
+        except _WOULD_BLOCK_ERRORS:
             return
-        except _send_closed_errors():
+        except _SEND_CLOSED_ERRORS:
             # The container no longer accepts input, but its remaining output must still be shown.
             self._outgoing, self._stdin = b"", None
             return
@@ -119,16 +125,13 @@ class AttachStreamPump:
     def _receive(self) -> bool:
         try:
             data = self._sock.recv(_READ_SIZE)
-            while data:
-                self._write_output(data)
-                if not _has_buffered_tls_data(self._sock):
-                    return True
-                data = self._sock.recv(_READ_SIZE)
-        except _would_block_errors():
+        except _WOULD_BLOCK_ERRORS:
             return True
-        except _tls_closed_errors():
+        except _TLS_CLOSED_ERRORS:
             return False
-        return False
+        if data:
+            self._write_output(data)
+        return bool(data)
 
     def _write_output(self, data: bytes) -> None:
         if self._decoder is not None:
@@ -144,19 +147,3 @@ def _has_buffered_tls_data(sock: object) -> bool:
     """Return whether TLS has buffered decrypted bytes, which poll cannot see."""
     pending = getattr(sock, "pending", None)
     return pending is not None and pending() > 0
-
-
-def _would_block_errors() -> tuple[type[Exception], ...]:
-    """Return the exceptions for an operation that would block, without importing `ssl` if TLS is unused."""
-    ssl = sys.modules.get("ssl")
-    return (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError) if ssl else (BlockingIOError,)
-
-
-def _tls_closed_errors() -> tuple[type[Exception], ...]:
-    """Return the exceptions that TLS raises, instead of reporting EOF, once both sides have closed."""
-    ssl = sys.modules.get("ssl")
-    return (ssl.SSLZeroReturnError, ssl.SSLEOFError) if ssl else ()
-
-
-def _send_closed_errors() -> tuple[type[Exception], ...]:
-    return BrokenPipeError, ConnectionResetError, *_tls_closed_errors()

@@ -26,11 +26,8 @@ HEAVY_MODULES = (
     "aiohttp",
     "rich",
     "msgspec",
-    "ssl",
     "asyncio",
     "yaml",
-    "email",
-    "http",
     "urllib.request",
     "dataclasses",
 )

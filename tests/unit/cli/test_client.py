@@ -61,6 +61,9 @@ def test_hijacked_connection_keeps_data_received_with_headers(tmp_path: Path) ->
     [
         (b"SSH-2.0-OpenSSH\r\n", "invalid HTTP response"),
         (b"", "closed the connection"),
+        (b"HTTP/1.1 200 OK\r\nContent-Ty", "closed the connection"),
+        (chunked_response(b"[]").removesuffix(b"0\r\n\r\n"), "closed the connection"),
+        (chunked_response(b"[1, 2]").partition(b",")[0], "closed the connection"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc", "incomplete response from the daemon"),
     ],
 )
