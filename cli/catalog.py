@@ -110,6 +110,7 @@ NETWORK = {
 
 TARGET = {
     "add": CommandEntry(f"{_V}.target:add", "Add a backup target and its credentials"),
+    "key": CommandEntry(f"{_V}.target:key", "Print the key of a backup target's repository"),
     "ls": CommandEntry(f"{_V}.target:ls", "List backup targets"),
     "update": CommandEntry(f"{_V}.target:update", "Change the credentials, key or address of a backup target"),
     "rm": CommandEntry(f"{_V}.target:rm", "Remove a backup target, its credentials and its key; backups are kept"),

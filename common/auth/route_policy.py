@@ -277,6 +277,7 @@ POST   /shoal/v1/volumes/restore/plan                                    tunnel
 POST   /shoal/v1/volumes/snapshots                                       tunnel
 GET    /shoal/v1/volumes/targets
 POST   /shoal/v1/volumes/targets
+POST   /shoal/v1/volumes/targets/key
 POST   /shoal/v1/volumes/targets/update
 DELETE /shoal/v1/volumes/targets/{name}
 GET    /shoal/v1/web/authority                       deploy view

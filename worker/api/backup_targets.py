@@ -27,12 +27,16 @@ from worker.storage.backups.targets import generate_backup_repo_key, validate_ba
 
 
 class CreateBackupTargetRequest(EngineSpec, frozen=True, kw_only=True):
-    """Requests a new target. `key`, or else RESTIC_PASSWORD in `env`, is the repository's key."""
+    """Requests a new target. `key`, or else RESTIC_PASSWORD in `env`, is the repository's key.
+
+    With `verify`, a target that this node cannot use is rejected. Otherwise it is stored with a warning.
+    """
 
     name: str
     repository: str
     env: list[str] = []
     key: str = ""
+    verify: bool = False
 
     def to_target(self) -> Target:
         pairs = [text.partition("=") for text in self.env]
@@ -77,6 +81,10 @@ class UpdateBackupTargetRequest(EngineSpec, frozen=True, kw_only=True):
         )
 
 
+class BackupTargetKeyRequest(EngineSpec, frozen=True, kw_only=True):
+    name: str
+
+
 class BackupTargetSummary(EngineSpec, frozen=True, kw_only=True):
     """Describes a target in a list. `cluster` is set if it is shared by all nodes."""
 
@@ -87,7 +95,7 @@ class BackupTargetSummary(EngineSpec, frozen=True, kw_only=True):
 
 
 class BackupTargetCreatedResponse(EngineSpec, frozen=True, kw_only=True):
-    """Reports a created target. `key` is a generated key, shown only once; `warning` explains why this node cannot use the target yet."""
+    """Reports a created target. `key` is a generated key; `warning` explains why this node cannot use the target yet."""
 
     key: str = ""
     warning: str = ""
@@ -104,6 +112,7 @@ class BackupTargetEndpoints:
             web.get(f"{VOLUMES_PATH}/targets", self.list),
             web.post(f"{VOLUMES_PATH}/targets", self.add),
             web.post(f"{VOLUMES_PATH}/targets/update", self.update),
+            web.post(f"{VOLUMES_PATH}/targets/key", self.reveal_key),
             web.delete(f"{VOLUMES_PATH}/targets/{{name:.+}}", self.remove),
         ]
 
@@ -135,29 +144,69 @@ class BackupTargetEndpoints:
 
     async def add(self, request: web.Request) -> web.Response:
         """Add a target, generating a key if none is known and initializing the repository if it does not exist."""
-        requested = (await http.read_json(request, CreateBackupTargetRequest)).to_target()
+        body = await http.read_json(request, CreateBackupTargetRequest)
+        requested = body.to_target()
         targets = self._backups.targets
-        if any(other.name == requested.name for other in targets.list()):
+        names = {target.name for target in targets.list()} | {spec.name for spec in await self._cluster_targets()}
+        if requested.name in names:
             raise Conflict(
-                f"backup target {requested.name} already exists: change it with `shoal volume target update`"
+                f"backup target {requested.name} already exists: change it with `shoal volume target update`, "
+                f"or print its key with `shoal volume target key {requested.name}`"
             )
         known_key = await self._backups.normalize_key(requested, requested.key)
         known_key = known_key or targets.find_repository_key(requested.repository)
         target = replace(requested, key=known_key or generate_backup_repo_key())
-        if self._uses_cluster_targets:
-            await self._manager.call("POST", TARGETS_PATH, target)
-            target = targets.resolve_cluster_target(await self._find_cluster_target(target.name) or target)
-        else:
-            target = targets.add(target)
+
         warning = ""
-        try:
-            async with http.interrupt_on_disconnect(request):
-                await self._backups.ensure_repository(target)
-        except ShoalError as error:
-            warning = error.message
+        if body.verify and not target.repository.startswith(NODES_PREFIX):  # nodes serve only stored targets
+            await self._verify_and_store(request, target, has_key=bool(known_key))
+        else:
+            warning = await self._store_and_open(request, target)
         return http.json_response(
             BackupTargetCreatedResponse(key="" if known_key else target.key, warning=warning), 201
         )
+
+    async def _verify_and_store(self, request: web.Request, target: Target, *, has_key: bool) -> None:
+        try:
+            async with http.interrupt_on_disconnect(request):
+                await self._backups.verify_new_target(target, has_key=has_key)
+        except ShoalError as error:
+            raise type(error)(f"backup target {target.name} was not added: {error.message}") from None
+        stored = await self._store(target)
+        self._backups.targets.save(replace(stored, initialized=True))
+
+    async def _store_and_open(self, request: web.Request, target: Target) -> str:
+        """Return why this node cannot use the stored target, or "" if it can."""
+        stored = await self._store(target)
+        try:
+            async with http.interrupt_on_disconnect(request):
+                await self._backups.ensure_repository(stored)
+        except ShoalError as error:
+            return error.message
+        return ""
+
+    async def _store(self, target: Target) -> Target:
+        targets = self._backups.targets
+        if not self._uses_cluster_targets:
+            return targets.add(target)
+        await self._manager.call("POST", TARGETS_PATH, target)
+        return targets.resolve_cluster_target(await self._find_cluster_target(target.name) or target)
+
+    async def reveal_key(self, request: web.Request) -> web.Response:
+        name = (await http.read_json(request, BackupTargetKeyRequest)).name
+        target = await self._find_cluster_target(name) or self._require_local_target(name)
+        return http.json_response({"Key": target.key})
+
+    def _require_local_target(self, name: str) -> Target:
+        """Find a target by its name, or by the name that lists show if that is a URL with a password."""
+        targets = self._backups.targets.list()
+        exact = [target for target in targets if target.name == name]
+        matches = exact or [target for target in targets if mask_credentials(target.name) == name]
+        if len(matches) != 1:
+            raise NotFound(
+                f"backup target {name!r} not found: run `shoal volume target ls` on a manager", ("target", name)
+            )
+        return matches[0]
 
     async def _find_cluster_target(self, name: str) -> Target | None:
         if not self._uses_cluster_targets:
@@ -169,18 +218,13 @@ class BackupTargetEndpoints:
         """Change a target's credentials, key or address, provided that they open its repository."""
         body = await http.read_json(request, UpdateBackupTargetRequest)
         shared = await self._find_cluster_target(body.name)
-        current = shared or next((item for item in self._backups.targets.list() if item.name == body.name), None)
-        if current is None:
-            raise NotFound(
-                f"backup target {body.name!r} not found: run `shoal volume target ls` on a manager",
-                ("target", body.name),
-            )
+        current = shared or self._require_local_target(body.name)
 
         updated = body.apply_to(current)
         if not body.no_verify:
             try:
                 async with http.interrupt_on_disconnect(request):
-                    await self._backups.repository(updated).restic.verify_access()
+                    await self._verify_update(current, updated)
             except ShoalError as error:
                 raise type(error)(f"backup target {body.name} was not changed: {error.message}") from None
 
@@ -190,10 +234,19 @@ class BackupTargetEndpoints:
             self._backups.targets.save(updated)
         return http.empty_response()
 
+    async def _verify_update(self, current: Target, updated: Target) -> None:
+        """Open the repository. One that wrong credentials kept from being created is left to the first backup."""
+        try:
+            await self._backups.repository(updated).restic.verify_access()
+        except NotFound:
+            changes_only_variables = updated.repository == current.repository and updated.key == current.key
+            if not changes_only_variables or self._backups.targets.was_initialized(current.repository):
+                raise
+
     async def remove(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
         try:
-            self._backups.targets.remove(name)
+            self._backups.targets.remove(self._require_local_target(name).name)
         except NotFound:
             if not self._uses_cluster_targets:
                 raise

@@ -82,7 +82,7 @@ def _post_with_progress(
 def backup(session: CliSession, volume: str, target: str, on: str, key_file: str, quiet: bool) -> None:
     """Containers that write to the volume are paused for up to 10 seconds.
 
-    The first backup creates the repository and prints its key, which is shown only once.
+    The first backup creates the repository and prints its key.
     """
     _post_with_progress(
         session, "backup", {"Volume": volume, "Target": target, "On": on, **read_backup_key_file(key_file)}, quiet=quiet

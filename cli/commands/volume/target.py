@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+import os
+import stat
+import sys
+from contextlib import suppress
+
 import click
 
+from cli.api.errors import ApiError
 from cli.api.urls import object_path
 from cli.commands.volume.backup import VOLUMES_PATH, key_file_option, read_backup_key_file
 from cli.escape import echo, escape_control_chars
@@ -15,6 +21,10 @@ from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.objects import for_each_name
 from common.notation.pairs import collect_credentials
+
+_no_verify_option = click.option(
+    "--no-verify", is_flag=True, help="Skip the test, if this node cannot reach the repository"
+)
 
 
 @click.command(
@@ -35,20 +45,32 @@ from common.notation.pairs import collect_credentials
 )
 @click.option("--env-file", multiple=True, metavar="FILE", help="Read restic's environment variables from a file")
 @key_file_option
+@_no_verify_option
 @name_argument("NAME")
 @click.argument("repository", metavar="REPOSITORY")
 @click.pass_obj
 def add(
-    session: CliSession, name: str, repository: str, env: tuple[str, ...], env_file: tuple[str, ...], key_file: str
+    session: CliSession,
+    name: str,
+    repository: str,
+    env: tuple[str, ...],
+    env_file: tuple[str, ...],
+    key_file: str,
+    no_verify: bool,
 ) -> None:
-    """The target is available on all nodes. If the repository does not exist, it is created and its key is shown once."""
+    """The target is stored for all nodes, provided that it works. A missing repository is created, and its key is printed."""
     with as_usage_error():
         variables = collect_credentials(env_file, env)
     _warn_about_overridden_variables(variables, repository)
-    response = session.client.post(
-        f"{VOLUMES_PATH}/targets",
-        {"Name": name, "Repository": repository, "Env": variables, **read_backup_key_file(key_file)},
-    )
+    request = {"Name": name, "Repository": repository, "Env": variables, "Verify": not no_verify}
+    try:
+        response = session.client.post(f"{VOLUMES_PATH}/targets", {**request, **read_backup_key_file(key_file)})
+    except ApiError:
+        has_own_key = key_file or any(variable.startswith("RESTIC_PASSWORD=") for variable in variables)
+        if not has_own_key and _is_stdout_an_empty_file():
+            _rewrite_key_file(session, name)
+        raise
+
     if response["Warning"]:
         echo(f"WARNING: this node cannot use the target yet: {response['Warning']}", err=True)
     if response["Key"]:
@@ -57,6 +79,33 @@ def add(
             err=True,
         )
         print(response["Key"])
+
+
+def _is_stdout_an_empty_file() -> bool:
+    try:
+        status = os.fstat(sys.stdout.fileno())
+    except OSError:
+        return False
+    return stat.S_ISREG(status.st_mode) and status.st_size == 0
+
+
+def _rewrite_key_file(session: CliSession, name: str) -> None:
+    """Print the key if the target exists, because repeating `target add … > FILE` has emptied the user's copy."""
+    with suppress(ApiError):
+        print(_fetch_key(session, name))
+        echo(f"Wrote the key of the existing target {escape_control_chars(name)} to the output file.", err=True)
+
+
+def _fetch_key(session: CliSession, name: str) -> str:
+    return str(session.client.post(f"{VOLUMES_PATH}/targets/key", {"Name": name})["Key"])
+
+
+@click.command(cls=ShoalCommand, usage="NAME", examples=["shoal volume target key offsite > offsite.key"])
+@name_argument("NAME")
+@click.pass_obj
+def key(session: CliSession, name: str) -> None:
+    """Store the key outside the cluster, because you need it after the cluster is lost."""
+    print(_fetch_key(session, name))
 
 
 @click.command(
@@ -72,7 +121,7 @@ def add(
 @click.option("--env-rm", multiple=True, metavar="NAME", help="Remove a variable; repeatable")
 @click.option("--repository", default="", metavar="REPOSITORY", help="New address of the repository")
 @key_file_option
-@click.option("--no-verify", is_flag=True, help="Skip the test, if this node cannot reach the repository")
+@_no_verify_option
 @name_argument("NAME")
 @click.pass_obj
 def update(
@@ -133,7 +182,7 @@ def ls(session: CliSession, form: str, quiet: bool) -> None:
 @names_argument("NAME")
 @click.pass_obj
 def rm(session: CliSession, names: tuple[str, ...]) -> None:
-    """Make sure that you have saved the repository key first. The backups cannot be read without it."""
+    """Save the output of `shoal volume target key` first. The backups cannot be read without it."""
     for_each_name(
         names, lambda target: session.client.delete(object_path(f"{VOLUMES_PATH.removeprefix('/')}/targets", target))
     )

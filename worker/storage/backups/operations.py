@@ -161,6 +161,18 @@ class BackupOperations:
         async with self._init_locks[target.repository]:
             await self._open_or_init(target, "")
 
+    async def verify_new_target(self, target: Target, *, has_key: bool) -> None:
+        """Open or initialize the repository of a target that is not stored yet. Raises ShoalError if this node cannot use it."""
+        async with self._init_locks[target.repository]:
+            try:
+                await self._verify_repository(target, has_key=has_key)
+            except NotFound as error:
+                if self.targets.was_initialized(target.repository):
+                    raise NotFound(
+                        f"{error.message}. The repository existed before: check that its disk is mounted, or use another location"
+                    ) from None
+                await self._restic(target).run("init")
+
     @property
     def cluster_tag(self) -> str:
         return CLUSTER_TAG_PREFIX + self.backup_id

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.fs.durable import ensure_private_dir, write_file_atomically
 from common.ids import check_name
+from common.masking import mask_credentials
 from common.model import Target
 from common.model.target import NODES_PREFIX
 from worker.storage.backups.inside import VOLUMES_ROOT
@@ -61,8 +62,15 @@ class BackupTargetStore:
 
     def resolve_cluster_target(self, target: Target) -> Target:
         """Mark a target as a cluster target, and fill in whether this node has seen its repository initialized."""
-        initialized = _repository_digest(target.repository) in _read_json(self._initialized_file, set[str], set())
-        return replace(target, initialized=initialized, shared=True)
+        return replace(target, initialized=self._was_initialized_for_cluster(target.repository), shared=True)
+
+    def was_initialized(self, repository: str) -> bool:
+        """Return whether this node has ever opened the repository, through a local or a cluster target."""
+        local = _find_by_repository(self._read(), repository)
+        return bool(local and local.initialized) or self._was_initialized_for_cluster(repository)
+
+    def _was_initialized_for_cluster(self, repository: str) -> bool:
+        return _repository_digest(repository) in _read_json(self._initialized_file, set[str], set())
 
     def add(self, target: Target) -> Target:
         """Store a local target and return it. Raises Conflict or InvalidArgument.
@@ -141,6 +149,11 @@ def validate_local_backup_repo(text: str) -> str:
 
 
 def validate_backup_repo(text: str) -> str:
+    if text.startswith(("http://", "https://")):
+        url = mask_credentials(text)
+        raise InvalidArgument(
+            f"invalid backup location {url!r}: write s3:{url} for an S3 bucket, or rest:{url} for a REST server"
+        )
     if not text.startswith("/") and not text.partition(":")[2]:
         raise InvalidArgument(
             f"invalid backup location {text!r}: use an absolute path, or a URL that starts with s3:, sftp: or rest:"
