@@ -8,9 +8,12 @@ from typing import Any
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
+from cli.escape import escape_control_chars
 from cli.names.dependencies import find_dependents
 from cli.names.older_managers import is_older_manager_error
 from cli.names.services import Service, compose_service_name
+from cli.names.volumes import fetch_cluster_volumes
+from cli.show.prompt import confirm
 from cli.show.status_area import StatusLines
 from cli.stack.older_teardown import remove_step_by_step
 from cli.stack.plan import Plan, Step, print_plan_notes
@@ -29,15 +32,19 @@ def remove_stack(
     volumes: bool = False,
     scope: Mapping[str, str] | None = None,
     timeout: int | None = None,
+    prompt: bool = False,
 ) -> None:
     """Remove a stack and show the progress. Raises ApiError if it does not exist.
 
     `scope` comes from `directory_scope`. If `timeout` is given, tasks are killed that many seconds after their stop signal.
+    With `prompt`, the user has to confirm the deletion of the volumes.
     """
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
     body: dict[str, Any] = {"Volumes": volumes, "Timeout": timeout}
     if scope:
         body |= {"Directory": scope["directory"], "Declared": scope["services"].split(",")}
+    if prompt:
+        _confirm_volume_deletion(client, name, body)
     _remove_and_wait(client, name, body, listed)
 
 
@@ -50,6 +57,7 @@ def remove_services(
     anonymous_volumes: bool = False,
     dependents: Sequence[Service] = (),
     timeout: int | None = None,
+    prompt: bool = False,
 ) -> None:
     """Remove some of a stack's services and show the progress. `volumes` stands for the named ones that only they use."""
     body = {
@@ -59,7 +67,36 @@ def remove_services(
         "AnonymousVolumes": anonymous_volumes,
         "Timeout": timeout,
     }
+    if prompt:
+        _confirm_volume_deletion(client, stack, body)
     _remove_and_wait(client, stack, body, [*services, *dependents])
+
+
+def _confirm_volume_deletion(client: DaemonClient, stack: str, body: dict[str, Any]) -> None:
+    """Name the volumes that the removal `body` would delete. Raises SilentExit if the user declines."""
+    try:
+        plan = client.post(stack_api_path(stack, "down/plan"), body)
+        names = [step["Name"] for step in plan["Steps"] if step["Kind"] == "volume"]
+        verb = "deletes"
+    except ApiError as error:
+        if not is_older_manager_error(error):
+            raise
+        names = _guess_stack_volumes(client, stack)
+        verb = "can delete"
+
+    lines = [f"This {verb} the data of these volumes of stack {stack}, on all nodes of the cluster at {client.host}:"]
+    lines += [f"  {name}" for name in (*names, "any anonymous volumes")]
+    confirm(False, "\n".join(map(escape_control_chars, lines)))
+
+
+def _guess_stack_volumes(client: DaemonClient, stack: str) -> list[str]:
+    """Return the volumes that the stack names or mounts, because managers of 0.2.0 cannot preview a removal."""
+    volumes = fetch_cluster_volumes(client) or {}
+    return [
+        name
+        for name, volume in volumes.items()
+        if any(other.startswith(f"{stack}_") for other in (name, *volume["Services"]))
+    ]
 
 
 def _remove_and_wait(client: DaemonClient, stack: str, body: dict[str, Any], listed: list[Service]) -> None:
@@ -73,14 +110,21 @@ def _remove_and_wait(client: DaemonClient, stack: str, body: dict[str, Any], lis
 
 
 def remove_with_dependents(
-    client: DaemonClient, stack: str, services: list[Service], *, volumes: bool, timeout: int | None
+    client: DaemonClient, stack: str, services: list[Service], *, volumes: bool, timeout: int | None, prompt: bool
 ) -> None:
     """Remove services, their `pre_start` jobs and, first, the services that depend on them. Those keep their volumes."""
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
     services = _with_pre_start_jobs(services, listed)
     dependents = find_dependents(services, listed)
     remove_services(
-        client, stack, services, volumes=volumes, anonymous_volumes=volumes, dependents=dependents, timeout=timeout
+        client,
+        stack,
+        services,
+        volumes=volumes,
+        anonymous_volumes=volumes,
+        dependents=dependents,
+        timeout=timeout,
+        prompt=prompt,
     )
 
 

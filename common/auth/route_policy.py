@@ -203,6 +203,7 @@ GET    /shoal/v1/cluster/stacks/{name}/builds        deploy view         manager
 GET    /shoal/v1/cluster/stacks/{name}/builds/{id}   deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/sync          deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/down          deploy              managers
+POST   /shoal/v1/cluster/stacks/{name}/down/plan     deploy              managers
 DELETE /shoal/v1/cluster/stacks/{name}/follow                            managers
 POST   /shoal/v1/cluster/stacks/{name}/follow                            managers
 GET    /shoal/v1/cluster/stacks/{name}/logs          deploy view         managers

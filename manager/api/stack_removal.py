@@ -57,6 +57,7 @@ class StackRemovalApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [
             web.post(f"{PATH}/down", self.take_down),
+            web.post(f"{PATH}/down/plan", self.preview),
             web.delete(PATH, self.remove_stack),
             web.delete("/shoal/v1/cluster/stacks/{name}/services", self.remove_services),
         ]
@@ -73,6 +74,13 @@ class StackRemovalApi(Endpoints):
             return _plan_removal(view, stack, body, partial(remove_in_order, timeout=body.timeout))
 
         return http.json_response(await self._context.transact(build))
+
+    async def preview(self, request: web.Request) -> web.Response:
+        """Respond with the plan of `take_down`, and change nothing."""
+        stack = _require_stack_access(request)
+        body = await http.read_json(request, StackRemovalRequest)
+        _, plan = _plan_removal(self._context.store.view(), stack, body, remove_in_order)
+        return http.json_response(plan)
 
     async def remove_stack(self, request: web.Request) -> web.Response:
         stack = _require_stack_access(request)

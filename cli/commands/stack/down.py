@@ -13,9 +13,10 @@ from cli.flags.command import ShoalCommand
 from cli.flags.shared import stop_timeout_option
 from cli.names.arguments import names_argument
 from cli.session import CliSession
+from cli.show.prompt import is_interactive
 from cli.stack.current import select_stack_services
 from cli.stack.image_removal import list_project_images, remove_project_images
-from cli.stack.options import origin_yes_option, project_options, project_options_from, remove_orphans_option
+from cli.stack.options import project_options, project_options_from, remove_orphans_option
 from cli.stack.target import announce_target, confirm_origin
 from cli.stack.teardown import remove_stack, remove_with_dependents
 from cli.stack.variables import with_stored_variables
@@ -33,7 +34,7 @@ from cli.stack.variables import with_stored_variables
 )
 @stop_timeout_option
 @remove_orphans_option
-@origin_yes_option
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation")
 @names_argument("SERVICE", required=False)
 @click.pass_obj
 def down(
@@ -50,7 +51,7 @@ def down(
     """Removes the stack's services, and its networks, secrets and configs once nothing else uses them.
 
     Succeeds if the stack does not exist. If you name services, they and their dependents are removed, and with -v the volumes that
-    only the named services use.
+    only the named services use. On a terminal, -v asks before it deletes a remote cluster's volumes.
     """
     if names and rmi:
         raise CliError("--rmi applies to the whole stack and cannot be combined with service names")
@@ -65,16 +66,19 @@ def down(
     if files:
         services = scope["services"].split(",") if scope else []
         confirm_origin(session.client, name, files, names or services, "removes", prompt=not yes)
+
+    is_remote = not session.endpoint.path
+    prompt = volumes and is_remote and is_interactive() and not yes
     if names:
         if selected := select_stack_services(session, options, names, skip_undeployed=True):
-            remove_with_dependents(session.client, name, selected, volumes=volumes, timeout=timeout)
+            remove_with_dependents(session.client, name, selected, volumes=volumes, timeout=timeout, prompt=prompt)
         else:
             echo(f"Nothing to remove: stack {name} has not deployed {', '.join(names)}", err=True)
         return
 
     images = list_project_images(session.client, options, only_unnamed=rmi == "local") if rmi else []
     try:
-        remove_stack(session.client, name, volumes=volumes, scope=scope, timeout=timeout)
+        remove_stack(session.client, name, volumes=volumes, scope=scope, timeout=timeout, prompt=prompt)
     except ApiError as error:
         if error.status != 404:
             raise

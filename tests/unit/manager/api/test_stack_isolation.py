@@ -186,7 +186,7 @@ async def request_for(cluster: TwoStackCluster, path: str, object: Any) -> tuple
         return deployment(object.spec.name, USERS[object.spec.name][1]), {}
     if path == f"{STACKS}/{{name}}/run":
         return {**deployment(object.spec.name, USERS[object.spec.name][1]), "Only": ["it"]}, {"dry-run": "1"}
-    if path == f"{STACKS}/{{name}}/down":
+    if path.startswith(f"{STACKS}/{{name}}/down"):
         return {"Services": [f"{object.spec.name}_absent"]}, {}
     if path == f"{STACKS}/{{name}}/services":
         return None, {"service": f"{object.spec.name}_it"}
