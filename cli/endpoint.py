@@ -45,9 +45,20 @@ def resolve_daemon_endpoint(options: ConnectionOptions, env: Mapping[str, str] =
     name, token = selected_context_name(options, env), _read_token(env)
     if name == contexts.DEFAULT_CONTEXT:
         endpoint = parse_daemon_address(_selected_host(options, env) or DEFAULT_HOST, _tls_config(options, env, token))
+        endpoint.hint = _describe_environment(options, env, endpoint)
     else:
         endpoint = _context_endpoint(name, env)
     return _check_token_is_used(endpoint, token)
+
+
+def _describe_environment(options: ConnectionOptions, env: Mapping[str, str], endpoint: Endpoint) -> str:
+    """Name the variable that may be to blame if the endpoint does not work, or return ""."""
+    if endpoint.host and "SHOAL_TOKEN" in env and not _read_token(env):
+        return "SHOAL_TOKEN is empty: check that this job can read the secret that holds it"
+    variables = [name for name in ("SHOAL_HOST", "DOCKER_HOST") if env.get(name)]
+    if variables and not (options.host or options.context):
+        return f"The address comes from {variables[0]}: to use a context instead, unset {' and '.join(variables)}"
+    return ""
 
 
 def _check_token_is_used(endpoint: Endpoint, token: str) -> Endpoint:

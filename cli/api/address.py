@@ -26,7 +26,7 @@ class Endpoint(_ValueObject):
     """Holds a daemon's address: the `path` of a UNIX socket, `host` and `port`, or an `ssh` login.
 
     Over SSH, `relay_command` runs on the server and connects its standard streams to the daemon. It is skipped if the login can
-    connect to the socket `remote_path`.
+    connect to the socket `remote_path`. `hint` explains a failure to connect by the way in which the address was selected.
     """
 
     def __init__(
@@ -43,6 +43,7 @@ class Endpoint(_ValueObject):
         self.url, self.path, self.host, self.port, self.tls = url, path, host, port, tls
         self.ssh, self.relay_command = ssh, relay_command
         self.remote_path = remote_path
+        self.hint = ""
 
     @property
     def auth_headers(self) -> dict[str, str]:

@@ -27,6 +27,7 @@ class DaemonConnection:
         self._tunnel = tunnel
         self._endpoint = endpoint
         self._has_sent = False
+        self._has_received = False
 
     def send(self, data: bytes) -> None:
         if self._tunnel is not None and self._tunnel.is_input_refused and self._has_sent:
@@ -43,7 +44,9 @@ class DaemonConnection:
             data = self.sock.recv(limit)
         except OSError as error:
             raise self._connection_error(error) from None
-        if not data:
+        if data:
+            self._has_received = True
+        else:
             self.check_end_of_stream()
         return data
 
@@ -53,10 +56,17 @@ class DaemonConnection:
             return
         result = self._tunnel.wait()
         if result.exit_code:
-            raise ConnectError(describe_daemon_failure(self._endpoint.ssh, result))
+            raise _error_with_hint(self._endpoint, describe_daemon_failure(self._endpoint.ssh, result))
 
     def unanswered_error(self) -> ConnectError:
-        return ConnectError(f"{self._endpoint.url} closed the connection before the response was complete")
+        message = f"{self._endpoint.url} closed the connection before the response was complete"
+        return self._explain_rejection(message)
+
+    def _explain_rejection(self, message: str) -> ConnectError:
+        """Return the error for a closed connection, which is how a TLS port responds to a plaintext request."""
+        if self._has_received or not self._endpoint.host or self._endpoint.tls:
+            return ConnectError(message)
+        return _error_with_hint(self._endpoint, f"{message}. Its port may require SHOAL_TOKEN or --tlsverify")
 
     def close(self) -> None:
         (self._tunnel or self.sock).close()
@@ -73,7 +83,7 @@ class DaemonConnection:
         if isinstance(error, TimeoutError):
             return ConnectError(f"{self._endpoint.url} did not respond in time")
         self.check_end_of_stream()
-        return ConnectError(f"lost connection to {self._endpoint.url}: {error.strerror or error}")
+        return self._explain_rejection(f"lost connection to {self._endpoint.url}: {error.strerror or error}")
 
 
 def connect_to_daemon(endpoint: Endpoint, timeout: float | None = None) -> DaemonConnection:
@@ -85,9 +95,13 @@ def connect_to_daemon(endpoint: Endpoint, timeout: float | None = None) -> Daemo
     try:
         sock = connect_unix_socket(endpoint.path) if endpoint.path else _connect_tcp(endpoint)
     except OSError as error:
-        raise ConnectError(_describe_connect_error(endpoint, error)) from None
+        raise _error_with_hint(endpoint, _describe_connect_error(endpoint, error)) from None
     sock.settimeout(timeout)
     return DaemonConnection(sock, endpoint)
+
+
+def _error_with_hint(endpoint: Endpoint, message: str) -> ConnectError:
+    return ConnectError(f"{message}. {endpoint.hint}" if endpoint.hint else message)
 
 
 def _describe_connect_error(endpoint: Endpoint, error: OSError) -> str:
@@ -101,6 +115,8 @@ def _describe_connect_error(endpoint: Endpoint, error: OSError) -> str:
             f"`--hosts tcp://0.0.0.0:{endpoint.port}`), and that the firewall allows the port. "
             "To connect through SSH instead, use -H ssh://USER@HOST"
         )
+    elif endpoint.hint:  # a variable overrides the contexts that the other branches suggest
+        hint = "Check that shoald is running"
     elif sys.platform != "linux":
         hint = (
             "The daemon runs on Linux: select a server, a Lima VM or WSL with -H ssh://USER@HOST or `shoal context use`"
@@ -159,9 +175,21 @@ def _wrap_tls(sock: socket.socket, host: str, tls: TlsConfig) -> socket.socket:
         return tls_context(tls).wrap_socket(sock, server_hostname=host)
     except (ssl.SSLError, OSError) as error:
         sock.close()
-        raise ConnectError(
-            f"TLS connection to {host} failed: {error}. Check --tlscacert, --tlscert and --tlskey"
-        ) from None
+        raise ConnectError(f"TLS connection to {host} failed: {error}. {_suggest_tls_fix(tls, error)}") from None
+
+
+def _suggest_tls_fix(tls: TlsConfig, error: OSError) -> str:
+    if tls.ca and getattr(error, "reason", "") == "NO_CERTIFICATE_OR_CRL_FOUND":
+        return (
+            f"{tls.ca} is empty or has lost its line breaks: save the output of `shoal swarm ca` unchanged, "
+            'and quote a variable that holds it, as in echo "$SHOAL_CA"'
+        )
+    if not tls.ca and isinstance(error, ssl.SSLCertVerificationError):
+        return (
+            "No CA certificate was found: save the output of `shoal swarm ca` as ca.pem in the directory "
+            "SHOAL_CERT_PATH, or pass it with --tlscacert"
+        )
+    return "Check --tlscacert, --tlscert and --tlskey"
 
 
 def tls_context(tls: TlsConfig) -> ssl.SSLContext:

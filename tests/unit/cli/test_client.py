@@ -7,7 +7,7 @@ import pytest
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError, ConnectError
 from cli.api.urls import image_api_path, object_path, with_query
-from cli.endpoint import parse_daemon_address
+from cli.endpoint import ConnectionOptions, parse_daemon_address, resolve_daemon_endpoint
 from tests.unit.cli.fake import chunked_response, error_response, fake_daemon, json_response
 
 
@@ -86,3 +86,10 @@ def test_names_and_queries_are_url_escaped() -> None:
     )
     with pytest.raises(CliError, match="empty"):
         object_path("containers", "")
+
+
+def test_leftover_docker_host_is_named_instead_of_suggesting_a_context(tmp_path: Path) -> None:
+    endpoint = resolve_daemon_endpoint(ConnectionOptions(), {"DOCKER_HOST": f"unix://{tmp_path}/none.sock"})
+    with pytest.raises(ConnectError, match="unset DOCKER_HOST") as caught:
+        DaemonClient(endpoint).get("/x")
+    assert "context use" not in caught.value.message

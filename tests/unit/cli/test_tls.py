@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cli.api.address import TlsConfig
 from cli.api.client import DaemonClient
 from cli.api.errors import ConnectError
-from cli.endpoint import parse_daemon_address
+from cli.endpoint import ConnectionOptions, parse_daemon_address, resolve_daemon_endpoint
 from cli.terminal.pump import AttachStreamPump
 from tests.unit.cli.fake import frame, json_response
 
@@ -46,7 +46,7 @@ def make_certificate(directory: Path) -> TlsConfig:
 
 
 @contextmanager
-def tls_server(tls: TlsConfig, reply: bytes) -> Iterator[str]:
+def tls_server(tls: TlsConfig, reply: bytes, *, waits_for_input: bool = False) -> Iterator[str]:
     """Accept one connection, and send `reply` if the client certificate is valid."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(tls.cert, tls.key)
@@ -60,6 +60,8 @@ def tls_server(tls: TlsConfig, reply: bytes) -> Iterator[str]:
             with context.wrap_socket(plain, server_side=True) as connection:
                 connection.recv(65536)
                 connection.sendall(reply)
+                if waits_for_input:
+                    connection.recv(1)
         except OSError:
             plain.close()
 
@@ -102,3 +104,31 @@ def test_missing_certificate_file_is_reported(tmp_path: Path) -> None:
     tls = make_certificate(tmp_path)
     with tls_server(tls, b"") as url, pytest.raises(ConnectError, match="Check --tlscacert"):
         DaemonClient(parse_daemon_address(url, TlsConfig(tls.ca, "/nonexistent", tls.key))).get("/version")
+
+
+def test_output_in_the_tls_record_of_the_head_is_relayed_without_further_traffic(tmp_path: Path) -> None:
+    tls = make_certificate(tmp_path)
+    screen, keyboard = socket.socketpair()  # types what it is shown, for which the server waits
+    with screen, keyboard, tls_server(tls, b"HTTP/1.1 101 UPGRADED\r\n\r\n$", waits_for_input=True) as url:
+        connection = DaemonClient(parse_daemon_address(url, tls)).hijack("/attach")
+        typed: list[bytes] = []
+        AttachStreamPump(connection, stdin=keyboard, stdout=screen, on_input=typed.append, multiplexed=False).run()
+    assert typed == [b"$"]
+
+
+@pytest.mark.parametrize(
+    ("token", "has_ca", "hint"),
+    [
+        ("secret", False, "No CA certificate was found"),
+        ("secret", True, "has lost its line breaks"),
+        ("", True, "SHOAL_TOKEN is empty"),
+    ],
+)
+def test_mistake_in_a_ci_job_is_named(tmp_path: Path, token: str, has_ca: bool, hint: str) -> None:
+    tls = make_certificate(tmp_path)
+    if has_ca:
+        (tmp_path / "ca.pem").write_text(Path(tls.ca).read_text().replace("\n", " "))
+    with tls_server(tls, b"") as url:
+        env = {"SHOAL_HOST": url, "SHOAL_TOKEN": token, "SHOAL_CERT_PATH": str(tmp_path)}
+        with pytest.raises(ConnectError, match=hint):
+            DaemonClient(resolve_daemon_endpoint(ConnectionOptions(), env)).get("/version")
