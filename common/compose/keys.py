@@ -20,6 +20,11 @@ _CORRECT_PARENTS: Mapping[str, str] = {  # keys that are often misplaced, and th
     **dict.fromkeys(("interval", "retries", "start_period", "test", "timeout"), "healthcheck"),
     **dict.fromkeys(("ipv4_address", "aliases"), "networks.NAME"),
 }
+_VOLUME_OPTION_HINTS = {  # for volume options that users put on a service
+    "copies": "to replicate data, move it under volumes.NAME.x-shoal; to run more tasks, set deploy.replicas",
+    "backup": "move it under volumes.NAME.x-shoal",
+    "failover_after": "move it under volumes.NAME.x-shoal",
+}
 _COMMON_ABBREVIATIONS = {
     "env": "environment",
     "envs": "environment",
@@ -66,6 +71,9 @@ def with_x_aliases(entry: Mapping[str, Any], keys: Iterable[str]) -> dict[str, A
 
 
 def _unknown_key_error(key: str, allowed: Collection[str], where: str, renames: RenamedKeys) -> ComposeError:
+    if key in _VOLUME_OPTION_HINTS and where.startswith("services."):
+        return ComposeError(where, f"unsupported key {key!r}: {_VOLUME_OPTION_HINTS[key]}", at=f"{where}.{key}")
+
     closest = _COMMON_ABBREVIATIONS.get(key, "")
     closest = (
         closest if closest in allowed else renames.current_name(closest_match(key, renames.with_old_names(allowed)))

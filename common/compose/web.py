@@ -90,6 +90,9 @@ def has_traefik_router(labels: Iterable[str]) -> bool:
 
 def _translate_route(value: Any, names: StackContext, where: str) -> dict[str, Any]:
     if not isinstance(value, dict):
+        if isinstance(value, str) and "," in value:
+            routes = ", ".join(f'"{route.strip()}"' for route in value.split(","))
+            raise ComposeError(where, f"invalid web route {value!r}: write several routes as a list: [{routes}]")
         return parse_compose_value(parse_web_route, value, where)
     entry = check_compose_keys(value, ("address", *ROUTE_SETTINGS), where, ROUTE_KEYS)
     if not entry.get("address"):

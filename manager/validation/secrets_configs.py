@@ -25,4 +25,5 @@ def _check_file_spec(kind: str, spec: SecretSpec | ConfigSpec, limit: int) -> No
     if spec.templating is not None and spec.templating.name != "golang":
         raise Unsupported(f"template driver {spec.templating.name!r} is not supported for {kind}s: use golang")
     if not 0 < len(spec.data) <= limit:
-        raise InvalidArgument(f"{kind} data must be larger than 0 and at most {limit} bytes")
+        hint = "" if spec.data else ": it is empty, so give its variable or file a value"
+        raise InvalidArgument(f"{kind} data must be larger than 0 and at most {limit} bytes{hint}")
