@@ -41,7 +41,9 @@ def route_labels_setting(labels: str | None) -> dict[str, str]:
 
 
 def _format_route_status(route: dict[str, Any]) -> str:
-    return "; ".join(map(escape_control_chars, route["Troubles"])) or "ok"
+    if route["Troubles"]:
+        return "; ".join(map(escape_control_chars, route["Troubles"]))
+    return "maintenance (503)" if route.get("Settings", {}).get("Maintenance") else "ok"
 
 
 @click.command(cls=ShoalCommand, examples=["shoal web ls", "shoal web ls -q"])
@@ -70,7 +72,8 @@ def ls(session: CliSession, form: str, quiet: bool) -> None:
 @click.pass_obj
 def renew(session: CliSession, name: str) -> None:
     """Also retries a failed request immediately, for example after you fix a DNS record."""
-    session.client.post(f"{WEB_PATH}/renew", name=name.partition("/")[0])
+    authority = name.removeprefix("https://").removeprefix("http://").partition("/")[0]
+    session.client.post(f"{WEB_PATH}/renew", name=authority.partition(":")[0])
 
 
 @click.command(

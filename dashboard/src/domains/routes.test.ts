@@ -39,6 +39,7 @@ test("a route is down only if it cannot serve requests", () => {
   const tone = (overrides: Partial<Route>, running = 1) =>
     routeHealth({ ...shop, Troubles: ["something"], ...overrides }, running).tone;
   expect(routeHealth(shop, 0).tone).toBe("good");
+  expect(routeHealth({ ...shop, Settings: { Maintenance: true } }, 1).label).toBe("in maintenance");
   expect(routeHealth({ ...shop, Troubles: ["no task is ready"], Down: true }, 1).label).toBe("down");
   expect(tone({})).toBe("warn");
   expect(tone({}, 0)).toBe("bad");

@@ -32,6 +32,8 @@ export const routeErrors = ({ Troubles, Nodes = {} }: Route): string[] =>
 /** Returns a route's status. `running` is the number of running tasks of its service. */
 export function routeHealth(route: Route, running: number): Health {
   const reason = routeErrors(route).join("; ");
+  if (!reason && route.Settings?.["Maintenance"])
+    return { tone: "warn", label: "in maintenance", reason: "every request gets status 503" };
   if (!reason) return { tone: "good", label: "healthy", reason };
   const isDown = route.Down ?? (!running && !route.Settings?.["Redirect"]);
   if (isDown) return { tone: "bad", label: "down", reason };
