@@ -221,13 +221,14 @@ class WebProxy:
             try:
                 await self.loader.check_version()
                 self._sockets.open(self._describe_port_owner, loopback_only=is_localhost_only(desired.sites))
+                listen_errors = ", ".join(self._describe_listen_errors())  # now, while the ports have these owners
                 async with self._servers.update(desired.sites, desired.tasks, desired.held) as in_sync:
                     await self._sync_routes(desired, in_sync)
                 if self._sockets.conflicts or self._sockets.missing_addresses:
                     self._reconcile_delay = PORT_RETRY_INTERVAL
                 elif self.loader.is_fully_applied or desired.inputs is None:
                     self._reconcile_delay = _RENEWAL_CHECK_INTERVAL
-                self._set_error(", ".join(self._describe_listen_errors()), warn=not is_localhost_only(desired.sites))
+                self._set_error(listen_errors, warn=not is_localhost_only(desired.sites))
             except (Unavailable, OSError) as error:
                 self._set_error(str(error))
 
