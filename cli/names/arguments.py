@@ -26,3 +26,13 @@ def names_argument(metavar: str, *, required: bool = True) -> Decorator:
 
 def name_argument(metavar: str, parameter: str = "name", **attrs: Any) -> Decorator:
     return click.argument(parameter, metavar=metavar, shell_complete=complete_argument, **attrs)
+
+
+project_name_option = click.option(
+    "-p", "--project-name", "project", default="", metavar="NAME", help="Stack that the services belong to"
+)
+
+
+def qualify_name(project: str, name: str) -> str:
+    """Return the full name of a service or task of the stack that `project_name_option` selects, if it was passed."""
+    return f"{project}_{name}" if project else name

@@ -9,7 +9,15 @@ from typing import Any, TypeVar
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
-from cli.names.services import Service, ServiceOrStackMatch, find_service_or_stack, resolve_service_or_stack
+from cli.names.services import (
+    Service,
+    ServiceOrStackMatch,
+    find_service_or_stack,
+    is_no_such_container,
+    local_project_name,
+    resolve_service_or_stack,
+)
+from common.compose.service_names import cluster_service_name
 
 T = TypeVar("T")
 
@@ -28,8 +36,24 @@ def run_on_container_or_services(
         _reject_id_prefix_match(client, name)
         return on_container(name)
     except ApiError as error:
+        if is_no_such_container(error) and (task := find_project_task(client, name)):
+            return on_container(task)
         match = resolve_service_or_stack(client, name, error)
     return on_services(match)
+
+
+def find_project_task(client: DaemonClient, name: str) -> str:
+    """Return the full name of a task that the local project's logs show as `web.1`, or "" if there is none."""
+    key, _, slot = name.rpartition(".")
+    project = local_project_name() if key else ""
+    if not project:
+        return ""
+    task = f"{cluster_service_name(project, key)}.{slot}"
+    try:
+        client.get(object_path("containers", task, "json"))
+    except ApiError:
+        return ""
+    return task
 
 
 def apply_to_container(client: DaemonClient, name: str, action: Callable[[str], T]) -> T:

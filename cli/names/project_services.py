@@ -7,8 +7,8 @@ from typing import Any
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
-from cli.names.services import Service, local_project_name, service_stack_name
-from common.compose.service_names import cluster_service_name
+from cli.names.services import Service, find_first_service, local_project_name, service_stack_name
+from common.compose.service_names import cluster_service_name, derived_service_names
 
 
 def fetch_service(client: DaemonClient, name: str, **query: Any) -> Service:
@@ -16,7 +16,10 @@ def fetch_service(client: DaemonClient, name: str, **query: Any) -> Service:
     try:
         return dict(client.get(object_path("services", name), **query))
     except ApiError as error:
-        service = _find_project_service(client, name, query) if error.status == 404 else None
+        if error.status != 404:
+            raise
+        service = _find_project_service(client, name, query)
+        service = service or find_first_service(client, derived_service_names(name), **query)
         if service is None:
             raise
         return service
@@ -26,8 +29,5 @@ def _find_project_service(client: DaemonClient, key: str, query: dict[str, Any])
     project = local_project_name()
     if not project:
         return None
-    try:
-        service: Service = client.get(object_path("services", cluster_service_name(project, key)), **query)
-    except ApiError:
-        return None
-    return service if service_stack_name(service) == project else None
+    service = find_first_service(client, [cluster_service_name(project, key)], **query)
+    return service if service and service_stack_name(service) == project else None

@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import difflib
 import re
+from collections.abc import Iterable
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from common.compose.names import STACK_LABEL
-from common.compose.service_names import cluster_service_name, compose_service_key
+from common.compose.service_names import cluster_service_name, compose_service_key, derived_service_names
 
 Service = dict[str, Any]
 SIMILARITY_CUTOFF = 0.75  # minimum similarity, from 0 to 1, for "Did you mean"
@@ -50,7 +52,7 @@ def resolve_service_or_stack(client: DaemonClient, name: str, error: ApiError) -
         raise error
     return (
         find_service_or_stack(client, name, error)
-        or _match_service_id(client, name)
+        or _match_id_or_display_name(client, name)
         or _raise_not_found(client, name, error)
     )
 
@@ -100,11 +102,16 @@ def _match_stack(services: Any, name: str) -> ServiceOrStackMatch | None:
     return ServiceOrStackMatch(sorted(members, key=compose_service_name), name) if members else None
 
 
-def _match_service_id(client: DaemonClient, name: str) -> ServiceOrStackMatch | None:
-    try:
-        return ServiceOrStackMatch([client.get(object_path("services", name))])
-    except ApiError:
-        return None
+def _match_id_or_display_name(client: DaemonClient, name: str) -> ServiceOrStackMatch | None:
+    service = find_first_service(client, [name, *derived_service_names(name)])
+    return ServiceOrStackMatch([service]) if service else None
+
+
+def find_first_service(client: DaemonClient, names: Iterable[str], **query: Any) -> Service | None:
+    for name in names:
+        with suppress(ApiError):
+            return dict(client.get(object_path("services", name), **query))
+    return None
 
 
 def local_project_name() -> str:
@@ -119,11 +126,11 @@ def local_project_name() -> str:
 
 def _raise_not_found(client: DaemonClient, name: str, error: ApiError) -> ServiceOrStackMatch:
     up_hint = f". It is defined in the local compose file: run `shoal up {name}` to start it"
-    hint = up_hint if _is_in_compose_file(name) else _suggest_similar_names(client, name)
+    hint = up_hint if is_in_compose_file(name) else _suggest_similar_names(client, name)
     raise ApiError(error.status, error.reason + hint, error.exit_code) from None
 
 
-def _is_in_compose_file(name: str) -> bool:
+def is_in_compose_file(name: str) -> bool:
     from cli.compose.find import default_project_services
 
     try:

@@ -69,6 +69,8 @@ def select_stack_services(
     stack = project_name(options)
     listed = session.client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
     deployed = {compose_service_name(service): service for service in listed}
+    keys = {service["Spec"]["Name"]: key for key, service in deployed.items()}
+    names = [name if name in deployed else keys.get(name, name) for name in names]
     for name in names:
         if name not in deployed and not (skip_undeployed and _is_defined(options, name)):
             known = f"deployed: {', '.join(sorted(deployed))}" if deployed else "run `shoal up` to deploy it"

@@ -51,10 +51,17 @@ def compose_service_key(name: str, labels: Mapping[str, str]) -> str:
 
 
 def display_service_name(name: str, labels: Mapping[str, str]) -> str:
-    """Return `STACK_KEY` for a service with a derived name, and `name` for any other. Commands do not accept the former."""
+    """Return `STACK_KEY` for a service with a derived name, and `name` for any other."""
     stack = labels.get(STACK_LABEL, "")
     key = compose_service_key(name, labels)
     return f"{stack}_{key}" if cluster_service_name(stack, key) == name else name
+
+
+def derived_service_names(display_name: str) -> list[str]:
+    """Return the derived names that a result of `display_service_name` may stand for. Any underscore can end the stack's name."""
+    separators = [index for index, character in enumerate(display_name) if character == "_"]
+    names = [cluster_service_name(display_name[:index], display_name[index + 1 :]) for index in separators]
+    return [name for name in names if name != display_name]
 
 
 def is_pre_start_job(key: str, service: str = "") -> bool:

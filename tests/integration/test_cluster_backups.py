@@ -93,6 +93,7 @@ def test_backup_to_cluster_target_stores_no_plaintext_credentials(cluster: Daemo
     assert (added.returncode, len(key), "Store this repository key outside" in added.stderr) == (0, 43, True), (
         added.stderr
     )
+    assert manager.shoal("volume", "target", "key", "offsite").stdout == added.stdout
     listed = json.loads(manager.shoal("volume", "target", "ls", "--json").stdout)
     assert listed == {"Name": "offsite", "Repository": str(repository), "Cluster": "the cluster", "Env": "WORD"}
 

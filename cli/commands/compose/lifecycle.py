@@ -142,9 +142,10 @@ def _apply_to_containers(session: CliSession, names: tuple[str, ...], state: str
 @names_argument("SERVICE=REPLICAS")
 @click.pass_obj
 def scale(session: CliSession, /, names: tuple[str, ...], **_: object) -> None:
-    replicas = dict(map(parse_scale, names))
-    services = find_project_services(session, [*replicas])
-    targets = {service["Spec"]["Name"]: replicas[compose_service_name(service)] for service in services}
+    targets = {}
+    for name, replicas in [*map(parse_scale, names)]:
+        (service,) = find_project_services(session, [name])
+        targets[service["Spec"]["Name"]] = replicas
     scale_services(session.client, targets, detach=False)
 
 

@@ -16,10 +16,11 @@ from cli.flags.command import ShoalCommand
 from cli.flags.field import build_request_body, option_group, request_field_flag, request_field_option
 from cli.flags.typed import read_options
 from cli.flags.usage import as_usage_error, warn_ignored
-from cli.names.arguments import name_argument
+from cli.names.arguments import name_argument, project_name_option, qualify_name
 from cli.names.containers import pick_task_container, run_on_container_or_services
 from cli.names.services import ServiceOrStackMatch
 from cli.session import CliSession
+from cli.show.prompt import is_interactive
 from cli.terminal.attached import AttachOptions, relay_until_exit_or_detach
 from cli.terminal.tty import check_stdin_is_tty, console_size, has_unread_stdin
 from common.notation.pairs import collect_environment
@@ -42,7 +43,7 @@ class ExecFlags(NamedTuple):
     env_file: Sequence[str]
     interactive: bool | None  # None if -i was not given
     no_tty: bool
-    tty: bool
+    tty: bool | None  # None if -t was not given
     words: Sequence[str]
 
 
@@ -54,13 +55,14 @@ class ExecFlags(NamedTuple):
 )
 @exec_options
 @click.option("-i", "--interactive", is_flag=True, default=None, help="Keep standard input open")
-@click.option("-t", "--tty", is_flag=True, help="Allocate a pseudo-TTY")
+@click.option("-t", "--tty", is_flag=True, default=None, help="Allocate a pseudo-TTY")
 @click.option("-T", "--no-tty", is_flag=True, help="Do not allocate a pseudo-TTY, and forward standard input")
+@project_name_option
 @name_argument("CONTAINER|SERVICE", "container")
 @click.argument("words", nargs=-1)
 @click.pass_obj
-def execute(session: CliSession, /, container: str, **_: object) -> None:
-    """Exits with the command's exit code. A service receives standard input even without -i; pass -i=false to prevent that."""
+def execute(session: CliSession, /, container: str, project: str, **_: object) -> None:
+    """Exits with the command's exit code. A service gets standard input unless you pass -i=false, and your terminal unless you pass -T."""
     ctx = click.get_current_context()
     flags = read_options(ExecFlags, ctx.params)
     if flags.no_tty:
@@ -68,15 +70,17 @@ def execute(session: CliSession, /, container: str, **_: object) -> None:
     client = session.client
     request = exec_request_body(ctx, flags)
     if not flags.detach:
-        check_stdin_is_tty(bool(flags.interactive), flags.tty)
+        check_stdin_is_tty(bool(flags.interactive), bool(flags.tty))
 
     def create_in_service(match: ServiceOrStackMatch) -> str:
         if flags.interactive is None and not flags.detach:
             request["AttachStdin"] = not flags.tty or os.isatty(0)
+        if flags.tty is None and request["AttachStdin"] and is_interactive():
+            request.update(Tty=True, ConsoleSize=console_size())
         return create_exec(client, pick_task_container(client, match), request)
 
     exec_id = run_on_container_or_services(
-        client, container, lambda name: create_exec(client, name, request), create_in_service
+        client, qualify_name(project, container), lambda name: create_exec(client, name, request), create_in_service
     )
     code = start_exec(client, exec_id, request)
     if flags.interactive is None and not request["AttachStdin"] and has_unread_stdin():
@@ -100,7 +104,7 @@ def exec_request_body(ctx: click.Context, flags: ExecFlags) -> dict[str, Any]:
     attached = not flags.detach
     request.update(
         Cmd=list(flags.words),
-        Tty=flags.tty,
+        Tty=bool(flags.tty),
         AttachStdin=attached and bool(flags.interactive),
         AttachStdout=attached,
         AttachStderr=attached,

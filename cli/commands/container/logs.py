@@ -8,10 +8,10 @@ from cli.api.errors import ApiError, CliError, StackNotDeployed
 from cli.api.urls import object_path
 from cli.flags.command import ShoalCommand
 from cli.flags.logs import log_options
-from cli.names.arguments import names_argument
+from cli.names.arguments import names_argument, project_name_option, qualify_name
 from cli.names.containers import resolve_services, run_on_container_or_services
 from cli.names.services import ServiceOrStackMatch, local_project_name
-from cli.session import CliSession
+from cli.session import CliSession, ProjectFlags
 from cli.terminal.frames import copy_raw_to_stdout, demux_frames_to_stdio
 
 
@@ -27,6 +27,7 @@ from cli.terminal.frames import copy_raw_to_stdout, demux_frames_to_stdio
 )
 @click.option("--details", is_flag=True, help="Show extra details provided by the log driver")
 @log_options
+@project_name_option
 @names_argument("CONTAINER|SERVICE|STACK", required=False)
 @click.pass_obj
 def logs(
@@ -38,6 +39,7 @@ def logs(
     tail: str,
     timestamps: bool,
     until: str | None,
+    project: str,
     names: tuple[str, ...],
 ) -> None:
     """Without a name, shows the logs of the project in the current directory.
@@ -56,6 +58,8 @@ def logs(
         "until": until,
     }
     client = session.client
+    session.project_flags = ProjectFlags(project=project)
+    names = tuple(qualify_name(project, name) for name in names)
 
     def print_container_logs(name: str) -> None:
         tty = client.get(object_path("containers", name, "json"))["Config"]["Tty"]
@@ -81,7 +85,7 @@ def logs(
             raise
         from cli.commands.stack.logs import print_removed_logs
 
-        print_removed_logs(client, error, query, local_project_name(), names=names)
+        print_removed_logs(client, error, query, project or local_project_name(), names=names)
 
 
 def _match_services(session: CliSession, names: tuple[str, ...]) -> ServiceOrStackMatch:

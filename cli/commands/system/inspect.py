@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 import click
@@ -12,8 +13,10 @@ from cli.api.urls import image_api_path, object_path
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import format_option
 from cli.names.arguments import names_argument
+from cli.names.services import local_project_name
 from cli.session import CliSession
 from cli.show.objects import print_objects
+from cli.show.prompt import is_interactive
 
 _PATH_BUILDERS = {
     "container": lambda name: object_path("containers", name, "json"),
@@ -41,7 +44,18 @@ _NOT_FOUND_STATUSES = (404, 400, 406, 503)  # unknown name, or the node is not i
 @click.pass_obj
 def inspect(session: CliSession, form: str, sizes: bool, kind: str | None, names: tuple[str, ...]) -> None:
     kinds = [kind] if kind else list(_PATH_BUILDERS)
-    print_objects(names, lambda n: _find_object(session.client, n, kinds, sizes), form)
+    print_objects(names, lambda n: _find_by_any_name(session.client, n, kinds, sizes), form)
+
+
+def _find_by_any_name(client: DaemonClient, name: str, kinds: list[str], sizes: bool) -> Any:
+    """On a terminal, also try the local project's short names. Scripts use `inspect` to test whether a name is taken."""
+    try:
+        return _find_object(client, name, kinds, sizes)
+    except ApiError as error:
+        if error.status == 404 and is_interactive() and (project := local_project_name()):
+            with suppress(ApiError):
+                return _find_object(client, f"{project}_{name}", kinds, sizes)
+        raise
 
 
 def _find_object(client: DaemonClient, name: str, kinds: list[str], sizes: bool) -> Any:

@@ -16,6 +16,7 @@ from cli.escape import escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option, quiet_option
 from cli.names.arguments import name_argument
+from cli.names.services import local_project_name
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 
@@ -80,10 +81,13 @@ def who_uses(session: CliSession, thing: str, kind: str | None, form: str, quiet
     Services and stacks that need the resource only for a rollback or after scaling up are listed too, except with --quiet.
     """
     info = session.client.get("/info")
-    by_kind = {k: [*_find_consumers(session.client, k, thing, info["Name"])] for k in _candidate_kinds(kind, thing)}
-    kinds = [k for k, users in by_kind.items() if users or _resource_exists(session.client, k, thing)]
-    if not kinds:
+    by_kind = _find_resources(session.client, kind, thing, info["Name"])
+    if not by_kind and (project := local_project_name()) and "port" not in _candidate_kinds(kind, thing):
+        by_kind = _find_resources(session.client, kind, f"{project}_{thing}", info["Name"])
+    if not by_kind:
         raise ApiError(404, f"no such {kind or 'resource'}: {thing}")
+
+    kinds = [*by_kind]
     users = sorted(user for k in kinds for user in by_kind[k] if not (quiet and user.needed_for))
     if users or form or quiet:
         print_list(users, _COLUMNS, [*_COLUMNS], form=form, quiet="Name" if quiet else "")
@@ -91,6 +95,14 @@ def who_uses(session: CliSession, thing: str, kind: str | None, form: str, quiet
         print(f"Nothing uses {' or '.join(kinds)} {escape_control_chars(thing)}.")
     if any(_KINDS[k].containers for k in kinds) and (info.get("Swarm") or {}).get("Nodes", 1) > 1:
         print(_INCOMPLETE_SEARCH_NOTE, file=sys.stderr)
+
+
+def _find_resources(
+    client: DaemonClient, kind: str | None, name: str, node_name: str
+) -> dict[str, list[ResourceConsumer]]:
+    """Return the consumers of each kind of resource that exists under this name."""
+    by_kind = {k: [*_find_consumers(client, k, name, node_name)] for k in _candidate_kinds(kind, name)}
+    return {k: users for k, users in by_kind.items() if users or _resource_exists(client, k, name)}
 
 
 def _candidate_kinds(kind: str | None, name: str) -> list[str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from typing import Any
 
 import click
@@ -10,10 +11,11 @@ import click
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.commands.volume.in_place import cancel_restore, follow_restore, restore_in_place
-from cli.escape import escape_control_chars
+from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option, no_progress_option, quiet_option
 from cli.names.arguments import complete_argument, name_argument
+from cli.names.volumes import resolve_volume_name
 from cli.session import CliSession
 from cli.show.files import read_input_text
 from cli.show.listing import Columns, print_list, raw_fields
@@ -39,6 +41,20 @@ def read_backup_key_file(file: str) -> dict[str, str]:
     if file and not key.strip():
         raise CliError(f"the key file {file} is empty")
     return {"Key": key} if key else {}
+
+
+def _list_snapshots(session: CliSession, source: dict[str, str], volume: str) -> list[dict[str, Any]]:
+    """`source` holds the request's fields that select the repository."""
+    return list(session.client.post(f"{VOLUMES_PATH}/snapshots", {**source, "Volume": volume}))
+
+
+def _resolve_backed_up_volume(session: CliSession, source: dict[str, str], name: str) -> str:
+    """Resolve the name of a volume that may exist only in its backups."""
+
+    def has_backups(volume: str) -> bool:
+        return bool(source["Target"] and _list_snapshots(session, source, volume))
+
+    return resolve_volume_name(session.client, name, has_backups)
 
 
 def _post_with_progress(
@@ -84,6 +100,7 @@ def backup(session: CliSession, volume: str, target: str, on: str, key_file: str
 
     The first backup creates the repository and prints its key.
     """
+    volume = resolve_volume_name(session.client, volume)
     _post_with_progress(
         session, "backup", {"Volume": volume, "Target": target, "On": on, **read_backup_key_file(key_file)}, quiet=quiet
     )
@@ -110,9 +127,11 @@ DEFAULT_COLUMNS = ("ID", "Volume", "Hostname", "Time", "Age")
 @click.argument("volume", required=False, default="", metavar="[VOLUME]", shell_complete=complete_argument)
 @click.pass_obj
 def snapshots(session: CliSession, target: str, volume: str, form: str, on: str, key_file: str, quiet: bool) -> None:
-    rows = session.client.post(
-        f"{VOLUMES_PATH}/snapshots", {"Target": target, "Volume": volume, "On": on, **read_backup_key_file(key_file)}
-    )
+    source = {"Target": target, "On": on, **read_backup_key_file(key_file)}
+    rows = _list_snapshots(session, source, volume)
+    if volume and not rows:
+        rows = _list_snapshots_by_short_name(session, source, volume)
+
     names = IdToNameResolver(session.client)
     columns: Columns = {**COLUMNS, "Hostname": ("NODE", lambda s: escape_control_chars(names.node_name(s["Node"])))}
     has_several_lineages = len({(row["Volume"], row.get("Lineage")) for row in rows}) > len(
@@ -128,6 +147,19 @@ def snapshots(session: CliSession, target: str, volume: str, form: str, on: str,
         raw=raw_fields(Time="Time", Epoch="Epoch"),
         minor=("Age",),
     )
+
+
+def _list_snapshots_by_short_name(session: CliSession, source: dict[str, str], given: str) -> list[dict[str, Any]]:
+    """Return the snapshots of the local project's volume, or explain on stderr why there are none."""
+    backed_up = sorted({row["Volume"] for row in _list_snapshots(session, source, "")})
+    name = given
+    with suppress(ApiError):  # an unknown volume is not an error here
+        name = resolve_volume_name(session.client, name, lambda volume: volume in backed_up)
+    if name != given and (rows := _list_snapshots(session, source, name)):
+        return rows
+    if backed_up:
+        echo(escape_control_chars(f"Volume {name} has no backups. These have: {', '.join(backed_up)}"), err=True)
+    return []
 
 
 def _resolve_node_id(session: CliSession, name: str) -> str:
@@ -204,25 +236,27 @@ def restore(
     """
     if (wait or cancel) and any((in_place, target, to, set_aside, at, snapshot, node, on, key_file)):
         raise click.UsageError("--wait and --cancel apply to a restore that has begun, and take no other options")
+    if in_place and to:
+        raise click.UsageError("--in-place and --to are mutually exclusive")
+    if snapshot and at:
+        raise click.UsageError("--snapshot and --at are mutually exclusive")
+
+    source = {"Target": target, "On": on, **read_backup_key_file(key_file)}
+    volume = _resolve_backed_up_volume(session, source, volume)
     if cancel:
         cancel_restore(session.client, volume, quiet=quiet)
         return
     if wait:
         follow_restore(session.client, volume, quiet=quiet)
         return
-    if in_place and to:
-        raise click.UsageError("--in-place and --to are mutually exclusive")
-    if snapshot and at:
-        raise click.UsageError("--snapshot and --at are mutually exclusive")
+
     request = {
         "Volume": volume,
-        "Target": target,
         "To": to,
         "At": f"snapshot:{snapshot}" if snapshot else at,
         "Node": _resolve_node_id(session, node),
-        "On": on,
         "SetAside": set_aside,
-        **read_backup_key_file(key_file),
+        **source,
     }
     if in_place:
         restore_in_place(session.client, request, quiet=quiet)
@@ -256,7 +290,9 @@ def check(
     """Fails if any data is missing or corrupt. Never changes a volume."""
     if volume and not restore:
         raise click.UsageError("a volume name requires --restore: without it, the whole repository is checked")
-    request = {"Target": target, "Data": read_data, "On": on, **read_backup_key_file(key_file)}
+    source = {"Target": target, "On": on, **read_backup_key_file(key_file)}
+    volume = _resolve_backed_up_volume(session, source, volume)
+    request = {**source, "Data": read_data}
     result = _post_with_progress(
         session, "check", {**request, "Restore": True, "Volume": volume} if restore else request
     )

@@ -8,6 +8,7 @@ from cli.api.urls import object_path
 from cli.commands.volume.manage import CLUSTER_VOLUMES_PATH
 from cli.flags.command import ShoalCommand
 from cli.names.arguments import complete_argument, name_argument
+from cli.names.volumes import resolve_volume_name
 from cli.session import CliSession
 
 
@@ -25,5 +26,6 @@ def choose(session: CliSession, name: str, node: str, empty: bool) -> None:
 
     The volume or replica on NODE becomes the primary. Nothing is copied, and volumes of that name on other nodes are not deleted.
     """
+    name = resolve_volume_name(session.client, name)
     session.client.post(object_path(CLUSTER_VOLUMES_PATH, name, "choose"), {"Node": node, "Empty": empty})
     print(f"{name} {'starts empty' if empty else 'continues with the data'} on {node}")

@@ -9,6 +9,7 @@ from cli.commands.volume.manage import CLUSTER_VOLUMES_PATH
 from cli.commands.volume.move import find_cluster_volume, wait_for_move
 from cli.flags.command import ShoalCommand
 from cli.names.arguments import name_argument, names_argument
+from cli.names.volumes import resolve_volume_name
 from cli.session import CliSession
 
 
@@ -17,7 +18,8 @@ from cli.session import CliSession
 @click.pass_obj
 def ack(session: CliSession, names: tuple[str, ...]) -> None:
     """No data is deleted. Set-aside volumes stay until you remove them, and `shoal volume revert` can still switch to them."""
-    for name in names:
+    for given in names:
+        name = resolve_volume_name(session.client, given)
         losses = find_cluster_volume(session, name).get("Losses") or ()
         session.client.post(object_path(CLUSTER_VOLUMES_PATH, name, "ack"))
         print("\n".join(f"acknowledged: {loss['Message']}" for loss in losses) or f"{name} has no loss to acknowledge")
@@ -38,6 +40,7 @@ def revert(session: CliSession, name: str, to: str, on: str, detach: bool) -> No
 
     The current data is not merged and not deleted. It is set aside in turn, so another revert undoes this one.
     """
+    name = resolve_volume_name(session.client, name)
     before = find_cluster_volume(session, name)
     session.client.post(object_path(CLUSTER_VOLUMES_PATH, name, "revert"), {"To": to, "Node": on})
     if not detach:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any
 
 import click
 
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
 from cli.escape import echo
@@ -16,11 +18,13 @@ from cli.flags.field import build_request_body, pairs_to_dict, request_field_lis
 from cli.flags.shared import filter_option, force_option, format_option, list_format_option, no_trunc_option
 from cli.flags.types import DRIVER_OPTION, LABEL
 from cli.names.arguments import complete_argument, names_argument
+from cli.names.removal import remove_by_any_name
+from cli.names.volumes import fetch_cluster_volumes, resolve_volume_name
 from cli.session import CliSession
 from cli.show.listing import Columns, format_labels, print_list
 from cli.show.node_scope import print_single_node_hint
 from cli.show.objects import print_objects, remove_each
-from cli.show.prompt import confirm
+from cli.show.prompt import confirm, is_interactive
 from cli.show.units import format_timestamp_age
 from common.text.sizes import format_size
 
@@ -162,7 +166,29 @@ COLUMNS: Columns = {
 @names_argument("VOLUME")
 @click.pass_obj
 def inspect(session: CliSession, form: str, names: tuple[str, ...]) -> None:
-    print_objects(names, lambda n: session.client.get(object_path("volumes", n)), form)
+    print_objects(names, partial(_fetch_volume, session.client), form)
+
+
+def _fetch_volume(client: DaemonClient, name: str) -> Any:
+    if is_interactive():  # scripts use `inspect` to test whether a name is taken
+        name = resolve_volume_name(client, name)
+    with _naming_other_nodes(client, name, "see `shoal volume ls --cluster`"):
+        return client.get(object_path("volumes", name))
+
+
+@contextmanager
+def _naming_other_nodes(client: DaemonClient, name: str, remedy: str) -> Iterator[None]:
+    """If this node lacks the volume, add the nodes that have it to the error."""
+    try:
+        yield
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        volume = (fetch_cluster_volumes(client) or {}).get(name)
+        if not volume or not volume["Nodes"]:
+            raise
+        nodes = ", ".join(map(_format_node, volume["Nodes"]))
+        raise ApiError(error.status, f"{error.reason}. The cluster lists it on {nodes}: {remedy}") from None
 
 
 @click.command(cls=ShoalCommand, usage="VOLUME [VOLUME...]")
@@ -175,9 +201,11 @@ def rm(session: CliSession, force: bool, cluster: bool, names: tuple[str, ...]) 
         if cluster:
             session.client.delete(object_path(CLUSTER_VOLUMES_PATH, name))
         else:
-            session.client.delete(object_path("volumes", name), force=force)
+            with _naming_other_nodes(session.client, name, "add --cluster"):
+                session.client.delete(object_path("volumes", name), force=force)
 
-    remove_each(names, remove, force)
+    resolve = partial(resolve_volume_name, session.client)
+    remove_each(names, lambda name: remove_by_any_name("volume", name, remove, resolve), force)
 
 
 @click.command(cls=ShoalCommand, examples=["shoal volume prune -af"])

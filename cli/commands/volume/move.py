@@ -12,6 +12,7 @@ from cli.api.urls import object_path
 from cli.commands.volume.manage import CLUSTER_VOLUMES_PATH
 from cli.flags.command import ShoalCommand
 from cli.names.arguments import complete_argument, name_argument
+from cli.names.volumes import resolve_volume_name
 from cli.session import CliSession
 
 POLL_INTERVAL = 0.5  # seconds
@@ -28,6 +29,7 @@ def move(session: CliSession, name: str, node: str, detach: bool) -> None:
     The services then stop for the final sync and restart on the new node. Their other volumes move too. To cancel a move, move the
     volume to its current node.
     """
+    name = resolve_volume_name(session.client, name)
     known_losses = find_cluster_volume(session, name).get("Losses") or ()
     session.client.post(object_path(CLUSTER_VOLUMES_PATH, name, "move"), {"Node": node})
     if not detach:
