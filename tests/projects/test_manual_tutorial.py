@@ -1,4 +1,4 @@
-"""Follows the tutorial on bare servers. Pebble stands in for Let's Encrypt and DNS, and SeaweedFS for the S3 provider."""
+"""Follows the tutorial and the daily tasks. Pebble stands in for Let's Encrypt and DNS, and SeaweedFS for the S3 provider."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -68,7 +68,7 @@ def deploy_from_other_checkouts(reader: Reader, servers: Servers) -> None:
         assert reader.run(history) == revisions
 
 
-def follow_tutorial(reader: Reader, servers: Servers, ca: Pebble) -> None:
+def follow_tutorial(reader: Reader, servers: Servers, ca: Pebble) -> Gallery:
     gallery = Gallery(servers)
     assert reader.run_through("shoal cluster create").count(" Ready ") == 3
     reader.write_file("roots.pem", ca.roots)
@@ -106,6 +106,28 @@ def follow_tutorial(reader: Reader, servers: Servers, ca: Pebble) -> None:
     gallery.use_https(DOMAIN, next(host for host in servers.hosts if host is not primary))
     gallery.assert_intact()
     servers.boot(primary)
+    count_protected = "shoal status | grep -c 2/2 || true"
+    until(
+        lambda: reader.run(count_protected).endswith("3\n"),
+        "the node has its copies",
+        timeout=RECOVERY_TIMEOUT,
+        every=10,
+    )
+    reader.run_through("shoal volume ack")
+    wait_until_protected(reader)
+    return gallery
+
+
+def follow_daily_tasks(reader: Reader, gallery: Gallery) -> None:
+    assert "Stack gallery: working" in reader.run_through("shoal status")
+    assert "Python 3" in reader.run_through("shoal compose run")
+    reader.run_through("pg_dump")
+    assert "photos" in reader.run("ls media-copy")
+    gallery.assert_intact()
+
+    assert "maintenance (503)" in reader.run_through("maintenance=true")
+    reader.finish()
+    gallery.assert_intact()
 
 
 def test_tutorial_leads_from_empty_servers_to_a_domain_with_backups() -> None:
@@ -121,4 +143,7 @@ def test_tutorial_leads_from_empty_servers_to_a_domain_with_backups() -> None:
             addresses = {f"203.0.113.{number}": host.ip for number, host in enumerate(nodes, 1)}
             addresses["s3:https://s3.example.com/backups"] = repository
             with Reader(servers.lab, "docs/tutorial.md", str(directory), servers.laptop.command, addresses) as reader:
-                follow_tutorial(reader, servers, ca)
+                gallery = follow_tutorial(reader, servers, ca)
+            hosts = servers.lab
+            with Reader(hosts, "docs/guides/daily.md", str(directory), servers.laptop.command) as reader:
+                follow_daily_tasks(reader, gallery)
