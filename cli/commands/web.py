@@ -16,6 +16,7 @@ from cli.session import CliSession
 from cli.show.files import read_input_text
 from cli.show.listing import Columns, print_list, raw_fields
 from common.notation.pairs import read_provider_settings
+from common.notation.web import normalize_hostname
 
 WEB_PATH = "/shoal/v1/cluster/web"
 COLUMNS: Columns = {
@@ -73,7 +74,8 @@ def ls(session: CliSession, form: str, quiet: bool) -> None:
 def renew(session: CliSession, name: str) -> None:
     """Also retries a failed request immediately, for example after you fix a DNS record."""
     authority = name.removeprefix("https://").removeprefix("http://").partition("/")[0]
-    session.client.post(f"{WEB_PATH}/renew", name=authority.partition(":")[0])
+    hostname = authority.partition(":")[0]
+    session.client.post(f"{WEB_PATH}/renew", name=normalize_hostname(hostname) or hostname)
 
 
 @click.command(

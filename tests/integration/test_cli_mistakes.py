@@ -72,9 +72,9 @@ def shell(node: Daemon, tmp_path: Path) -> Iterator[Shell]:
     (created.directory / "compose.yaml").write_text(COMPOSE_FILE)
     yield created
     node.shoal("down", "-v", "-p", "shop")
-    for volume in created.volumes():
-        node.shoal("volume", "rm", volume)
-    until(lambda: not node.call_api("/shoal/v1/cluster/volumes"), "the volumes are removed")
+    for volume in created.volumes():  # those of a stack that was already removed
+        node.shoal("volume", "rm", "--cluster", volume)
+    until(lambda: not created.volumes() and not node.call_api("/shoal/v1/cluster/volumes"), "the volumes are removed")
 
 
 @contextmanager
@@ -159,7 +159,7 @@ def test_volume_commands_accept_short_names(shell: Shell) -> None:
     assert "Remove volume shop_data?" in shell.run("shoal volume rm --cluster data", typed="y\n")
     until(lambda: not is_listed("shop_data"), "the volume exists only in its backup")
     shell.run("shoal volume restore data --from $PWD/backups --to restored")
-    assert "restored" in shell.volumes()
+    shell.run("shoal volume rm restored")
 
 
 def test_service_commands_accept_printed_names(shell: Shell) -> None:

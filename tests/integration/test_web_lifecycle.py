@@ -21,7 +21,15 @@ from common.aio import supervise
 from common.identity.x509_utils import certificate_builder, private_key_to_pem, sign_certificate
 from common.model import Certificate, NodeDescription, WebRoute
 from tests.harness.wait import eventually
-from tests.harness.webproxy import LOOPBACK_ADDRESS, PORT, ProxyTestbed, client_pinned_to, proxy_testbed, service
+from tests.harness.webproxy import (
+    LOOPBACK_ADDRESS,
+    PORT,
+    LoopbackNetwork,
+    ProxyTestbed,
+    client_pinned_to,
+    proxy_testbed,
+    service,
+)
 from worker.proxy import process as processes
 from worker.proxy import proxy, servers, version
 from worker.proxy.local_ca import LocalCA, make_placeholder_certificate
@@ -275,6 +283,21 @@ async def test_killed_proxy_restarts_without_refusing_connections(testbed: Proxy
     os.kill(process, signal.SIGKILL)
     assert (await testbed.get(URL)).status == 200
     assert testbed.proxy.processes.pid not in (0, process)
+
+
+async def test_service_that_releases_a_port_during_a_reload_is_not_reported_as_another_process(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    publishers = {80: "service nginx"}
+
+    def describe_and_release(_network: object, _protocol: str, port: int) -> str:
+        asyncio.get_running_loop().call_soon(publishers.clear)
+        return publishers.get(port, "")
+
+    monkeypatch.setattr(LoopbackNetwork, "describe_port_publisher", describe_and_release)
+    async with proxy_testbed(tmp_path) as testbed:
+        await testbed.set_services(service("s1", SHOP_ROUTE))
+        assert "another process" not in testbed.proxy.error
 
 
 async def test_missing_haproxy_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

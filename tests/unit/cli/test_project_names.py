@@ -1,4 +1,4 @@
-"""Tests the hints and short names that depend on the compose file in the working directory."""
+"""Tests how commands resolve the names that users copy from a compose file or from other output."""
 
 from pathlib import Path
 
@@ -38,3 +38,9 @@ def test_run_of_a_service_name_suggests_compose_run(tmp_path: Path, capsys: pyte
     with fake_daemon(tmp_path, {"POST /containers/create": error_response(404, "No such image: web")}) as fake:
         assert run_command_line(["-H", fake.url, "run", "web"]) == 125
     assert "`shoal compose run web`" in capsys.readouterr().err
+
+
+def test_renew_accepts_the_address_that_web_ls_prints(tmp_path: Path) -> None:
+    with fake_daemon(tmp_path, {"POST /shoal/v1/cluster/web/renew": json_response({})}) as fake:
+        assert run_command_line(["-H", fake.url, "web", "renew", "https://bücher.example:8443/api"]) == 0
+        assert fake.requests == [("POST /shoal/v1/cluster/web/renew?name=xn--bcher-kva.example", b"")]
