@@ -115,12 +115,12 @@ def _describe_connect_error(endpoint: Endpoint, error: OSError) -> str:
             f"`--hosts tcp://0.0.0.0:{endpoint.port}`), and that the firewall allows the port. "
             "To connect through SSH instead, use -H ssh://USER@HOST"
         )
-    elif endpoint.hint:  # a variable overrides the contexts that the other branches suggest
-        hint = "Check that shoald is running"
     elif sys.platform != "linux":
         hint = (
             "The daemon runs on Linux: select a server, a Lima VM or WSL with -H ssh://USER@HOST or `shoal context use`"
         )
+    elif endpoint.hint:  # a variable overrides any context
+        hint = f"Is shoald running? {_suggest_daemon_start()}"
     else:
         hint = (
             f"Is shoald running? {_suggest_daemon_start()}. To use servers instead, set them up with "

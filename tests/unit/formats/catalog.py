@@ -437,6 +437,7 @@ API: dict[str, Any] = {
     "expected backups": common.protocol.backup_api.ExpectedBackups,
     "backup target create request": worker.api.backup_targets.CreateBackupTargetRequest,
     "backup target create response": worker.api.backup_targets.BackupTargetCreatedResponse,
+    "backup target key request": worker.api.backup_targets.BackupTargetKeyRequest,
     "backup target list item": worker.api.backup_targets.BackupTargetSummary,
     "swarm init request": manager.validation.swarm.SwarmInitRequest,
     "swarm join request": worker.api.swarm.SwarmJoinRequest,
