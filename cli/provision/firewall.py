@@ -14,9 +14,13 @@ from cli.provision.facts import HostFacts, Port
 from cli.provision.progress import Report
 from cli.provision.remote import RemoteCommandError, RemoteHost, run_over_ssh
 from common.host import firewall as host_firewall
+from common.host.firewall.allow_lists import describe_restricted_ports
 
 _WEB_PORTS = (Port(80, "tcp"), Port(443, "tcp"))
-_MODULES = ("commands", "config", "nft_listing", "firewalld", "iptables", "nftables", "ufw", "sync")  # in import order
+_MODULES = (  # in import order
+    *("commands", "config", "allow_lists", "iptables_listing", "nft_listing"),
+    *("firewalld", "iptables", "nftables", "ufw", "sync"),
+)
 _RESULT_PREFIX = "firewall="  # shell profiles may print other lines
 _REMEDY = "Repair the firewall, or pass --no-firewall to manage it yourself."
 _LOADER = """
@@ -43,6 +47,7 @@ class FirewallPlan:
     ports: Sequence[str]
     commands: Sequence[str]
     is_new: bool  # Shoal has not managed rules on this host before
+    restricted_ports: Sequence[str] = ()
 
 
 def plan_firewall(host: RemoteHost, facts: HostFacts, ports: Sequence[Port], release: str) -> FirewallPlan | None:
@@ -51,30 +56,33 @@ def plan_firewall(host: RemoteHost, facts: HostFacts, ports: Sequence[Port], rel
         return None  # the host is surveyed again when it has Python
     names = [str(port) for port in (*ports, *_WEB_PORTS)]
     try:
-        is_enabled, commands = call_on_host(host, facts, "preview_enable", names)
+        is_enabled, commands, restricted = call_on_host(host, facts, "preview_enable", names)
     except RemoteCommandError as error:
         raise CliError(f"{host.name}: cannot inspect the firewall: {error.message}\n  {_REMEDY}") from None
     if is_enabled:
-        return FirewallPlan(names, commands, is_new=False) if commands else None
+        return FirewallPlan(names, commands, is_new=False, restricted_ports=restricted) if commands else None
 
     has_opted_out = is_enabled is False
     if facts.is_in_cluster and (has_opted_out or facts.current_release != release):
         return None  # an earlier release would neither restore the rules nor filter VXLAN
-    return FirewallPlan(names, commands, is_new=True)
+    return FirewallPlan(names, commands, is_new=True, restricted_ports=restricted)
 
 
 def describe_firewall_plans(plans: Mapping[str, FirewallPlan]) -> Iterator[str]:
     """Yield the lines that the plan shows. Hosts with the same changes are listed together."""
     groups = defaultdict(list)
     for name, plan in plans.items():
-        groups[tuple(plan.commands), ", ".join(plan.ports)].append(name)
-    for (commands, ports), names in groups.items():
+        opened = [port for port in plan.ports if port not in plan.restricted_ports]
+        groups[tuple(plan.commands), ", ".join(opened) or "no ports", tuple(plan.restricted_ports)].append(name)
+    for (commands, ports, restricted), names in groups.items():
         if commands:
             yield f"Firewall rules for {', '.join(names)}, to allow container traffic and {ports}:"
             yield from (f"  {command}" for command in commands)
         else:
             yield f"No firewall rules are needed on {', '.join(names)}."
             yield f"  If a firewall is enabled later, Shoal allows container traffic and {ports} in it."
+        if restricted:
+            yield f"  {describe_restricted_ports(restricted)}"
     if plans:
         yield "The rules persist across reboots and reloads. To manage the firewall yourself, pass --no-firewall."
 

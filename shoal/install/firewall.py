@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 
 from common.host.firewall import config, sync
+from common.host.firewall.allow_lists import describe_restricted_ports
 from common.settings import DaemonSettings
 from shoal.install import steps
 from shoal.install.steps import SetupStep
@@ -36,12 +37,14 @@ def plan_rules() -> Iterator[SetupStep]:
     ports = [*(f"{port}/tcp" for port in tcp_ports), f"{settings.wireguard_port}/udp"]
     if not _is_udp_port_in_use(_VXLAN_PORT):  # opening it could expose the overlay networks of Docker Swarm
         ports.append(f"{_VXLAN_PORT}/udp")
-    is_enabled, commands = sync.preview_enable(ports)
-    if commands or not is_enabled:
-        summary = (
-            f"allow container traffic, VXLAN between nodes, and {', '.join(ports)} in any current or future firewall"
-        )
-        yield SetupStep(_describe(summary, commands), partial(sync.enable, ports))
+    is_enabled, commands, restricted = sync.preview_enable(ports)
+    stored = config.load_config()
+    ignores_allow_lists = stored is not None and stored.restricted_ports is None
+    if commands or ignores_allow_lists or not is_enabled:
+        opened = ", ".join(port for port in ports if port not in restricted) or "no ports"
+        summary = f"allow container traffic, VXLAN between nodes, and {opened} in any current or future firewall"
+        notes = [describe_restricted_ports(restricted)] if restricted else []
+        yield SetupStep(_describe(summary, [*commands, *notes]), partial(sync.enable, ports))
 
 
 def plan_removal() -> Iterator[SetupStep]:

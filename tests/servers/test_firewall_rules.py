@@ -1,5 +1,6 @@
 """Tests `shoald setup --firewall` with each real firewall, on a host without a cluster."""
 
+import re
 import sys
 from collections.abc import Iterator
 
@@ -56,6 +57,58 @@ def test_ufw_keeps_the_rules_of_the_administrator(host: Host) -> None:
     assert host.run("ufw", "show", "added").startswith(original)
     set_up_firewall(host, "--remove", "--yes")
     assert host.run("ufw", "show", "added") == original
+
+
+@pytest.mark.parametrize(
+    ("name", "allow_list"),
+    [
+        ("ufw", "ufw allow from 192.0.2.0/24 to any port 443,8000 proto tcp"),
+        (
+            "iptables",
+            "iptables -N CDN; iptables -A CDN -s 192.0.2.1 -j ACCEPT; iptables -I INPUT -p tcp --dport 443 -j CDN",
+        ),
+        ("nftables", "nft 'insert rule inet filter input ip saddr 192.0.2.1 tcp dport { 440-450, 8000 } accept'"),
+        (
+            "firewalld",
+            "firewall-cmd --add-rich-rule='rule family=ipv4 source address=192.0.2.1 service name=https accept'",
+        ),
+        ("firewalld", "firewall-cmd --zone=dmz --add-source=192.0.2.1; firewall-cmd --zone=dmz --add-port=443/tcp"),
+    ],
+    ids=["ufw", "iptables", "nftables", "rich-rule", "zone"],
+)
+def test_port_with_an_allow_list_is_not_opened(host: Host, name: str, allow_list: str) -> None:
+    def count_rules(port: int) -> int:
+        return len(re.findall(rf"(?<!ctorigdstport) {port}\b", host.run("sh", "-ec", FIREWALLS[name].dump)))
+
+    FIREWALLS[name].boot(host)
+    host.run("sh", "-ec", allow_list)
+    original = count_rules(443)
+    assert "Your own rules restrict 443/tcp to" in set_up_firewall(host, "--yes")
+    assert count_rules(443) == original
+    assert count_rules(80)
+    assert set_up_firewall(host) == "Nothing to do.\n"
+
+
+def test_every_form_of_ufw_rule_is_translated_once_and_removed(host: Host) -> None:
+    firewall = FIREWALLS["ufw"]
+    firewall.boot(host)
+    for rule in (
+        "limit 2222/tcp",
+        "allow in on eth1 to any port 5432",
+        "reject log 5432",
+        "deny 6000:6010,6020/udp",
+        "deny from 192.0.2.0/24 port 53 to 198.51.100.1 port 54",
+        "deny to 198.51.100.0/24",
+        "reject from 2001:db8::/32 to 2001:db8::1",
+        "deny from 192.0.2.9 proto gre",
+        "deny 'WWW Cache'",
+    ):
+        host.run("sh", "-ec", f"ufw {rule}")
+    original = host.run("sh", "-ec", firewall.dump)
+    assert "--ctorigdstport 8080 -j DROP" in set_up_firewall(host, "--yes")
+    assert set_up_firewall(host) == "Nothing to do.\n"
+    set_up_firewall(host, "--remove", "--yes")
+    assert host.run("sh", "-ec", firewall.dump) == original
 
 
 def test_firewalld_keeps_runtime_rules_and_does_not_trust_other_bridges(host: Host) -> None:

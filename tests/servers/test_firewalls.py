@@ -67,6 +67,48 @@ def test_rules_cover_later_nodes_and_networks_reloads_and_reboots(names: tuple[s
         assert "firewall" not in laptop.try_shoal("status").stdout
 
 
+def wait_for_open_ports(servers: Servers, expected: set[int]) -> None:
+    """Wait until exactly these of the ports 80, 443, 8080 and 9090 respond to the laptop."""
+
+    def responds(port: int) -> bool:
+        command = servers.lab.rack.command("curl", "--max-time", "1", f"http://{servers.hosts[0].ip}:{port}/")
+        return subprocess.run(command, capture_output=True, check=False).returncode == 0
+
+    until(lambda: set(filter(responds, (80, 443, 8080, 9090))) == expected, f"only {expected} respond", timeout=40)
+
+
+def test_ufw_rules_apply_to_published_ports_and_precede_the_rules_of_shoal() -> None:
+    with bare_servers(1) as servers:
+        [host] = servers.hosts
+        FIREWALLS["ufw"].boot(host)
+        host.run("sh", "-ec", "ufw deny 8080/tcp; ufw allow from 192.0.2.1 to any port 443")
+        assert "restrict 443/tcp" in servers.laptop.shoal("cluster", "create", servers.address(host))
+        servers.deploy_web_service()
+        host.docker("load", "--input", str(busybox_archive()))
+        for network, port in (("--publish=9090:80", "80"), ("--network=host", "80"), ("--network=host", "443")):
+            host.docker("run", "--detach", "--restart=always", network, "busybox", "httpd", "-f", "-p", port)
+        wait_for_open_ports(servers, {80, 9090})
+        host.docker("run", "--rm", "busybox", "wget", "-qO-", f"http://{host.ip}:8080/")
+
+        for change, expected in (
+            ("ufw deny 80", {9090}),  # the containers' own port 80 does not count
+            (f"ufw insert 1 allow from {OUTSIDE} to any port 8080", {8080, 9090}),
+            ("ufw allow from 192.0.2.1 to any port 9090", {8080}),
+            ("ufw delete allow from 192.0.2.1 to any port 443; ufw delete deny 80", {80, 8080}),
+            (f"ufw default allow routed; ufw deny from {OUTSIDE}", {8080}),
+            (f"ufw delete deny from {OUTSIDE}; ufw reload", {80, 8080}),
+        ):
+            host.run("sh", "-ec", change)
+            wait_for_open_ports(servers, expected)
+
+        host.kill()
+        servers.boot(host)
+        FIREWALLS["ufw"].boot(host)
+        wait_for_open_ports(servers, {80, 8080})
+        host.run("ufw", "disable")
+        wait_for_open_ports(servers, {80, 443, 8080, 9090})
+
+
 def test_block_is_reported_by_create_up_and_doctor_and_their_advice_removes_it() -> None:
     with bare_servers(1) as servers:
         laptop = servers.laptop

@@ -28,16 +28,24 @@ class FirewallConfig:
     service_ports: list[str] = field(default_factory=list)  # on which shoald currently listens for services
     bridges: list[str] = field(default_factory=list)  # that firewalld needs by name
     firewalld_entries: list[str] = field(default_factory=list)  # added by Shoal; firewalld has no comments to mark them
+    # Ports that had an allow list. They are remembered, because a script that refreshes the list may empty it first.
+    # None if 0.2.0 set the host up: it ignored allow lists, so honoring them during an upgrade could cut off users or nodes.
+    restricted_ports: list[str] | None = None
 
     @property
     def open_ports(self) -> list[str]:
         return list(dict.fromkeys([*self.ports, *self.service_ports])) if self.enabled else []
+
+    @property
+    def inbound_ports(self) -> list[str]:
+        return [port for port in self.open_ports if port not in (self.restricted_ports or ())]
 
 
 def load_config() -> FirewallConfig | None:
     """Return the configuration, or None if the administrator has not decided yet. Raises FirewallError."""
     try:
         stored = dict(json.loads(CONFIG_FILE.read_text()))
+        stored.setdefault("restricted_ports", None)
         config = FirewallConfig(**{each.name: stored[each.name] for each in fields(FirewallConfig)})
         for port in config.open_ports:
             if not _PORT.fullmatch(port):

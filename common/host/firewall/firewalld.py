@@ -7,11 +7,15 @@ runtime rules, possibly including the one for SSH. An entry is the options that 
 from __future__ import annotations
 
 import re
+import shlex
 import shutil
 import socket
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from typing import NamedTuple
 
+from common.host.firewall.allow_lists import AllowRule, parse_port
 from common.host.firewall.commands import query_if_available, run_command
 from common.host.firewall.config import FirewallConfig
 
@@ -19,6 +23,11 @@ _PERMANENT = "--permanent "
 _DEFAULT_BRIDGE = "shoal0"
 _GENERATED_BRIDGE = re.compile(r"br-[0-9a-z]{12}")
 _LITERAL_NAME = re.compile(r"[\w.-]+")
+
+
+class FirewalldState(NamedTuple):
+    default_zone: str
+    scopes: dict[str, dict[str, dict[str, list[str]]]]  # the settings of each zone, at runtime ("") and permanently
 
 
 class FirewalldPlan(NamedTuple):
@@ -35,12 +44,59 @@ def select_bridge_patterns(bridges: Iterable[str] = ()) -> list[str]:
     return sorted(own)
 
 
-def plan_firewalld(config: FirewallConfig) -> FirewalldPlan:
+def read_firewalld() -> FirewalldState | None:
+    """Return the zones, or None if firewalld is not running."""
     default_zone = query_if_available("firewall-cmd --get-default-zone").strip()
     if not default_zone:
+        return None
+    scopes = {scope: _parse_zones(run_command(f"firewall-cmd {scope}--list-all-zones")) for scope in ("", _PERMANENT)}
+    return FirewalldState(default_zone, scopes)
+
+
+def list_firewalld_allow_rules(config: FirewallConfig, state: FirewalldState | None) -> Iterator[AllowRule]:
+    """Yield what the zones in use allow. Only the default zone, and Shoal's own entries, are meant for everyone."""
+    if state is None:
+        return
+    for name, zone in state.scopes[""].items():
+        is_default = name == state.default_zone
+        if not (is_default or zone["interfaces"] or zone["sources"]):
+            continue
+        for port in (*_list_numeric_ports(zone), *_list_service_ports(zone["services"])):
+            is_own = f"--zone={name} --add-port={port}" in config.firewalld_entries
+            yield AllowRule(parse_port(port), is_limited=not (is_default or is_own))
+        for rule in zone["rich rules"]:
+            yield from _parse_rich_rule(rule)
+
+
+def _parse_rich_rule(rule: str) -> Iterator[AllowRule]:
+    words = rule.split()
+    if "accept" not in words:
+        return
+    ports = ["/".join(match) for match in re.findall(r' port port="([\d-]+)" protocol="(\w+)"', rule)]
+    ports += _list_service_ports(re.findall(r' service name="([^"]+)"', rule))
+    for port in ports:
+        yield AllowRule(parse_port(port), is_limited="source" in words or "destination" in words)
+
+
+def _list_service_ports(services: Iterable[str]) -> list[str]:
+    return [port for service in services for port in _read_service_ports(service)]
+
+
+@lru_cache(maxsize=256)  # each query takes half a second
+def _read_service_ports(service: str) -> list[str]:
+    listing = run_command(f"firewall-cmd --info-service={shlex.quote(service)}")
+    return _list_numeric_ports(_parse_zones(listing)[service])
+
+
+def _list_numeric_ports(settings: dict[str, list[str]]) -> list[str]:
+    return [port for port in settings["ports"] if port[0].isdigit()]
+
+
+def plan_firewalld(config: FirewallConfig, state: FirewalldState | None) -> FirewalldPlan:
+    if state is None:
         return _plan_while_stopped(config)
 
-    scopes = {scope: _parse_zones(run_command(f"firewall-cmd {scope}--list-all-zones")) for scope in ("", _PERMANENT)}
+    default_zone, scopes = state
     existing = {scope + entry for scope, zones in scopes.items() for entry in _list_existing_entries(zones)}
     desired = [scope + entry for scope in scopes for entry in _list_desired_entries(config, scopes[""], default_zone)]
     missing = [entry for entry in desired if entry not in existing]
@@ -62,11 +118,13 @@ def _parse_zones(listing: str) -> dict[str, dict[str, list[str]]]:
     zones: dict[str, dict[str, list[str]]] = {}
     settings: dict[str, list[str]] = {}
     for line in filter(str.strip, listing.splitlines()):
-        if line[0].isspace():
+        if line.lstrip().startswith("rule "):
+            settings["rich rules"].append(line)
+        elif line[0].isspace():
             key, _, values = line.strip().partition(":")
             settings[key] = values.split()
         else:
-            settings = zones[line.split()[0]] = {"target": [], "interfaces": [], "sources": [], "ports": []}
+            settings = zones[line.split()[0]] = defaultdict(list)
     return zones
 
 
@@ -84,7 +142,7 @@ def _list_desired_entries(
     for name, zone in zones.items():
         has_allowed_sources = zone["sources"] and zone["target"] == ["default"]  # otherwise they are a block list
         if (name == default_zone or zone["interfaces"] or has_allowed_sources) and zone["target"] != ["ACCEPT"]:
-            yield from (f"--zone={name} --add-port={port}" for port in config.open_ports)
+            yield from (f"--zone={name} --add-port={port}" for port in config.inbound_ports)
 
     assigned = {interface for name, zone in zones.items() if name != "trusted" for interface in zone["interfaces"]}
     for pattern in config.bridges or select_bridge_patterns():

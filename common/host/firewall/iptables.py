@@ -6,77 +6,53 @@ Port rules are stateless, because tunnel packets bypass connection tracking.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
+from difflib import SequenceMatcher
 
 from common.host.firewall.config import BRIDGE_GROUP, WIREGUARD_INTERFACE, FirewallConfig
+from common.host.firewall.iptables_listing import FilterTable
 
 BUILT_IN_CHAINS = ("INPUT", "FORWARD", "OUTPUT")
 CHAIN_PREFIX = "SHOAL-"
-# Matches that every new connection satisfies.
-_NEUTRAL_MATCH = re.compile(r'-m comment --comment ("(\\.|[^"\\])*"|\S+) |-m \w+ --(ct)?state \S*NEW\S* ')
-_UFW_DEFAULT = re.compile(r"-j ufw6?-(after|reject)-")
-_LOG_RULE = re.compile(r"-j (NF)?LOG\b")
+_UFW_CHAIN = f"{CHAIN_PREFIX}UFW"
+# Selects the connections to published ports, except those from Shoal's own containers.
+_UFW_JUMP = (
+    f"-m devgroup ! --src-group {BRIDGE_GROUP:#x} --dst-group {BRIDGE_GROUP:#x} "
+    f"-m conntrack --ctstate DNAT -j {_UFW_CHAIN}"
+)
 
 
-class FilterTable:
-    """Holds the output of `iptables -S` or `ip6tables -S`."""
+def plan_iptables(config: FirewallConfig, table: FilterTable, ufw_rules: list[str], *, has_ufw: bool) -> list[str]:
+    """Return the commands for one table. `ufw_rules` filter published ports, and are in place before forwarding is allowed."""
+    is_left_to_ufw = has_ufw and not table.denies_before_ufw("INPUT")
+    inbound_ports = [] if is_left_to_ufw else config.inbound_ports
 
-    def __init__(self, tool: str, listing: str) -> None:
-        self.tool = tool
-        self.chains: dict[str, list[str]] = {}
-        self._policies: dict[str, str] = {}
-        for verb, chain, rest in re.findall(r"^-([PNA]) (\S+) ?(.*)$", listing, re.MULTILINE):
-            rules = self.chains.setdefault(chain, [])
-            if verb == "A":
-                rules.append(rest)
-            elif verb == "P":
-                self._policies[chain] = rest
-
-    @property
-    def has_active_ufw(self) -> bool:
-        return bool(self.chains.get("ufw-before-input"))
-
-    def find_default_denial(self, chain: str) -> int | None:
-        """Return the number of rules that precede the chain's default denial and its logging, or None if it accepts by default."""
-        rules = self.chains.get(chain, [])
-        position = self._find_final_rule(chain)
-        if position is None:
-            if self._policies.get(chain) != "DROP":
-                return None
-            position = len(rules)
-        position = next((index for index in range(position) if _UFW_DEFAULT.match(rules[index])), position)
-        while position and _LOG_RULE.search(rules[position - 1]):
-            position -= 1
-        return position
-
-    def denies_before_ufw(self, chain: str) -> bool:
-        position = self._find_final_rule(chain)
-        return position is not None and not any(rule.startswith("-j ufw") for rule in self.chains[chain][:position])
-
-    def _find_final_rule(self, chain: str) -> int | None:
-        for index, rule in enumerate(self.chains.get(chain, [])):
-            unconditional = re.match(r"-[jg] (\S+)", _NEUTRAL_MATCH.sub("", rule))
-            if not unconditional:
-                continue
-            target = unconditional[1]
-            if target in ("ACCEPT", "RETURN"):
-                return None
-            if target in ("DROP", "REJECT") or self._find_final_rule(target) is not None:
-                return index
-        return None
+    changes: list[str] = []
+    if ufw_rules:
+        changes += _plan_own_chain(table, _UFW_CHAIN, ufw_rules)
+    changes += _plan_built_in_chain(config, table, "INPUT", inbound_ports)
+    changes += _plan_built_in_chain(config, table, "FORWARD", [], jumps_to_ufw_rules=bool(ufw_rules))
+    changes += _plan_built_in_chain(config, table, "OUTPUT", config.open_ports)
+    if not ufw_rules and _UFW_CHAIN in table.chains:
+        changes += [f"-F {_UFW_CHAIN}", f"-X {_UFW_CHAIN}"]
+    return [f"{table.tool} -w {change}" for change in changes]
 
 
-def plan_iptables(config: FirewallConfig, table: FilterTable, *, has_ufw: bool) -> Iterator[str]:
-    for chain in BUILT_IN_CHAINS:
-        position = table.find_default_denial(chain)
-        is_left_to_ufw = chain == "INPUT" and has_ufw and not table.denies_before_ufw(chain)
-        rules = [*_list_rules(table.tool, chain, [] if is_left_to_ufw else config.open_ports)]
-        if config.enabled and rules and position is not None:
-            changes = [*_plan_own_chain(table, chain, rules), *_plan_jump(table, chain, position)]
-        else:
-            changes = [*_plan_removal(table, chain)]
-        yield from (f"{table.tool} -w {change}" for change in changes)
+def _plan_built_in_chain(
+    config: FirewallConfig, table: FilterTable, chain: str, ports: list[str], *, jumps_to_ufw_rules: bool = False
+) -> Iterator[str]:
+    rules = [_UFW_JUMP] if jumps_to_ufw_rules else []
+    position = table.find_default_denial(chain)
+    if position is None:
+        position = table.find_ufw_default(chain)
+    else:
+        rules += _list_rules(table.tool, chain, ports)
+
+    if config.enabled and rules and position is not None:
+        yield from _plan_own_chain(table, CHAIN_PREFIX + chain, rules)
+        yield from _plan_jump(table, chain, position)
+    else:
+        yield from _plan_removal(table, chain)
 
 
 def _list_rules(tool: str, chain: str, ports: list[str]) -> Iterator[str]:
@@ -93,17 +69,25 @@ def _list_rules(tool: str, chain: str, ports: list[str]) -> Iterator[str]:
         yield f"-p {protocol} -m {protocol} --dport {number} -j ACCEPT"
 
 
-def _plan_own_chain(table: FilterTable, chain: str, rules: list[str]) -> Iterator[str]:
-    own = CHAIN_PREFIX + chain
+def _plan_own_chain(table: FilterTable, own: str, rules: list[str]) -> Iterator[str]:
+    """Give a chain these rules in this order. Insertions come first, so that a rule that moves is never missing."""
     if own not in table.chains:
         yield f"-N {own}"
-    existing = table.chains.get(own, [])
-    yield from (f"-A {own} {rule}" for rule in rules if rule not in existing)
-    yield from (f"-D {own} {rule}" for rule in existing if rule not in rules)
+    matcher = SequenceMatcher(None, table.chains.get(own, []), rules, autojunk=False)
+    obsolete_numbers: list[int] = []
+    for operation, old_start, old_end, new_start, new_end in matcher.get_opcodes():
+        if operation == "equal":
+            continue
+        offset = len(obsolete_numbers) + 1
+        for index in range(new_start, new_end):
+            yield f"-I {own} {index + offset} {rules[index]}"
+        first_obsolete = new_end + offset
+        obsolete_numbers += range(first_obsolete, first_obsolete + old_end - old_start)
+    yield from (f"-D {own} {number}" for number in reversed(obsolete_numbers))
 
 
 def _plan_jump(table: FilterTable, chain: str, position: int) -> Iterator[str]:
-    """Move the jump without interrupting traffic. Rules are never deleted by number, because another process may renumber them."""
+    """Move the jump without interrupting traffic. It is not deleted by number, because another process may renumber this chain."""
     jump = f"-j {CHAIN_PREFIX}{chain}"
     reached = table.chains[chain][:position]
     if reached[-1:] == [jump]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -17,6 +18,7 @@ _NO_EFFECT = re.compile(
 )
 # How nft prints the REJECT target of iptables depends on its version and build.
 _DENIAL = re.compile(r'(ct state \S*new\S* )?(drop|reject|xt target "?REJECT|# xt_REJECT)\b')
+_JUMP_TARGET = re.compile(r"\b(?:jump|goto) ([^\s,]+)")
 _JUMP = re.compile(r"(?:jump|goto) (\S+)")
 
 
@@ -86,3 +88,16 @@ def find_default_denial(chain: NftChain, table: list[NftChain]) -> int | None:
         if _DENIAL.match(rule.text) or any(find_default_denial(target, table) is not None for target in targets):
             return index
     return len(chain.rules) if chain.policy == "drop" else None
+
+
+def expand_jumps(rules: list[str], table: list[NftChain]) -> Iterator[str]:
+    """Yield the rules and those of the chains that they lead to, each prefixed with the conditions of the jumps to it."""
+    unvisited = {chain.name: chain for chain in table}
+    pending = [*rules]
+    while pending:
+        rule = pending.pop()
+        yield rule
+        condition = _JUMP_TARGET.split(rule)[0]
+        for name in _JUMP_TARGET.findall(rule):
+            if target := unvisited.pop(name, None):
+                pending += [condition + inner.text for inner in target.rules]

@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import fcntl
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import NamedTuple
 
 from common.host.firewall import config as config_store
+from common.host.firewall.allow_lists import AllowRule, is_restricted
 from common.host.firewall.commands import FirewallError, query_if_available, run_command
 from common.host.firewall.config import FirewallConfig, load_config, save_config
-from common.host.firewall.firewalld import plan_firewalld
-from common.host.firewall.iptables import BUILT_IN_CHAINS, FilterTable, plan_iptables
-from common.host.firewall.nftables import plan_nftables
-from common.host.firewall.ufw import plan_ufw
+from common.host.firewall.firewalld import list_firewalld_allow_rules, plan_firewalld, read_firewalld
+from common.host.firewall.iptables import BUILT_IN_CHAINS, plan_iptables
+from common.host.firewall.iptables_listing import FilterTable
+from common.host.firewall.nftables import list_nft_allow_rules, plan_nftables, read_base_chains
+from common.host.firewall.ufw import plan_ufw, translate_ufw_rules
 
 _IPTABLES_TOOLS = {"ip": "iptables", "ip6": "ip6tables"}  # by nftables family
 
@@ -23,12 +25,20 @@ _IPTABLES_TOOLS = {"ip": "iptables", "ip6": "ip6tables"}  # by nftables family
 class _Plan(NamedTuple):
     commands: list[str]
     firewalld_entries: list[str]
+    restricted_ports: list[str] | None
 
 
-def preview_enable(ports: Sequence[str]) -> tuple[bool | None, list[str]]:
-    """Return whether the rules are enabled (None: undecided), and the commands that `enable` would run."""
+class FirewallPreview(NamedTuple):
+    is_enabled: bool | None  # None if the administrator has not decided yet
+    commands: list[str]
+    restricted_ports: list[str]
+
+
+def preview_enable(ports: Sequence[str]) -> FirewallPreview:
+    """Return what `enable` would do."""
     config = load_config()
-    return config.enabled if config else None, _plan(_with_ports(config, ports)).commands
+    plan = _plan(_for_setup(config, ports))
+    return FirewallPreview(config.enabled if config else None, plan.commands, plan.restricted_ports or [])
 
 
 def preview_remove() -> list[str]:
@@ -41,7 +51,7 @@ def enable(ports: Sequence[str]) -> None:
     with _locked():
         previous = load_config()
         try:
-            _apply(_with_ports(previous, ports))
+            _apply(_for_setup(previous, ports))
         except FirewallError:
             with suppress(FirewallError):
                 _restore(previous)
@@ -79,8 +89,12 @@ def refresh(
         return _apply(_with_ports(config, ports))
 
 
-def _with_ports(config: FirewallConfig | None, ports: Sequence[str]) -> FirewallConfig:
-    config = config or FirewallConfig()
+def _for_setup(config: FirewallConfig | None, ports: Sequence[str]) -> FirewallConfig:
+    """Forget earlier allow lists, which only the setup does, because it shows its plan."""
+    return replace(_with_ports(config or FirewallConfig(), ports), restricted_ports=[])
+
+
+def _with_ports(config: FirewallConfig, ports: Sequence[str]) -> FirewallConfig:
     return replace(config, enabled=True, ports=list(dict.fromkeys([*config.ports, *ports])))
 
 
@@ -92,23 +106,40 @@ def _restore(previous: FirewallConfig | None) -> None:
 
 
 def _plan(config: FirewallConfig) -> _Plan:
-    tables = {
+    tables_by_family = {
         family: FilterTable(tool, query_if_available(f"{tool} -w -S")) for family, tool in _IPTABLES_TOOLS.items()
     }
-    has_ufw = tables["ip"].has_active_ufw
-    firewalld = plan_firewalld(config)
-    commands = [*plan_ufw(config, is_active=has_ufw), *firewalld.commands]
-    for table in tables.values():
-        commands += plan_iptables(config, table, has_ufw=has_ufw)
+    readable = [family for family, table in tables_by_family.items() if table.chains]
+    nft_chains = [*read_base_chains([f"{family} filter {chain}" for family in readable for chain in BUILT_IN_CHAINS])]
+    tables = [*tables_by_family.values()]
+    zones = read_firewalld()
 
-    readable = [family for family, table in tables.items() if table.chains]
-    commands += plan_nftables(config, [f"{family} filter {chain}" for family in readable for chain in BUILT_IN_CHAINS])
-    return _Plan(commands, firewalld.entries)
+    config = _with_restrictions(config, (rule for table in tables for rule in table.list_allow_rules()))
+    config = _with_restrictions(config, list_nft_allow_rules(nft_chains))
+    config = _with_restrictions(config, list_firewalld_allow_rules(config, zones))
+
+    firewalld = plan_firewalld(config, zones)
+    commands = [*plan_ufw(config, tables), *firewalld.commands]
+    for table in tables:
+        ufw_rules = translate_ufw_rules(config, table, tables)
+        commands += plan_iptables(config, table, ufw_rules, has_ufw=tables_by_family["ip"].has_active_ufw)
+    commands += plan_nftables(config, nft_chains)
+    return _Plan(commands, firewalld.entries, config.restricted_ports)
+
+
+def _with_restrictions(config: FirewallConfig, allow_rules: Iterable[AllowRule]) -> FirewallConfig:
+    """Add the ports that one firewall restricts."""
+    if not config.enabled or config.restricted_ports is None:
+        return config
+    rules = set(allow_rules)
+    found = [port for port in config.inbound_ports if is_restricted(port, rules)]
+    return replace(config, restricted_ports=[*config.restricted_ports, *found])
 
 
 def _apply(config: FirewallConfig) -> list[str]:
     """Save the configuration and run its commands. Entries are recorded before they exist, so a crash cannot orphan one."""
     plan = _plan(config)
+    config = replace(config, restricted_ports=plan.restricted_ports)
     _save_if_changed(replace(config, firewalld_entries=sorted({*config.firewalld_entries, *plan.firewalld_entries})))
     for command in plan.commands:
         run_command(command)

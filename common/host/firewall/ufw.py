@@ -1,24 +1,126 @@
-"""Opens ports with ufw, so that `ufw status` shows them. ufw cannot match an interface group, so iptables.py allows forwarding."""
+"""Opens ports with ufw, so that `ufw status` shows them, and translates the administrator's ufw rules for published ports.
+
+ufw's ordinary rules filter the INPUT chain. A connection to a published port is forwarded instead, with the container's address and
+port as its destination. The translated rules therefore match the connection's original destination. iptables.py installs them, and
+also allows forwarding, because ufw cannot match an interface group.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from itertools import product
 
+from common.host.firewall.allow_lists import PortRange, parse_port
 from common.host.firewall.commands import query_if_available
 from common.host.firewall.config import OWNER_COMMENT, FirewallConfig
+from common.host.firewall.iptables_listing import FilterTable, IptablesRule, parse_rule
 
+UFW_RULE_CHAINS = ("ufw-user-input", "ufw6-user-input")
 _PORT_RULE = re.compile(r"^ufw \w+ (?:log\S* )?(\d+(?:/\w+)?)(?: comment '(.*)')?$", re.MULTILINE)
+_DENY_TARGETS = ("DROP", "REJECT")
+_ALLOW_TARGETS = ("ACCEPT", "ufw-user-limit-accept", "ufw6-user-limit-accept")
 
 
-def plan_ufw(config: FirewallConfig, *, is_active: bool) -> Iterator[str]:
-    if config.enabled and not is_active:
+def plan_ufw(config: FirewallConfig, tables: Sequence[FilterTable]) -> Iterator[str]:
+    if config.enabled and not any(table.has_active_ufw for table in tables):
         return
     comments = dict(_PORT_RULE.findall(query_if_available("ufw show added")))
-    for port in config.open_ports:
+    rule_lists = [_list_ufw_rules(table) for table in tables]
+    for port in config.inbound_ports:
         # ufw would replace the administrator's rule for the port, even if that rule denies it.
         if port not in comments and port.partition("/")[0] not in comments:
             yield f"ufw allow {port} comment {OWNER_COMMENT}"
+
     for port, comment in comments.items():
-        if comment == OWNER_COMMENT and port not in config.open_ports:
+        if comment != OWNER_COMMENT:
+            continue
+        if port not in config.inbound_ports:
             yield f"ufw delete allow {port}"
+        elif any(_precedes_denial(parse_port(port), rules) for rules in rule_lists):
+            yield f"ufw delete allow {port}"
+            yield f"ufw allow {port} comment {OWNER_COMMENT}"
+
+
+def _list_ufw_rules(table: FilterTable) -> list[IptablesRule]:
+    rules = [parse_rule(text) for chain in UFW_RULE_CHAINS for text in table.chains.get(chain, [])]
+    return [rule for rule in rules if rule.target in (*_ALLOW_TARGETS, *_DENY_TARGETS)]
+
+
+def _precedes_denial(port: PortRange, rules: Sequence[IptablesRule]) -> bool:
+    """Return whether Shoal's rule for the port hides a later one that denies this port, or all ports to an address.
+
+    ufw appends new rules and uses the first match. A final rule that denies everything is a default, and stays last.
+    """
+    has_later_denial = False
+    for rule in reversed(rules):
+        ports = rule.list_ports()
+        if rule.target in _ALLOW_TARGETS:
+            if ports == [port] and not rule.is_limited:
+                return has_later_denial
+        elif ports:
+            has_later_denial |= any(denied.is_specific and denied.overlaps(port) for denied in ports)
+        else:
+            has_later_denial |= "s" in rule.options
+    return False
+
+
+def translate_ufw_rules(config: FirewallConfig, table: FilterTable, tables: Sequence[FilterTable]) -> list[str]:
+    """Return the rules that filter published ports in `table`, exactly as `iptables -S` prints them.
+
+    ufw's default denial applies only to ports with an allow list. A list of IPv4 addresses also closes the port for IPv6.
+    """
+    if not config.enabled:
+        return []
+    rules = _list_ufw_rules(table)
+    if config.restricted_ports is not None and table.find_default_denial("INPUT") is not None:
+        rules += _list_default_denials(tables)
+
+    denials = [rule for rule in rules if rule.target in _DENY_TARGETS]
+    translated: list[str] = []
+    for rule in rules:
+        if rule.target in _DENY_TARGETS:
+            translated += _translate_rule(denials.pop(0))
+        elif any(_have_common_ports(rule, later) for later in denials):
+            translated += _translate_rule(rule)
+    return list(dict.fromkeys(translated))
+
+
+def _list_default_denials(tables: Sequence[FilterTable]) -> Iterator[IptablesRule]:
+    allow_rules = [rule for table in tables for rule in _list_ufw_rules(table) if rule.target in _ALLOW_TARGETS]
+    limited_ports = {ports for rule in allow_rules if rule.is_limited for ports in rule.list_ports()}
+    for ports in sorted(limited_ports):
+        if ports.is_specific:
+            yield IptablesRule({"p": ports.protocol, "dport": _format_ports(ports), "j": "DROP"})
+
+
+def _have_common_ports(first: IptablesRule, second: IptablesRule) -> bool:
+    pairs = [*product(first.list_ports(), second.list_ports())]
+    return not pairs or any(one.overlaps(other) for one, other in pairs)  # a rule without ports covers all
+
+
+def _translate_rule(rule: IptablesRule) -> Iterator[str]:
+    options = rule.options
+    matches = "".join(f"-{name} {options[name]} " for name in ("s", "i", "p") if name in options)
+    target = rule.target if rule.target in _DENY_TARGETS else "RETURN"
+    if "reject-with" in options:
+        target += f" --reject-with {options['reject-with']}"
+
+    address = f"--ctorigdst {_format_network(options['d'])} " if "d" in options else ""
+    source_ports = [f"--ctorigsrcport {_format_ports(ports)} " for ports in rule.list_ports("sport")]
+    published_ports = [f"--ctorigdstport {_format_ports(ports)} " for ports in rule.list_ports()]
+    for source_port, published_port in product(source_ports or [""], published_ports or [""]):
+        if original := address + source_port + published_port:
+            yield f"{matches}-m conntrack {original}-j {target}"
+        else:
+            yield f"{matches}-j {target}"
+
+
+def _format_network(network: str) -> str:
+    address, _, prefix_length = network.partition("/")
+    address_length = "128" if ":" in address else "32"
+    return address if prefix_length == address_length else network
+
+
+def _format_ports(ports: PortRange) -> str:
+    return str(ports.first) if ports.first == ports.last else f"{ports.first}:{ports.last}"

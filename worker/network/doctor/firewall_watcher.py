@@ -20,6 +20,7 @@ from common.host.firewall.config import load_config
 from common.host.firewall.firewalld import select_bridge_patterns
 from common.host.firewall.iptables import CHAIN_PREFIX
 from common.host.firewall.nft_listing import NftChain
+from common.host.firewall.ufw import UFW_RULE_CHAINS
 from common.model import NodeDescription
 from common.settings import DaemonSettings
 from worker.network.doctor.doctor import SCAN_PERIOD, NetworkDoctor
@@ -33,6 +34,7 @@ POLL_INTERVAL = 1.0  # seconds
 _RETRY_INTERVAL = 10.0  # seconds; also the period with iptables-legacy, whose changes cannot be observed
 _BOOT_TIMEOUT = 10.0  # seconds
 _MAX_CPU_SHARE = 0.02  # slows polling down if the ruleset is large and keeps changing
+_WATCHED_CHAINS = (CHAIN_PREFIX, *UFW_RULE_CHAINS)  # in addition to base chains
 _LEGACY_TABLES = Path("/proc/net/ip_tables_names")
 
 log = structlog.get_logger()
@@ -137,7 +139,7 @@ class HostFirewallWatcher:
         if listening is not None and self._api_port:
             listening = listening | {self._api_port}
         return _SyncInputs(
-            chains=[chain for chain in ruleset.chains if chain.hook or chain.name.startswith(CHAIN_PREFIX)],
+            chains=[chain for chain in ruleset.chains if chain.hook or chain.name.startswith(_WATCHED_CHAINS)],
             ports=[f"{self._settings.peers_port}/tcp", *(f"{port}/udp" for port in udp_ports)],
             service_ports=None if listening is None else [f"{port}/tcp" for port in sorted(listening)],
             bridges=patterns,

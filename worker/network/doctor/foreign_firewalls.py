@@ -17,7 +17,7 @@ from typing import NamedTuple
 import msgspec
 
 from common.host.firewall.config import BRIDGE_GROUP, SETUP_COMMAND
-from common.host.firewall.nft_listing import NftChain, find_default_denial, parse_chains
+from common.host.firewall.nft_listing import NftChain, expand_jumps, find_default_denial, parse_chains
 from common.protocol.doctor import FORWARDING_BLOCKED
 from worker.network.checks import CheckedNetworkResource, Facts, NetworkDriftCheck
 from worker.network.doctor.tables import nft_ruleset_generation
@@ -26,7 +26,6 @@ from worker.network.model.catalog import NetworkCatalog
 from worker.network.model.live import BridgeFirewallRules, LiveNetwork
 
 _ACCEPT_RULE = re.compile(r"\b(accept|\S*trusted)$")  # firewalld's trusted zone accepts everything
-_JUMP_TARGET = re.compile(r"\b(?:jump|goto) ([^\s,]+)")
 _UNTRANSLATED_GROUP = re.compile(r'xt match "?devgroup|# xt_devgroup')  # from an nft that lacks libxtables
 
 
@@ -69,21 +68,8 @@ def find_blocking_chains(table: list[NftChain]) -> Iterator[BlockingFirewallChai
     for chain in table:
         position = find_default_denial(chain, table) if chain.hook == "forward" else None
         if position is not None:
-            rules = _expand_jumps([rule.text for rule in chain.rules[: position + 1]], table)
+            rules = expand_jumps([rule.text for rule in chain.rules[: position + 1]], table)
             yield BlockingFirewallChain(chain.family, chain.table, chain.name, (*filter(_ACCEPT_RULE.search, rules),))
-
-
-def _expand_jumps(rules: list[str], table: list[NftChain]) -> Iterator[str]:
-    """Yield the rules and those of the chains that they lead to, each prefixed with the conditions of the jumps to it."""
-    unvisited = {chain.name: chain for chain in table}
-    pending = [*rules]
-    while pending:
-        rule = pending.pop()
-        yield rule
-        condition = _JUMP_TARGET.split(rule)[0]
-        for name in _JUMP_TARGET.findall(rule):
-            if target := unvisited.pop(name, None):
-                pending += [condition + inner.text for inner in target.rules]
 
 
 class HostRuleset(NamedTuple):
