@@ -62,6 +62,10 @@ class DaemonClient:
             return resolve_ssh_hostname(self._endpoint.ssh)
         return self._endpoint.host or "localhost"
 
+    @property
+    def is_remote(self) -> bool:
+        return self.host not in ("localhost", "127.0.0.1", "::1")
+
     def get(self, path: str, **query: Any) -> Any:
         return self._request_json("GET", path, query, None)
 

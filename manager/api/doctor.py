@@ -32,7 +32,7 @@ from common.protocol.checkup import (
 from common.protocol.doctor import UnreachableNode
 from manager.api.base import Endpoints
 from manager.api.cluster_checks import CHECKS, ClusterCheckInput
-from manager.api.data_path.exposure import find_missing_ipv6, find_unencrypted_networks
+from manager.api.data_path.exposure import find_missing_ipv6, find_published_databases, find_unencrypted_networks
 from manager.api.data_path.findings import peer_port_finding
 from manager.api.data_path.runner import check_data_path
 from manager.api.expiry import find_expiring
@@ -67,6 +67,7 @@ class DoctorApi(Endpoints):
         findings = [finding for check in CHECKS for finding in run_doctor_check(check, state)]
         findings += find_unencrypted_networks(view)
         findings += find_missing_ipv6(view)
+        findings += find_published_databases(view)
         nodes = [node for node in view.all(Node) if node.status.state != "down"]
         slots = asyncio.Semaphore(MAX_CONCURRENT_NODES)
         findings += run_doctor_check(self.check_expiry, view)

@@ -109,6 +109,16 @@ def test_ufw_rules_apply_to_published_ports_and_precede_the_rules_of_shoal() -> 
         wait_for_open_ports(servers, {80, 443, 8080, 9090})
 
 
+def test_published_database_is_reported_by_plan_up_and_doctor() -> None:
+    with bare_servers(1) as servers:
+        laptop = servers.laptop
+        laptop.shoal("cluster", "create", servers.address(servers.hosts[0]))
+        servers.deploy_web_service()
+        (laptop.directory / "compose.override.yaml").write_text('services: {web: {ports: ["5432:5432"]}}')
+        for command in (["plan"], ["up", "--wait"], ["doctor"]):
+            assert "service shop_web publishes PostgreSQL on port 5432" in laptop.try_shoal(*command).stdout
+
+
 def test_block_is_reported_by_create_up_and_doctor_and_their_advice_removes_it() -> None:
     with bare_servers(1) as servers:
         laptop = servers.laptop

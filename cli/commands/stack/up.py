@@ -22,6 +22,7 @@ from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.stack.addresses import print_service_addresses
 from cli.stack.build_flags import BuildFlags
+from cli.stack.database_ports import confirm_new_database_ports, warn_about_database_ports
 from cli.stack.failure_report import format_failure_report
 from cli.stack.logs import StackLogs
 from cli.stack.monitor import SHORT_MONITOR_PERIOD, DeployFailed, DeploymentMonitor
@@ -140,6 +141,7 @@ def up(session: CliSession, /, **given: Any) -> None:
             _print_plan(preview, project, as_json=options.as_json, show_values=options.show_values)
             return
 
+        confirm_new_database_ports(client, project, yes=options.yes)
         watcher = _create_watch_session(client, project, builds=not options.no_build) if options.watch else None
         deployed = _build_and_deploy(node, project, options)
 
@@ -319,6 +321,7 @@ def _compute_plan(node: DeployTargetNode, project: ComposeProject, flags: BuildF
     from cli.stack.image_sources import plan_without_building
 
     plan = plan_without_building(node, project, flags)
+    warn_about_database_ports(node.client, project)
     if sources := find_variable_sources(project):
         plan["Variables"] = sources
     return plan

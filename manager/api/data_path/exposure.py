@@ -1,13 +1,16 @@
-"""Reports overlay networks that do not suit the nodes' addresses: unencrypted on the internet, or without IPv6. It performs no I/O."""
+"""Reports published databases, and overlay networks that are unencrypted on the internet or lack IPv6. It performs no I/O."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from ipaddress import ip_address
 
-from common.model import Node
+import msgspec
+
+from common.model import Node, Service
 from common.model.network import IPV6_RELAY_LABEL
 from common.protocol.checkup import WARNING, DoctorFinding
+from common.specs.database_ports import find_database_ports
 from manager.api.data_path.findings import DATA_PATH
 from manager.dispatcher.peers import data_path_address
 from manager.scheduling.allocator.services import find_ingress_network
@@ -45,6 +48,13 @@ def find_missing_ipv6(view: StoreView) -> Iterator[DoctorFinding]:
             text="the nodes use IPv6, but published ports accept only IPv4 clients",
             next="recreate the ingress network with IPv6: see docs/reference/networks.md",
         )
+
+
+def find_published_databases(view: StoreView) -> Iterator[DoctorFinding]:
+    for service in view.all(Service):
+        ports = service.spec.endpoint_spec.ports if service.spec.endpoint_spec else []
+        for port in find_database_ports(service.spec.name, msgspec.to_builtins(ports)):
+            yield DoctorFinding(level=WARNING, topic="ports", text=port.describe(), next=port.suggest_remedy())
 
 
 def _has_public_address(node: Node) -> bool:

@@ -1,0 +1,74 @@
+"""Tests how `up`, `plan` and `doctor` point out a database that is published on all addresses."""
+
+import sys
+
+import pytest
+
+from cli.api.client import DaemonClient
+from cli.stack import database_ports
+from manager.api.data_path.exposure import find_published_databases
+from tests.simulation.variables.checkout import Checkout
+
+WARNING = "service shop_db publishes PostgreSQL"
+
+
+@pytest.fixture(autouse=True)
+def remote_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(DaemonClient, "is_remote", True)
+
+
+def publish(laptop: Checkout, port: str) -> None:
+    laptop.write({"compose.yaml": f"services: {{web: {{image: app}}, db: {{image: db, ports: [{port}]}}}}"})
+
+
+def answer_on_terminal(monkeypatch: pytest.MonkeyPatch, answer: str) -> None:
+    def ask(question: str) -> str:
+        sys.stdout.write(question)
+        return answer
+
+    monkeypatch.setattr(database_ports, "is_interactive", lambda: True)
+    monkeypatch.setattr("builtins.input", ask)
+
+
+@pytest.mark.parametrize(
+    "port", ["'15432:5432'", "5432", "{target: 5432, published: 5432, mode: host, host_ip: 0.0.0.0}"]
+)
+def test_terminal_is_asked_only_before_the_first_publication(
+    laptop: Checkout, monkeypatch: pytest.MonkeyPatch, port: str
+) -> None:
+    publish(laptop, port)
+    answer_on_terminal(monkeypatch, "")
+    assert WARNING in laptop.shoal("up -d", code=1)
+    assert laptop.cluster.get("/services") == []
+    assert WARNING not in laptop.shoal("up -d web")
+
+    answer_on_terminal(monkeypatch, "y")
+    assert WARNING in laptop.shoal("up -d")
+    assert WARNING not in laptop.shoal("up -d")
+    assert WARNING in laptop.shoal("plan")
+    [finding] = find_published_databases(laptop.cluster.world.view)
+    assert finding.level == "warning"
+    assert WARNING in finding.text
+
+
+def test_script_and_yes_only_get_a_warning(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> None:
+    publish(laptop, "'5432:5432'")
+    assert '"127.0.0.1:5432:5432"' in laptop.shoal("plan", code=2)
+    assert WARNING in laptop.shoal("up -d")
+
+    publish(laptop, "'5433:5432'")
+    answer_on_terminal(monkeypatch, "n")
+    assert WARNING in laptop.shoal("up --dry-run")
+    assert WARNING in laptop.shoal("up -d --yes")
+
+
+def test_single_addresses_other_ports_and_local_deploys_are_not_reported(
+    laptop: Checkout, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    publish(laptop, "'127.0.0.1:5432:5432', '3306:80'")
+    assert "publishes" not in laptop.shoal("up -d")
+    assert [*find_published_databases(laptop.cluster.world.view)] == []
+
+    monkeypatch.setattr(DaemonClient, "is_remote", False)
+    publish(laptop, "'5433:5432'")
+    assert WARNING not in laptop.shoal("up -d")
