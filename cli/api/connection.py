@@ -10,6 +10,7 @@ from types import TracebackType
 
 from cli.api.address import Endpoint, TlsConfig
 from cli.api.errors import ConnectError
+from cli.api.ssh import close_shared_login
 from cli.api.ssh_login import RemoteStream, describe_daemon_failure, open_stream
 from common.net import tls_trust
 
@@ -55,6 +56,8 @@ class DaemonConnection:
         if self._tunnel is None or self._endpoint.ssh is None:
             return
         result = self._tunnel.wait()
+        if "permission denied while connecting" in result.errors:
+            close_shared_login(self._endpoint.ssh)  # it would keep the old groups after the advised `usermod`
         if result.exit_code:
             raise _error_with_hint(self._endpoint, describe_daemon_failure(self._endpoint.ssh, result))
 
