@@ -154,6 +154,15 @@ def find_root_directory() -> Path:
     return _build_settings(_from_file_and_environment(None, os.environ)).root
 
 
+def find_configured_runtime() -> str:
+    """Return the runtime that the file or the environment sets, or "" if neither does. Raises InvalidArgument."""
+    return str(_from_file_and_environment(None, os.environ).get("runtime", ""))
+
+
+def find_config_file() -> Path:
+    return Path(os.environ.get("SHOAL_CONFIG_FILE") or DEFAULT_CONFIG_FILE)
+
+
 def _from_file_and_environment(config_flag: str | None, environ: Mapping[str, str]) -> dict[str, Any]:
     path = config_flag or environ.get("SHOAL_CONFIG_FILE")
     values = _from_file(Path(path) if path else DEFAULT_CONFIG_FILE, required=path is not None)

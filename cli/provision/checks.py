@@ -13,13 +13,23 @@ from common.protocol import checkup
 _ARCHITECTURES = ("x86_64", "aarch64")  # all dependencies have wheels for these
 _MIN_FREE_BYTES = 500_000_000
 _MIN_PYTHON_VERSION = (3, 11)
-_MIN_CRUN_VERSION = (1, 0)  # 0.17 cannot load the default seccomp profile
-# The first releases whose own packages of Python and crun are new enough.
+# The first releases whose own Python is new enough.
 _MIN_OS_VERSIONS = {"debian": (12,), "ubuntu": (23, 4)}
 _RHEL_IDS = ("rhel", "almalinux", "centos", "ol", "rocky")
 _MIN_RHEL_VERSION = (9,)
 _SUPPORTED_SYSTEMS = "Debian 12, Ubuntu 24.04, RHEL 9 or newer"
 _DNF_PYTHON_PACKAGE = "python3.12"  # for RHEL 9, whose python3 is 3.9
+_UBUNTU_22_PYTHON_COMMANDS = (
+    "apt-get install --yes software-properties-common",
+    "add-apt-repository --yes ppa:deadsnakes/ppa",
+    "apt-get install --yes python3.12-venv",
+)
+# `altinstall` leaves the system's python3 in place.
+_BUILD_PYTHON_COMMANDS = (
+    "apt-get install --yes build-essential curl libbz2-dev libffi-dev liblzma-dev libsqlite3-dev libssl-dev zlib1g-dev",
+    "curl -fL https://www.python.org/ftp/python/3.12.11/Python-3.12.11.tgz | tar -xz",
+    "cd Python-3.12.11 && ./configure && make altinstall",
+)
 _OPTIONAL_PORTS = {
     Port(80, "tcp"): "serve HTTP routes",
     Port(443, "tcp"): "serve HTTPS routes",
@@ -45,7 +55,6 @@ def check_system(facts: HostFacts) -> Iterator[Finding]:
         free, needed = facts.free_bytes // 10**6, _MIN_FREE_BYTES // 10**6
         yield Finding(facts.name, f"/opt has {free} MB free, but the installation needs {needed} MB: free some space")
     yield from _check_python(facts)
-    yield from _check_crun(facts)
 
 
 def _check_distribution(facts: HostFacts) -> Iterator[Finding]:
@@ -54,7 +63,7 @@ def _check_distribution(facts: HostFacts) -> Iterator[Finding]:
     elif facts.os_id in _RHEL_IDS and _parse_version(facts.os_version) < _MIN_RHEL_VERSION:
         yield Finding(facts.name, f"{facts.os_name} is too old: use {_SUPPORTED_SYSTEMS}")
     elif facts.os_id not in (*_MIN_OS_VERSIONS, *_RHEL_IDS, "fedora"):
-        text = f"{facts.os_name} is not a known distribution: the installation fails unless it provides conmon and crun"
+        text = f"{facts.os_name} is not a known distribution: the installation fails unless it provides conmon, and crun or runc"
         yield Finding(facts.name, text, WARNING)
 
 
@@ -64,22 +73,21 @@ def _check_python(facts: HostFacts) -> Iterator[Finding]:
     )
     if not facts.python and facts.package_manager == "apt-get" and is_too_old:
         found = f"Python {facts.default_python_version}" if facts.default_python_version else "no suitable Python"
-        yield Finding(
-            facts.name,
-            f"{facts.os_name} has {found}, but Shoal requires 3.11 or newer: use {_SUPPORTED_SYSTEMS}, or install "
-            "python3.11 and python3.11-venv from another source",
-        )
+        problem = f"{facts.os_name} has {found}, but Shoal requires 3.11 or newer"
+        yield Finding(facts.name, f"{problem}: {_suggest_newer_python(facts)}")
 
 
-def _check_crun(facts: HostFacts) -> Iterator[Finding]:
-    version = _parse_version(facts.crun_version)
-    if version < _MIN_CRUN_VERSION if version else _has_outdated_packages(facts):
-        found = f"has crun {facts.crun_version}" if version else "provides only crun 0.17 or older"
-        yield Finding(
-            facts.name,
-            f"{facts.os_name} {found}, which cannot start containers with a seccomp filter: use {_SUPPORTED_SYSTEMS}, "
-            "or install crun 1.8 or newer in /usr/local/bin",
-        )
+def _suggest_newer_python(facts: HostFacts) -> str:
+    if facts.os_id != "ubuntu":
+        source = "build Python from source"
+        commands = _BUILD_PYTHON_COMMANDS
+    elif facts.os_version == "22.04":
+        source = "add Python from the third-party deadsnakes archive"
+        commands = _UBUNTU_22_PYTHON_COMMANDS
+    else:  # 20.04 also lacks conmon
+        return "run `do-release-upgrade` on the host until it has Ubuntu 24.04, then repeat this command"
+    steps = "; then ".join(f"`{command}`" for command in commands)
+    return f"use {_SUPPORTED_SYSTEMS}, or {source}. As root on the host, run {steps}; then repeat this command"
 
 
 def _has_outdated_packages(facts: HostFacts) -> bool:

@@ -47,7 +47,6 @@ class HostFacts:
     default_python_version: str
     python: str  # the path of a Python that is new enough for Shoal
     has_venv: bool
-    crun_version: str
     free_bytes: int
     data_filesystem: str = ""  # of /var/lib/shoal
     data_free_bytes: int = 0
@@ -125,7 +124,6 @@ def parse_facts(name: str, output: str) -> HostFacts:
         default_python_version=first("default_python"),
         python=first("python"),
         has_venv=bool(first("venv")),
-        crun_version=first("crun"),
         free_bytes=int(first("free_kib") or 0) * 1024,
         data_filesystem=first("data_filesystem"),
         data_free_bytes=int(first("data_free_kib") or 0) * 1024,

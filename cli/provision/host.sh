@@ -40,7 +40,6 @@ facts() {
         echo "python=$python"
         ! "$python" -I -c 'import ensurepip, venv' || echo "venv=yes"
     fi
-    ! has crun || echo "crun=$(crun --version | sed -n '1s/^crun version //p')"
     for directory in "$BASE" /opt /; do
         [ ! -d "$directory" ] || break
     done
@@ -154,7 +153,7 @@ install_packages() {
     prepare_apt
     report "installing $*"
     if has apt-get; then
-        apt-get update
+        apt-get update || true # one stale source fails the update, although the others may have the packages
         apt-get install --yes --no-install-recommends "$@"
     else
         dnf install --assumeyes "$@"

@@ -9,7 +9,6 @@ import sys
 from collections.abc import Sequence
 
 from common.errors import ShoalError
-from common.host import requirements
 from common.settings import DEFAULT_GROUP, DEFAULT_ROOT
 from common.volume_pool import AUTO, VOLUME_POOL_HELP, parse_volume_pool
 from shoal.install import firewall, steps
@@ -112,7 +111,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _print_plan(plan: Sequence[steps.SetupStep], argv: Sequence[str], *, installs: bool) -> None:
-    if installs and (missing := requirements.missing_requirements()):
+    if installs and (missing := steps.list_missing_requirements()):
         _print_line("Missing dependencies:")
         for requirement in missing:
             _print_line(f"  {requirement.name:18}{requirement.purpose}")
@@ -133,7 +132,7 @@ def _print_plan(plan: Sequence[steps.SetupStep], argv: Sequence[str], *, install
 
 
 def _warn_about_skipped_packages() -> None:
-    for requirement in requirements.missing_requirements():
+    for requirement in steps.list_missing_requirements():
         _print_line(
             f"Warning: {requirement.name} ({requirement.purpose}) is not available in this host's package repositories. "
             f"Enable one that has it, such as {requirement.rhel_repository} on RHEL, and run the setup again."

@@ -18,11 +18,12 @@ from typing import NamedTuple
 
 from common.errors import ShoalError
 from common.host import kernel_limits, requirements
-from common.settings import DEFAULT_GROUP
+from common.settings import DEFAULT_GROUP, DaemonSettings
 from common.volume_pool import AUTO, OFF
 from shoal.install import docker_shim
+from shoal.install.runtime import RUNC, RUNC_SETTING, should_use_runc, store_runc_setting
 from shoal.install.volume_pool import XFS_TOOLS, VolumePoolPlan, plan_volume_pool
-from shoal.settings import find_root_directory
+from shoal.settings import find_config_file, find_configured_runtime, find_root_directory
 
 UNIT_FILE = Path("/etc/systemd/system/shoald.service")
 SYSCTL_FILE = Path("/etc/sysctl.d/10-shoal.conf")  # sorts early, so that other files override it
@@ -45,7 +46,7 @@ def plan_install(volume_pool: str = OFF) -> Iterator[SetupStep]:
     """Yield the setup steps. Raises ShoalError if Python is unsuitable, or if missing packages cannot be installed."""
     requirements.check_python_build()
     pool = _plan_pool(volume_pool)
-    missing = requirements.missing_requirements()
+    missing = list_missing_requirements()
     if pool and not XFS_TOOLS.is_installed:
         missing.append(XFS_TOOLS)
     if missing:
@@ -55,12 +56,16 @@ def plan_install(volume_pool: str = OFF) -> Iterator[SetupStep]:
                 f"missing dependencies {names}, and neither apt-get nor dnf is available: install them manually"
             )
         if command[0] == "apt-get":
-            yield _package_manager_step("apt-get", "update")
+            yield SetupStep("apt-get update", _update_package_lists)
         else:
             command.append("--setopt=strict=0")  # skips unavailable packages: RHEL has restic only in EPEL
         yield _package_manager_step(*command)
         if SYSTEMD_RUN_DIR.is_dir() and any(item.name == "haproxy" for item in missing):
             yield _command_step("systemctl", "disable", "--now", "haproxy.service")  # shoald runs its own HAProxy
+    if not find_configured_runtime() and should_use_runc():
+        config_file = find_config_file()
+        description = f"add {RUNC_SETTING} to {config_file}, because crun 1.0 or newer is not available"
+        yield SetupStep(description, partial(store_runc_setting, config_file))
     if not _has_group():
         yield _command_step("groupadd", "--system", DEFAULT_GROUP)
     if docker_shim.is_docker_missing():
@@ -78,6 +83,17 @@ def plan_install(volume_pool: str = OFF) -> Iterator[SetupStep]:
             yield _command_step("systemctl", "daemon-reload")
         yield _command_step("systemctl", "enable", UNIT_FILE.name)
         yield _command_step("systemctl", "restart", UNIT_FILE.name)
+
+
+def list_missing_requirements() -> list[requirements.HostRequirement]:
+    """Return what the host lacks, given the runtime that it will use."""
+    runtime = find_configured_runtime()
+    if not runtime:
+        runtime = RUNC.name if should_use_runc() else DaemonSettings().runtime
+    missing = requirements.missing_requirements(DaemonSettings(runtime=runtime))
+    if runtime == RUNC.name and not RUNC.is_installed:  # installing it over Docker's runc would remove Docker
+        missing.append(RUNC)
+    return missing
 
 
 def plan_uninstall() -> Iterator[SetupStep]:
@@ -178,6 +194,13 @@ def _write(file: Path, text: str) -> None:
 
 def _command_step(*command: str) -> SetupStep:
     return SetupStep(" ".join(command), lambda: _check_exit_code(command, _spawn(command).wait()))
+
+
+def _update_package_lists() -> None:
+    try:
+        _package_manager_step("apt-get", "update").run()
+    except ShoalError as error:  # one stale third-party source is enough
+        sys.stdout.write(f"  {error}; continuing with the available package lists\n")
 
 
 def _package_manager_step(*command: str) -> SetupStep:

@@ -157,3 +157,19 @@ def test_remove_protects_data_and_handles_a_dead_host() -> None:
         assert_refused(servers, "pass --force", "remove", hosts[2])
         laptop.shoal("cluster", "remove", "--force", hosts[2])
         assert list_nodes(servers) == ["worker1 Ready"]
+
+
+def test_host_with_an_outdated_crun_uses_runc_and_admits_a_teammate_after_usermod() -> None:
+    with bare_servers(1) as servers:
+        laptop = servers.laptop
+        [host] = servers.hosts
+        host.run("install", "/dev/stdin", "/usr/local/bin/crun", stdin="#!/bin/sh\necho crun version 0.17\n")
+        laptop.shoal("cluster", "create", servers.address(host))
+        assert "Default Runtime: runc" in laptop.shoal("info")
+        servers.deploy_web_service()
+        assert servers.responding_nodes(host.ip) == {host.name}
+
+        connect = ("cluster", "connect", "--name", "teammate", servers.address(host, "admin"))
+        assert "usermod --append --groups shoal" in laptop.try_shoal(*connect).stdout
+        host.run("usermod", "--append", "--groups", "shoal", "admin")
+        laptop.shoal(*connect)

@@ -3,6 +3,7 @@
 import errno
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -29,6 +30,8 @@ class FakeMachine:
         self.root = folder / "root"
         (self.root / "volumes").mkdir(parents=True)  # a host with volumes gets no pool by default
         monkeypatch.setenv("SHOAL_ROOT", str(self.root))
+        self.config_file = folder / "shoald.toml"
+        monkeypatch.setattr("shoal.settings.DEFAULT_CONFIG_FILE", self.config_file)
         monkeypatch.setattr(steps, "UNIT_FILE", self.unit)
         monkeypatch.setattr(steps, "SYSCTL_FILE", folder / "etc/sysctl.d/10-shoal.conf")
         monkeypatch.setattr(steps, "NEEDRESTART_FILE", folder / "etc/needrestart/conf.d/shoal.conf")
@@ -49,7 +52,8 @@ class FakeMachine:
 
     @property
     def calls(self) -> list[str]:
-        return self._log.read_text().splitlines() if self._log.exists() else []
+        lines = self._log.read_text().splitlines() if self._log.exists() else []
+        return [line for line in lines if line != "crun --version"]
 
 
 @pytest.fixture
@@ -91,6 +95,44 @@ def test_setup_installs_the_service_and_remove_uninstalls_it(machine: FakeMachin
     assert command.main(["--remove", "--yes"]) == 0
     assert machine.calls[-3:] == ["systemctl disable --now shoald.service", "systemctl daemon-reload", "groupdel shoal"]
     assert not machine.unit.exists()
+
+
+@pytest.mark.parametrize(
+    ("candidate", "installed", "packages", "runtime"),
+    [
+        ("0.17+dfsg-1.1", ["runc"], "conmon", "runc"),
+        ("0.17+dfsg-1.1", [], "conmon runc", "runc"),
+        ("0.17+dfsg-1.1", ["crun"], "conmon runc", "runc"),
+        ("(none)", ["runc"], "conmon", "runc"),
+        ("1.8.1-1", ["runc"], "conmon crun", None),
+    ],
+)
+def test_runc_is_selected_unless_a_recent_crun_is_available(
+    machine: FakeMachine, candidate: str, installed: list[str], packages: str, runtime: str | None
+) -> None:
+    machine.add_commands("apt-get", "git", *installed, script="echo crun version 0.17")
+    machine.add_commands("apt-cache", script=f"echo '  Candidate: {candidate}'")
+    machine.config_file.write_text('[labels]\nzone = "a"\n')
+    for _ in range(2):
+        for step in steps.plan_install():
+            step.run()
+
+    assert f"apt-get install --yes --no-install-recommends {packages}" in machine.calls
+    settings = tomllib.loads(machine.config_file.read_text())
+    assert settings.get("runtime") == runtime
+    assert settings["labels"] == {"zone": "a"}
+
+
+def test_stale_apt_source_does_not_stop_the_installation(machine: FakeMachine) -> None:
+    machine.add_commands("conmon", "crun")
+    machine.add_commands("apt-get", script='[ "$1" != update ] || exit 100')
+    assert command.main(["--yes"]) == 0
+    assert "apt-get install --yes --no-install-recommends git" in machine.calls
+
+    host_script = (PACKAGES.parents[1] / "cli/provision/host.sh").read_text()
+    call = f"PATH={machine.bin_dir}; prepare_apt() {{ :; }}; set -e; install_packages python3-venv"
+    subprocess.run(["/bin/sh"], input=f"{host_script}\n{call}\n", text=True, check=True)
+    assert machine.calls[-1] == "apt-get install --yes --no-install-recommends python3-venv"
 
 
 def test_only_a_first_installation_enables_firewall_rules_by_default(machine: FakeMachine) -> None:

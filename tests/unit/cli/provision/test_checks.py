@@ -21,15 +21,22 @@ def system_errors(**changes: object) -> list[str]:
     return [finding.text for finding in checks.check_system(debian_host(**changes))]
 
 
-def test_ubuntu_22_04_gets_the_versions_and_the_remedies() -> None:
-    python, crun = system_errors(**UBUNTU_22, python="")
-    assert python.startswith("Ubuntu 22.04.4 LTS has Python 3.10.12, but Shoal requires 3.11 or newer")
-    assert crun.startswith("Ubuntu 22.04.4 LTS provides only crun 0.17 or older")
+@pytest.mark.parametrize(
+    ("system", "command"),
+    [
+        ({}, "apt-get install --yes python3.12-venv"),
+        ({"os_version": "20.04"}, "do-release-upgrade"),
+        ({"os_id": "debian", "os_version": "11"}, "make altinstall"),
+    ],
+)
+def test_outdated_python_gets_the_commands_for_its_distribution(system: dict[str, str], command: str) -> None:
+    [error] = system_errors(**UBUNTU_22 | system, python="")
+    assert "has Python 3.10.12, but Shoal requires 3.11 or newer" in error
+    assert command in error
 
 
-def test_ubuntu_22_04_passes_with_a_newer_python_and_crun() -> None:
-    assert "has crun 0.17," in system_errors(**UBUNTU_22, python="/usr/bin/python3.11", crun_version="0.17")[0]
-    assert system_errors(**UBUNTU_22, python="/usr/bin/python3.11", crun_version="1.14.1") == []
+def test_ubuntu_22_04_passes_with_a_newer_python() -> None:
+    assert system_errors(**UBUNTU_22, python="/usr/bin/python3.12") == []
 
 
 @pytest.mark.parametrize(
