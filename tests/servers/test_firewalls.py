@@ -85,7 +85,11 @@ def test_ufw_rules_apply_to_published_ports_and_precede_the_rules_of_shoal() -> 
         assert "restrict 443/tcp" in servers.laptop.shoal("cluster", "create", servers.address(host))
         servers.deploy_web_service()
         host.docker("load", "--input", str(busybox_archive()))
-        for network, port in (("--publish=9090:80", "80"), ("--network=host", "80"), ("--network=host", "443")):
+        for network, port in (
+            ("--publish=9090:80", "80"),
+            ("--network=host", f"{host.ip}:80"),
+            ("--network=host", f"{host.ip}:443"),
+        ):
             host.docker("run", "--detach", "--restart=always", network, "busybox", "httpd", "-f", "-p", port)
         wait_for_open_ports(servers, {80, 9090})
         host.docker("run", "--rm", "busybox", "wget", "-qO-", f"http://{host.ip}:8080/")
