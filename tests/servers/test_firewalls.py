@@ -84,6 +84,7 @@ def test_ufw_rules_apply_to_published_ports_and_precede_the_rules_of_shoal() -> 
         host.run("sh", "-ec", "ufw deny 8080/tcp; ufw allow from 192.0.2.1 to any port 443")
         assert "restrict 443/tcp" in servers.laptop.shoal("cluster", "create", servers.address(host))
         servers.deploy_web_service()
+        servers.laptop.shoal("service", "update", "--detach", "--restart-condition=any", "shop_web")
         host.docker("load", "--input", str(busybox_archive()))
         for network, port in (
             ("--publish=9090:80", "80"),
@@ -92,7 +93,7 @@ def test_ufw_rules_apply_to_published_ports_and_precede_the_rules_of_shoal() -> 
         ):
             host.docker("run", "--detach", "--restart=always", network, "busybox", "httpd", "-f", "-p", port)
         wait_for_open_ports(servers, {80, 9090})
-        host.docker("run", "--rm", "busybox", "wget", "-qO-", f"http://{host.ip}:8080/")
+        host.docker("run", "--rm", "busybox", "sh", "-c", f"until wget -qO- http://{host.ip}:8080/; do sleep 1; done")
 
         for change, expected in (
             ("ufw deny 80", {9090}),  # the containers' own port 80 does not count
@@ -104,6 +105,7 @@ def test_ufw_rules_apply_to_published_ports_and_precede_the_rules_of_shoal() -> 
         ):
             host.run("sh", "-ec", change)
             wait_for_open_ports(servers, expected)
+        assert "-F SHOAL-UFW" not in host.run("cat", "/var/log/shoald.log"), "a reload lifted the restrictions"
 
         host.kill()
         servers.boot(host)

@@ -17,7 +17,7 @@ from common.host.firewall.firewalld import list_firewalld_allow_rules, plan_fire
 from common.host.firewall.iptables import BUILT_IN_CHAINS, plan_iptables
 from common.host.firewall.iptables_listing import FilterTable
 from common.host.firewall.nftables import list_nft_allow_rules, plan_nftables, read_base_chains
-from common.host.firewall.ufw import plan_ufw, translate_ufw_rules
+from common.host.firewall.ufw import holding_ufw_lock, plan_ufw, translate_ufw_rules
 
 _IPTABLES_TOOLS = {"ip": "iptables", "ip6": "ip6tables"}  # by nftables family
 
@@ -106,9 +106,10 @@ def _restore(previous: FirewallConfig | None) -> None:
 
 
 def _plan(config: FirewallConfig) -> _Plan:
-    tables_by_family = {
-        family: FilterTable(tool, query_if_available(f"{tool} -w -S")) for family, tool in _IPTABLES_TOOLS.items()
-    }
+    with holding_ufw_lock():
+        tables_by_family = {
+            family: FilterTable(tool, query_if_available(f"{tool} -w -S")) for family, tool in _IPTABLES_TOOLS.items()
+        }
     readable = [family for family, table in tables_by_family.items() if table.chains]
     nft_chains = [*read_base_chains([f"{family} filter {chain}" for family in readable for chain in BUILT_IN_CHAINS])]
     tables = [*tables_by_family.values()]

@@ -7,12 +7,16 @@ also allows forwarding, because ufw cannot match an interface group.
 
 from __future__ import annotations
 
+import fcntl
+import os
 import re
+import time
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from itertools import product
 
 from common.host.firewall.allow_lists import PortRange, parse_port
-from common.host.firewall.commands import query_if_available
+from common.host.firewall.commands import FirewallError, query_if_available
 from common.host.firewall.config import OWNER_COMMENT, FirewallConfig
 from common.host.firewall.iptables_listing import FilterTable, IptablesRule, parse_rule
 
@@ -20,6 +24,32 @@ UFW_RULE_CHAINS = ("ufw-user-input", "ufw6-user-input")
 _PORT_RULE = re.compile(r"^ufw \w+ (?:log\S* )?(\d+(?:/\w+)?)(?: comment '(.*)')?$", re.MULTILINE)
 _DENY_TARGETS = ("DROP", "REJECT")
 _ALLOW_TARGETS = ("ACCEPT", "ufw-user-limit-accept", "ufw6-user-limit-accept")
+_LOCK_FILE = "/run/ufw.lock"  # every ufw command holds it
+_LOCK_TIMEOUT = 60  # seconds
+_LOCK_POLL_INTERVAL = 0.1  # seconds
+
+
+@contextmanager
+def holding_ufw_lock() -> Iterator[None]:
+    """Exclude ufw commands. In the middle of a reload, the administrator's rules would seem to be deleted."""
+    if not os.access(_LOCK_FILE, os.R_OK):
+        yield
+        return
+    deadline = time.monotonic() + _LOCK_TIMEOUT
+    with open(_LOCK_FILE, "rb") as lock:
+        while not _try_lock(lock.fileno()):
+            if time.monotonic() > deadline:
+                raise FirewallError("a ufw command is still running: finish or cancel it")
+            time.sleep(_LOCK_POLL_INTERVAL)
+        yield
+
+
+def _try_lock(descriptor: int) -> bool:
+    try:
+        fcntl.lockf(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
 
 
 def plan_ufw(config: FirewallConfig, tables: Sequence[FilterTable]) -> Iterator[str]:

@@ -1,0 +1,96 @@
+"""Tests the firewall's decisions on recorded listings. tests/servers runs the real firewalls."""
+
+import json
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from common.host.firewall import config, sync, ufw
+from common.host.firewall.iptables import plan_iptables
+from common.host.firewall.iptables_listing import FilterTable
+
+UFW_CHAINS = """\
+-P INPUT DROP
+-P FORWARD DROP
+-A INPUT -j ufw-before-input
+-A FORWARD -j ufw-after-forward
+-A ufw-before-input -j ufw-user-input
+"""
+ALLOW_LIST = "-s 192.0.2.0/24 -p tcp -m tcp --dport 443 -j ACCEPT"
+OPEN_443 = "ufw allow 443/tcp comment shoal"
+CLOSE_PUBLISHED_443 = "-p tcp -m conntrack --ctorigdstport 443 -j DROP"
+RULE_LISTS = st.lists(st.sampled_from("abcdefg"), unique=True, min_size=1)
+
+
+@pytest.fixture
+def rules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Provide the administrator's rules on a host on which ufw is the only firewall, and commands have no effect."""
+    rules: list[str] = []
+
+    def list_table(command: str) -> str:
+        return UFW_CHAINS + "".join(f"-A ufw-user-input {rule}\n" for rule in rules)
+
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(config, "CONFIG_FILE", tmp_path / "firewall.json")
+    monkeypatch.setattr(sync, "query_if_available", list_table)
+    monkeypatch.setattr(sync, "run_command", lambda command: "")
+    return rules
+
+
+def refresh() -> str:
+    return "\n".join(sync.refresh([]))
+
+
+def test_port_stays_restricted_while_its_allow_list_is_empty(rules: list[str]) -> None:
+    rules.append(ALLOW_LIST)
+    sync.enable(["443/tcp"])
+    assert CLOSE_PUBLISHED_443 in refresh()
+    rules.clear()
+    assert OPEN_443 not in refresh()
+    assert OPEN_443 in sync.preview_enable([]).commands
+
+
+def test_trusted_address_restricts_no_port(rules: list[str]) -> None:
+    rules += ["-s 192.0.2.1/32 -j ACCEPT", "-s 192.0.2.2/32 -p tcp -m multiport --dports 1:65535 -j ACCEPT"]
+    sync.enable(["443/tcp"])
+    assert OPEN_443 in refresh()
+    assert "SHOAL-UFW" not in refresh()
+
+
+def test_upgrade_from_0_2_0_applies_deny_rules_but_no_allow_lists(rules: list[str]) -> None:
+    stored = {"enabled": True, "ports": ["443/tcp"], "service_ports": [], "bridges": [], "firewalld_entries": []}
+    config.CONFIG_FILE.write_text(json.dumps(stored))
+    rules += [ALLOW_LIST, "-p tcp -m tcp --dport 5432 -j DROP"]
+    assert "--ctorigdstport 5432 -j DROP" in refresh()
+    assert CLOSE_PUBLISHED_443 not in refresh()
+    assert OPEN_443 in refresh()
+
+
+@pytest.mark.parametrize(
+    ("denial", "is_moved"),
+    [("-s 192.0.2.1/32", True), ("-p tcp --dport 443", True), ("-p udp --dport 443", False), ("-i eth0", False)],
+)
+def test_own_rule_moves_behind_a_denial_that_it_hides(
+    rules: list[str], monkeypatch: pytest.MonkeyPatch, denial: str, is_moved: bool
+) -> None:
+    monkeypatch.setattr(ufw, "query_if_available", lambda command: "ufw allow 443/tcp comment 'shoal'")
+    rules += ["-p tcp -m tcp --dport 443 -j ACCEPT", f"{denial} -j DROP"]
+    sync.enable(["443/tcp"])
+    assert (f"ufw delete allow 443/tcp\n{OPEN_443}" in refresh()) == is_moved
+
+
+@given(before=RULE_LISTS, after=RULE_LISTS)
+def test_chain_reaches_the_desired_order_without_ever_lacking_a_kept_rule(before: list[str], after: list[str]) -> None:
+    table = FilterTable("iptables", "".join(f"-A SHOAL-UFW {rule}\n" for rule in before))
+    chain = [*before]
+    for command in plan_iptables(config.FirewallConfig(enabled=True), table, after, has_ufw=True):
+        _, _, verb, _, number, *rule = command.split()
+        if verb == "-I":
+            assert int(number) <= len(chain) + 1
+            chain.insert(int(number) - 1, *rule)
+        else:
+            del chain[int(number) - 1]
+        assert set(before) & set(after) <= set(chain)
+    assert chain == after
