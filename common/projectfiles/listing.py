@@ -20,6 +20,7 @@ SYMLINK = "symlink"
 _DATABASE = "database"  # never in a listing
 CHUNK_SIZE = 1 << 18
 SKIPPED_DIRECTORIES = (".git", "__pycache__")
+_SKIPPED_NAMES = (*SKIPPED_DIRECTORIES, ".DS_Store")  # the Finder rewrites it when a directory is viewed
 _READ_FLAGS = os.O_RDONLY | getattr(os, "O_BINARY", 0)
 _DIGEST_LENGTH = 32  # hexadecimal digits
 _PLACEHOLDER_NAMES = (".gitkeep", ".keep", ".gitignore", ".DS_Store")
@@ -86,7 +87,7 @@ def scan_path(
     names: dict[str, set[str]] = {}  # by directory
     for relative in excluded:
         parent, _, name = f"{CONTENT_NAME}/{relative}".rpartition("/")
-        names.setdefault(parent, set(SKIPPED_DIRECTORIES)).add(name)
+        names.setdefault(parent, set(_SKIPPED_NAMES)).add(name)
     return _Scanner(os.path.realpath(source), names, skip_databases, limits, cache_directory).scan()
 
 
@@ -154,7 +155,7 @@ class _Scanner:
             return
 
         self._result.listing[name] = FileEntry(DIRECTORY, _permissions(status.st_mode))
-        for excluded in self._excluded.get(name, SKIPPED_DIRECTORIES):
+        for excluded in self._excluded.get(name, _SKIPPED_NAMES):
             children.pop(excluded, None)
         if self._skip_databases:
             for dump in children.keys() & _REDIS_NAMES:
