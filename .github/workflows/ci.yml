@@ -1,9 +1,10 @@
-# Runs the targets of `make test-all` in parallel. docs/internals/tests.md describes them.
+# Runs the targets of `make test-all` in parallel (see docs/internals/tests.md). For a tag, it then releases the wheel.
 name: CI
 
 on:
   push:
     branches: [main]
+    tags: ["v*"]
   pull_request:
   workflow_dispatch:
 
@@ -45,3 +46,41 @@ jobs:
       - name: Let root use the runner's checkout
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - run: make ${{ matrix.target }}
+
+  # The build runs third-party code, so it has no permission to write.
+  wheel:
+    if: github.ref_type == 'tag'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: python3 -m pip wheel --no-deps --wheel-dir dist .
+        env:
+          PIP_CONSTRAINT: packaging/constraints.txt
+      - name: Check that the wheel has the tag's version
+        run: ls dist/shoal-"${GITHUB_REF_NAME#v}"-*.whl
+      - uses: actions/upload-artifact@v4
+        with:
+          name: wheel
+          path: dist/*.whl
+
+  release:
+    needs: [test, wheel]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: wheel
+      - name: Attach the wheel to the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+        run: |
+          gh release view "$GITHUB_REF_NAME" ||
+            gh release create "$GITHUB_REF_NAME" --verify-tag --notes "CHANGELOG.md lists the changes and upgrade steps."
+          gh release upload "$GITHUB_REF_NAME" shoal-*.whl --clobber
