@@ -1,6 +1,6 @@
 # Every target sets up what it needs. docs/internals/tests.md describes the test targets.
 PY := .venv/bin/python
-export PATH := $(CURDIR)/.venv/bin:$(PATH)
+export PATH := $(CURDIR)/.venv/bin:$(PATH):/usr/sbin:/sbin
 # Keep bytecode: compiling the tests would take half of a short run.
 export PYTHONDONTWRITEBYTECODE :=
 # No test needs the system's CA certificates, and loading them is a sixth of a daemon's startup. Go programs such as docker are

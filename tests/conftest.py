@@ -14,6 +14,7 @@ import structlog
 from hypothesis import HealthCheck, settings
 
 from common.aio import asyncio311
+from tests.harness.needs import require, summarize_skips
 
 asyncio311.patch_asyncio()
 
@@ -54,6 +55,16 @@ def open_path() -> Iterator[Path]:
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--shuffle", metavar="SEED", type=int, help="run the tests in a random order that SEED determines")
     parser.addoption("--reverse", action="store_true", help="run the tests in reverse order")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    for marker in item.iter_markers("needs"):
+        require(*marker.args)
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    summarize_skips(terminalreporter)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -10,14 +10,16 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.needs import require
 from worker.volumes.pool import devices
 
 MIB = 1 << 20
 
 
 def require_filesystem(kind: str) -> None:
-    if os.geteuid() != 0 or not Path("/dev/loop-control").exists():
-        pytest.skip("needs root and loop devices")
+    require("privileges")
+    if not Path("/dev/loop-control").exists():
+        pytest.skip("needs loop devices")
     if kind not in Path("/proc/filesystems").read_text().split():
         pytest.skip(f"the kernel has no {kind} loaded")
     if shutil.which(f"mkfs.{kind}") is None:

@@ -9,6 +9,8 @@ from examples.lab.host import Host
 from tests.harness.lab import lab
 from tests.harness.wait import until
 
+pytestmark = pytest.mark.needs("privileges")
+
 WEB_SERVER = "httpd -f -p 80 -h /www"
 DOCKERFILE = f"""
 FROM busybox

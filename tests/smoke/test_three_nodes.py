@@ -9,6 +9,8 @@ import pytest
 from examples.lab.host import Host
 from tests.harness.lab import ClusterLab, call_host_api, lab, service_containers
 
+pytestmark = pytest.mark.needs("privileges")
+
 SERVE_HOSTNAME = ["sh", "-c", "mkdir /www && hostname >/www/index.html && exec httpd -f -p 80 -h /www"]
 CREATOR_FILE = "/var/lib/shoal/volumes/shop_data/_data/creator"
 # The service writes its container's ID only to an empty volume, so the file shows whether the data survived.

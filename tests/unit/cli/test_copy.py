@@ -151,7 +151,9 @@ def test_a_link_is_replaced_not_followed(tmp_path: Path) -> None:
     assert (tmp_path / "in/f").read_text() == "new"
 
 
-@pytest.mark.parametrize(("owners", "owner"), [(False, os.getuid()), (True, 1234)])
+@pytest.mark.parametrize(
+    ("owners", "owner"), [(False, os.getuid()), pytest.param(True, 1234, marks=pytest.mark.needs("root"))]
+)
 def test_files_belong_to_current_user_unless_owners_are_preserved(tmp_path: Path, owners: bool, owner: int) -> None:
     buffer, member = io.BytesIO(), tarfile.TarInfo("f")
     member.uid = member.gid = 1234

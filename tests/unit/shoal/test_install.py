@@ -44,6 +44,8 @@ class FakeMachine:
         monkeypatch.setattr(steps, "SYSTEMD_RUN_DIR", folder)
         monkeypatch.setattr(steps, "_has_group", lambda: "groupadd --system shoal" in self.calls)
         monkeypatch.setattr("os.geteuid", lambda: 0)
+        programs = [each for each in requirements.REQUIREMENTS if ".so" not in each.name]  # libraries have no stubs
+        monkeypatch.setattr(requirements, "REQUIREMENTS", programs)
 
     def add_commands(self, *names: str, script: str = "") -> None:
         for name in names:

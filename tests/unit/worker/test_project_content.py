@@ -19,8 +19,6 @@ from worker.volumes.project_access import NOBODY, find_application_accounts, gra
 from worker.volumes.project_content import Owner, prepare_mount_source
 from worker.volumes.project_record import has_application_data
 
-needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="changes owners")
-
 
 @pytest.fixture
 def volume(tmp_path, monkeypatch):
@@ -112,6 +110,7 @@ def test_ignore_rules_follow_git(rules, root):
 
 
 @pytest.mark.parametrize("earlier", [{}, {"logo": "deployed before the path became data"}])
+@pytest.mark.needs("root")
 def test_a_rollback_to_a_generation_without_files_removes_only_those_delivered_since(volume, earlier):
     volume.deploy(earlier)
     project_content.deliver_no_files(volume.root, is_rollback=False)
@@ -138,6 +137,7 @@ def test_a_file_that_the_application_deleted_does_not_come_back(volume):
     assert volume.files() == {"app.yml": "b"}
 
 
+@pytest.mark.needs("root")
 def test_a_seed_fills_only_an_empty_volume_and_becomes_the_applications(volume):
     volume.start_task()
     volume.deploy({"a": "1"}, SEED)
@@ -218,7 +218,7 @@ def deploy_with_owners(volume: ProjectVolume, owners: dict[str, int], policy: st
     volume.start_task()
 
 
-@needs_root
+@pytest.mark.needs("root")
 @pytest.mark.parametrize("policy", [AUTOMATIC, SEED])
 def test_numeric_owners_are_kept(volume, policy):
     owners = {".": 1000, "code": 1000, "storage": 33, "storage/a": 33}
@@ -226,7 +226,7 @@ def test_numeric_owners_are_kept(volume, policy):
     assert {name: (volume.content / name).stat().st_uid for name in owners} == owners
 
 
-@needs_root
+@pytest.mark.needs("root")
 @pytest.mark.parametrize("checkout_uid", [0, 1000])
 def test_the_first_writer_that_is_not_root_owns_the_files(volume, checkout_uid):
     deploy_with_owners(volume, dict.fromkeys((".", "code", "storage", "storage/a"), checkout_uid))
@@ -236,7 +236,7 @@ def test_the_first_writer_that_is_not_root_owns_the_files(volume, checkout_uid):
     assert {path.stat().st_uid for path in (volume.content, *volume.content.rglob("*"))} == {999}
 
 
-@needs_root
+@pytest.mark.needs("root")
 @pytest.mark.parametrize("platform", ["darwin", "win32"])
 def test_every_user_can_write_to_the_directories_of_a_client_without_owners(volume, monkeypatch, platform):
     monkeypatch.setattr(generation, "sys", SimpleNamespace(platform=platform))
@@ -258,7 +258,7 @@ def test_application_accounts_exclude_those_of_the_distribution(tmp_path, users,
     assert [account.uid for account in find_application_accounts(tmp_path)] == expected
 
 
-@needs_root
+@pytest.mark.needs("root")
 @pytest.mark.parametrize(
     ("platform", "uids", "expected"),
     [

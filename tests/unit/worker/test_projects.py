@@ -8,6 +8,7 @@ from common.errors import InvalidArgument
 from worker.api.projects import compose_file
 
 
+@pytest.mark.needs("root")
 async def test_a_file_that_takes_too_much_memory_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     tmp_path.chmod(0o755)
     (tmp_path / "compose.yaml").write_text("services: {a: {image: x}}")

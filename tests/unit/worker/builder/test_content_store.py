@@ -89,6 +89,7 @@ def transfer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Transfer:
     return created
 
 
+@pytest.mark.needs("root")
 def test_known_content_is_not_sent_under_any_name(transfer: Transfer) -> None:
     assert transfer.send() == 2
     source = transfer.source
@@ -102,6 +103,7 @@ def test_known_content_is_not_sent_under_any_name(transfer: Transfer) -> None:
     assert transfer.received() == describe(source)
 
 
+@pytest.mark.needs("root")
 def test_store_keeps_two_versions_of_each_tree_until_it_expires(transfer: Transfer) -> None:
     transfer.send(name="other")
     for _ in range(4):
@@ -115,6 +117,7 @@ def test_store_keeps_two_versions_of_each_tree_until_it_expires(transfer: Transf
     assert len(transfer.objects()) == 2
 
 
+@pytest.mark.needs("root")
 def test_interrupted_transfer_changes_nothing_and_resumes(transfer: Transfer) -> None:
     transfer.send()
     before = transfer.received()
@@ -147,6 +150,7 @@ def test_transfer_that_does_not_fit_leaves_no_content(transfer: Transfer, monkey
 
 
 @pytest.mark.parametrize("damage", [Path.unlink, lambda path: path.write_bytes(bytes(SIZE))])
+@pytest.mark.needs("root")
 def test_evicted_or_damaged_content_is_sent_again(transfer: Transfer, damage: Callable[[Path], object]) -> None:
     transfer.send()
     (transfer.mirror / "state").unlink()
@@ -161,6 +165,7 @@ def test_evicted_or_damaged_content_is_sent_again(transfer: Transfer, damage: Ca
     assert transfer.received() == describe(transfer.source)
 
 
+@pytest.mark.needs("root")
 def test_file_may_grow_after_the_scan_but_not_change(transfer: Transfer) -> None:
     tree = transfer.scan()
     scanned = (transfer.source / "a").read_bytes()
@@ -212,12 +217,14 @@ def test_context_must_be_a_directory_of_the_tree(transfer: Transfer, name: str) 
         ("**/b", "a src src/b src/link"),
     ],
 )
+@pytest.mark.needs("root")
 def test_only_files_that_a_source_can_read_are_sent(transfer: Transfer, source: str, expected: str) -> None:
     (transfer.source / "src/link").symlink_to("..")
     transfer.send(transfer.scan(source))
     assert sorted(transfer.received()) == expected.split()
 
 
+@pytest.mark.needs("root")
 def test_store_that_a_power_loss_tore_is_repaired(transfer: Transfer) -> None:
     transfer.send()
     for path in (*transfer.objects(), *(transfer.store / "trees").iterdir()):

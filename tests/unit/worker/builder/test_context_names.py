@@ -8,7 +8,10 @@ import sys
 import tarfile
 from pathlib import Path
 
+import pytest
 
+
+@pytest.mark.needs("root")
 def test_archive_paths_cannot_escape_the_context(tmp_path: Path) -> None:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as tar:

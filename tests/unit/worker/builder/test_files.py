@@ -51,6 +51,7 @@ def test_digest_covers_names_and_modes_but_not_timestamps(source: Path) -> None:
     assert _digest(source, "d") not in (first, changed)
 
 
+@pytest.mark.needs("root")
 def test_digest_covers_owners_only_if_they_are_preserved(source: Path) -> None:
     before = [_digest(source, "d", owners=owners) for owners in (False, True)]
     os.chown(source / "d" / "a", 5, 5)
@@ -58,6 +59,7 @@ def test_digest_covers_owners_only_if_they_are_preserved(source: Path) -> None:
     assert [old == new for old, new in zip(before, after, strict=True)] == [True, False]
 
 
+@pytest.mark.needs("root")
 def test_copy_preserves_symlinks_and_hard_links(source: Path, tmp_path: Path) -> None:
     root = tmp_path / "root"
     _copy(source, root, "/x", "d")
@@ -77,6 +79,7 @@ def test_copy_preserves_symlinks_and_hard_links(source: Path, tmp_path: Path) ->
         ("/x/", ("./../d/../../d/a",), "x/a"),
     ],
 )
+@pytest.mark.needs("root")
 def test_copy_resolves_destination_path(
     source: Path, tmp_path: Path, target: str, patterns: tuple[str, ...], expected: str
 ) -> None:
@@ -97,6 +100,7 @@ def test_copy_resolves_destination_path(
         ("d/./**/[ab]", ["a", "sub/b"]),
     ],
 )
+@pytest.mark.needs("root")
 def test_copy_with_parents_preserves_directory_structure(
     source: Path, tmp_path: Path, pattern: str, expected: list[str]
 ) -> None:
@@ -114,6 +118,7 @@ def test_missing_source_fails_unless_it_is_a_wildcard(source: Path, tmp_path: Pa
     assert list((tmp_path / "root").iterdir()) == []
 
 
+@pytest.mark.needs("root")
 def test_symlinks_cannot_escape_source_or_destination_root(source: Path, tmp_path: Path) -> None:
     (tmp_path / "secret").write_text("secret")
     (source / "up").symlink_to("../secret")
@@ -125,6 +130,7 @@ def test_symlinks_cannot_escape_source_or_destination_root(source: Path, tmp_pat
     assert (tmp_path / "root" / str(tmp_path).strip("/") / "copied").read_text() == "a"
 
 
+@pytest.mark.needs("root")
 def test_new_destination_defaults_to_root_755_and_existing_one_is_unchanged(source: Path, tmp_path: Path) -> None:
     """The mode and owner of the source directory are ignored, because only its contents are copied."""
     root = tmp_path / "root"
@@ -176,6 +182,7 @@ def test_mount_point_stubs_are_created_and_removed_if_empty(tmp_path: Path) -> N
     assert sorted(str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*")) == ["a", "a/kept", "etc"]
 
 
+@pytest.mark.needs("root")
 def test_working_directory_is_created_with_given_owner(tmp_path: Path) -> None:
     job = {"root": str(tmp_path), "target": "/w/x", "owner": "7:8"}
     assert targets.create_workdir(job)

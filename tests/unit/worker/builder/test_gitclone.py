@@ -82,6 +82,7 @@ class ClientWithAgent(StaticBuildClient):
         return id == "default"
 
 
+@pytest.mark.needs("root")
 async def test_submodule_fetch_uses_forwarded_ssh_agent(url: str, tmp_path: Path) -> None:
     (tmp_path / "given").mkdir()
     checkout = await clone_git_source(GitSource(url), tmp_path / "given", ClientWithAgent())

@@ -129,6 +129,7 @@ def _is_regular_file(path: Path) -> bool:
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.needs("root")
 def test_mirror_matches_unpacked_archive_after_random_changes(
     source: Path, daemon: FakeDaemon, tmp_path: Path, seed: int
 ) -> None:
@@ -145,6 +146,7 @@ def test_mirror_matches_unpacked_archive_after_random_changes(
         assert trees.setdefault(identity, tree) == tree
 
 
+@pytest.mark.needs("root")
 def test_only_changed_files_are_sent(source: Path, daemon: FakeDaemon) -> None:
     _overwrite(source / "d/one", b"1" * 5000)
     _wait_for_ctime_tick(source)
@@ -158,6 +160,7 @@ def test_only_changed_files_are_sent(source: Path, daemon: FakeDaemon) -> None:
     assert (daemon.files / "d/one").read_bytes() == b"3" * 5000
 
 
+@pytest.mark.needs("root")
 def test_sync_survives_prune_between_listing_and_upload(source: Path, daemon: FakeDaemon) -> None:
     _wait_for_ctime_tick(source)
     daemon.sync_from(source)
@@ -168,6 +171,7 @@ def test_sync_survives_prune_between_listing_and_upload(source: Path, daemon: Fa
 
 
 @pytest.mark.parametrize("failure", ["cut", "full"])
+@pytest.mark.needs("root")
 def test_mirror_is_discarded_after_interrupted_transfer(source: Path, daemon: FakeDaemon, failure: str) -> None:
     """The mirror is not trusted even for its previous listing, which a second client may send."""
 

@@ -31,6 +31,7 @@ def _write(root: int, entry: TarEntry) -> None:
         extractor.extract_entries([(entry, lambda: iter(()))])
 
 
+@pytest.mark.needs("root")
 def test_extraction_can_keep_directory_symlinks_and_override_owner(root: int, tmp_path: Path) -> None:
     (tmp_path / "root" / "data").mkdir()
     (tmp_path / "root" / "storage").symlink_to("/data")
@@ -44,6 +45,7 @@ def test_extraction_can_keep_directory_symlinks_and_override_owner(root: int, tm
 
 
 @pytest.mark.parametrize("kind", [FIFO, SYMLINK])
+@pytest.mark.needs("root")
 def test_special_file_gets_owner_mode_and_mtime_from_archive(root: int, kind: bytes) -> None:
     _write(root, _entry("node", kind))
     info = os.stat("node", dir_fd=root, follow_symlinks=False)
@@ -53,6 +55,7 @@ def test_special_file_gets_owner_mode_and_mtime_from_archive(root: int, kind: by
 
 @pytest.mark.parametrize("hard", [True, False])
 @pytest.mark.parametrize(("kind", "syscall"), [(FIFO, "mknod"), (SYMLINK, "symlink")])
+@pytest.mark.needs("root")
 def test_link_swapped_in_during_extraction_does_not_modify_its_target(
     root: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, hard: bool, kind: bytes, syscall: str
 ) -> None:

@@ -3,6 +3,7 @@
 import tempfile
 from pathlib import Path
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -79,6 +80,7 @@ def test_shape_changes_only_when_haproxy_needs_a_reload() -> None:
     assert len({config_fingerprint(variant) for variant in (plan(), *others)}) == 1 + len(others)
 
 
+@pytest.mark.needs("haproxy")
 def test_access_logging_adds_only_the_log_directives(tmp_path: Path) -> None:
     without_log, with_log = (
         render_haproxy_files(plan(SHOP, access_log=enabled), {})["haproxy.cfg"].decode() for enabled in (False, True)
@@ -115,6 +117,7 @@ _ROUTES = st.builds(
 
 @settings(max_examples=15, deadline=None)
 @given(st.lists(_ROUTES, min_size=1, max_size=8, unique_by=lambda route: route.host_path), _TEXT, _TEXT)
+@pytest.mark.needs("haproxy")
 def test_user_input_cannot_inject_directives(addresses: list[WebRoute], account: str, page: str) -> None:
     """HAProxy accepts the configuration, and every line starts with a known keyword."""
     web_settings = WebSettings(

@@ -84,12 +84,14 @@ def test_disabled_route_is_not_blamed_again() -> None:
     assert isolation.find_rejected_site(plan, b"", "config : backend 'shop' : no such") is None
 
 
+@pytest.mark.needs("haproxy")
 def test_stored_timeout_beyond_the_maximum_is_clamped(tmp_path: Path) -> None:
     slow = make_site("slow", WebRoute(host="slow.example.com", timeout=720 * 3600 * SECOND))
     assert haproxy_config_errors(ProxyConfigPlan(sites=(slow,)), {}, tmp_path) == ""
 
 
 @pytest.mark.parametrize(("size", "buffer"), [(MAX_ERROR_PAGE_SIZE, 65536), (MAX_ERROR_PAGE_SIZE + 1, 32768)])
+@pytest.mark.needs("haproxy")
 def test_oversized_error_page_is_reported_and_does_not_grow_buffers(size: int, buffer: int, tmp_path: Path) -> None:
     site = make_site("sorry", WebRoute(host="sorry.example.com", errors={"503": "p1"}))
     plan = ProxyConfigPlan(sites=(SHOP, site), settings=WebSettings(pages={"p1": b"x" * size}))

@@ -65,6 +65,7 @@ async def test_password_is_not_passed_on_the_mount_command_line(
     assert fstab.read_text() == f"//127.0.0.1/a\\040b {tmp_path} cifs username=me,password=hush\n"
 
 
+@pytest.mark.needs("privileges")
 async def test_mount_accepts_the_generated_fstab(tmp_path: Path) -> None:
     """The real mount(8) gets as far as the file system type, which proves that it parsed the file."""
     with pytest.raises(ShoalError, match="unknown filesystem type 'none-such'"):

@@ -52,6 +52,7 @@ async def mirror(tmp_path: Path) -> AsyncIterator[ContextMirror]:
     await warm_helper.aclose()
 
 
+@pytest.mark.needs("root")
 async def test_directory_tree_is_transferred(mirror: ContextMirror) -> None:
     tree = {"a": b"x" * 100_000, "d": None, "d/e": None, "d/e/f": b"", "l": "d/e", "ä b": b"umlaut"}
     directory = await mirror.sync_from(FakeSession({"context": tree}))
@@ -63,12 +64,14 @@ async def test_directory_tree_is_transferred(mirror: ContextMirror) -> None:
     assert mirror.fetched == 100_006
 
 
+@pytest.mark.needs("root")
 async def test_transfer_handles_more_files_than_the_request_window(mirror: ContextMirror) -> None:
     tree = {f"f{n:03}": b"%d" % n for n in range(600)}
     directory = await mirror.sync_from(FakeSession({"context": tree}))
     assert {path.name: path.read_bytes() for path in directory.iterdir()} == tree
 
 
+@pytest.mark.needs("root")
 async def test_second_transfer_fetches_only_changes(mirror: ContextMirror, tmp_path: Path) -> None:
     """Deleted files are removed, without following a symlink that has replaced a directory."""
     outside = tmp_path / "outside"
@@ -98,6 +101,7 @@ async def test_second_transfer_fetches_only_changes(mirror: ContextMirror, tmp_p
         pytest.param("d/f", 40 * 365 * 86400, False, id="synthetic mtime"),
     ],
 )
+@pytest.mark.needs("root")
 async def test_changed_content_with_same_size_and_mtime_is_detected(
     mirror: ContextMirror, name: str, age: int | None, directory_changes: bool
 ) -> None:
@@ -113,6 +117,7 @@ async def test_changed_content_with_same_size_and_mtime_is_detected(
     assert identities[0] != identities[1] == identities[2]
 
 
+@pytest.mark.needs("root")
 async def test_file_that_client_could_not_read_is_requested_again(mirror: ContextMirror) -> None:
     """The client sends an unreadable file as empty."""
     stats = [Stat(path="d", mode=_DIRECTORY_MODE), Stat(path="d/f", mode=0o644, size=3, mod_time=_OLD_MTIME)]
@@ -149,6 +154,7 @@ async def test_client_paths_cannot_escape_the_mirror(mirror: ContextMirror, tmp_
     assert [path.name for path in tmp_path.rglob("*")] == ["mirror"]
 
 
+@pytest.mark.needs("root")
 async def test_modes_hard_links_and_xattrs_are_preserved(mirror: ContextMirror) -> None:
     stats = [
         Stat(path="d", mode=1 << 31 | 1 << 20 | 0o777, xattrs={"user.a": b"1"}),

@@ -196,6 +196,7 @@ def _frontend(builder: _FakeBuilder) -> BuildKitFrontend:
 _TREE = {"Dockerfile": b"FROM x\nRUN it\nCOPY . /\n", "a": b"A", "b": b"B", ".dockerignore": b"b\n# no\n"}
 
 
+@pytest.mark.needs("root")
 async def test_build_passes_client_inputs_to_builder_and_streams_progress(builder: _FakeBuilder) -> None:
     files = FakeSession(
         {"context": _TREE, "dockerfile": _TREE, "other": {"o": b"O"}},
@@ -233,6 +234,7 @@ async def test_build_passes_client_inputs_to_builder_and_streams_progress(builde
     assert b"".join(log.msg for status in client.statuses for log in status.logs) == b"hello\n"
 
 
+@pytest.mark.needs("root")
 async def test_build_without_secrets_credentials_or_exporters(builder: _FakeBuilder) -> None:
     async with _FakeBuildx(_frontend(builder), FakeSession({"context": _TREE, "dockerfile": _TREE})) as client:
         await client.build({}, exporters=())
@@ -241,6 +243,7 @@ async def test_build_without_secrets_credentials_or_exporters(builder: _FakeBuil
     assert builder.request.tags == ()
 
 
+@pytest.mark.needs("root")
 async def test_failed_build_reports_error_on_its_vertex(builder: _FakeBuilder) -> None:
     tree = {"Dockerfile": b"FROM x\nRUN false\n"}
     async with _FakeBuildx(_frontend(builder), FakeSession({"context": tree, "dockerfile": tree})) as client:
@@ -258,6 +261,7 @@ async def test_failed_build_reports_error_on_its_vertex(builder: _FakeBuilder) -
         ({"context:x": "oci-layout://y"}, "use a directory, a git repository"),
     ],
 )
+@pytest.mark.needs("root")
 async def test_invalid_build_attributes_are_rejected(
     builder: _FakeBuilder, attrs: dict[str, str], message: str
 ) -> None:

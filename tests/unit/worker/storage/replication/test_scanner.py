@@ -40,6 +40,7 @@ def disk_pair() -> Iterator[ReplicaPair]:
         yield pair
 
 
+@pytest.mark.needs("root")
 def test_all_file_types_and_metadata_are_replicated(pair: ReplicaPair) -> None:
     root = pair.source
     (root / "file").write_bytes(os.urandom(BLOCK_SIZE * 70 + 5))

@@ -26,6 +26,7 @@ async def test_child_process_is_reaped_when_the_task_is_cancelled_during_cleanup
     assert processes[0].returncode is not None
 
 
+@pytest.mark.needs("privileges")
 async def test_process_is_reused_until_a_job_fails_or_it_is_idle(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
