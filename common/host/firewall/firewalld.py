@@ -10,7 +10,6 @@ import re
 import shlex
 import shutil
 import socket
-from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from typing import NamedTuple
@@ -124,7 +123,14 @@ def _parse_zones(listing: str) -> dict[str, dict[str, list[str]]]:
             key, _, values = line.strip().partition(":")
             settings[key] = values.split()
         else:
-            settings = zones[line.split()[0]] = defaultdict(list)
+            settings = zones[line.split()[0]] = {
+                "target": [],
+                "interfaces": [],
+                "sources": [],
+                "ports": [],
+                "services": [],
+                "rich rules": [],
+            }
     return zones
 
 
