@@ -248,9 +248,12 @@ def _is_named_after(name: str, directory: str) -> bool:
     return name == sanitize_project_name(os.path.basename(directory))
 
 
-def default_project_services() -> set[str]:
-    """Return the service names of the default compose file. Raises CliError."""
-    return defined_service_names(ComposeProjectOptions())
+def is_in_compose_file(service: str) -> bool:
+    """Return whether there is a readable default compose file that defines the service."""
+    try:
+        return service in defined_service_names(ComposeProjectOptions())
+    except CliError:
+        return False
 
 
 def defined_service_names(options: ComposeProjectOptions) -> set[str]:

@@ -125,18 +125,11 @@ def local_project_name() -> str:
 
 
 def _raise_not_found(client: DaemonClient, name: str, error: ApiError) -> ServiceOrStackMatch:
+    from cli.compose.find import is_in_compose_file
+
     up_hint = f". It is defined in the local compose file: run `shoal up {name}` to start it"
     hint = up_hint if is_in_compose_file(name) else _suggest_similar_names(client, name)
     raise ApiError(error.status, error.reason + hint, error.exit_code) from None
-
-
-def is_in_compose_file(name: str) -> bool:
-    from cli.compose.find import default_project_services
-
-    try:
-        return name in default_project_services()
-    except CliError:
-        return False
 
 
 def _container_name(service: Service) -> str:

@@ -16,7 +16,6 @@ from cli.escape import echo
 from cli.flags.field import Decorator, build_request_body, option_group, set_dotted_path
 from cli.flags.typed import read_options
 from cli.flags.usage import as_usage_error
-from cli.names.services import is_in_compose_file
 from cli.pull import pull_image
 from cli.run import health, isolation, network, process, resources, storage
 from common.notation.references import split_image_reference
@@ -105,10 +104,16 @@ def _create_with_pull(client: DaemonClient, flags: _CreateFlags, request: dict[s
         if flags.pull != "missing" or error.status != 404 or "No such image" not in error.reason:
             raise
     echo(f"Unable to find image '{flags.image}' locally", err=True)
-    if is_in_compose_file(flags.image):
-        echo(f"To run this project's service instead of an image, use `shoal compose run {flags.image}`", err=True)
+    _suggest_compose_run(flags.image)
     _pull_to_stderr(client, flags)
     return create()
+
+
+def _suggest_compose_run(image: str) -> None:
+    from cli.compose.find import is_in_compose_file
+
+    if is_in_compose_file(image):
+        echo(f"To run this project's service instead of an image, use `shoal compose run {image}`", err=True)
 
 
 def _pull_to_stderr(client: DaemonClient, flags: _CreateFlags) -> None:
