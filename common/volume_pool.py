@@ -26,3 +26,12 @@ def is_disk(choice: str) -> bool:
 def suits_pool_file(filesystem: str, free_bytes: int) -> bool:
     """Return whether a new host with this root file system gets a pool file by default."""
     return filesystem == "ext4" and free_bytes >= _MIN_FREE_BYTES
+
+
+def describe_unmounted_pool(root: str) -> str:
+    """Explain how to reach the volumes after Shoal was uninstalled from a host with a pool."""
+    return (
+        f"The volume pool is unmounted. To reach the files in {root}/volumes/NAME/_data, run "
+        f"`mount -o loop {root}/volume-pool.img {root}/volumes` on the host or, for a pool on its own disk, "
+        f"`mount UUID=$(cat {root}/volume-pool.uuid) {root}/volumes`."
+    )

@@ -16,10 +16,12 @@ import msgspec
 from common.api.parse import parse_base64_json_header
 from common.errors import Unavailable, error_from_status
 from common.model import SECOND, Target
+from common.model.compose_import import ComposeImport
 from common.model.volume_restore import VolumeRestore
 from common.net.internal_http import create_internal_session
 from common.protocol.backup_api import RESTORE_PATH, RESTORED_STATUS, SNAPSHOT_ID_PREFIX
 from common.protocol.cluster_recovery import SAVE_BACKUP_PATH, SaveBackupRequest, SaveBackupResponse
+from common.protocol.compose_import_api import ADVANCE_IMPORT_PATH, ImportReport
 from common.protocol.gitops_api import (
     REPOSITORY_DEPLOY_PATH,
     REPOSITORY_PATH,
@@ -32,6 +34,7 @@ from common.protocol.gitops_api import (
 POLL_TIMEOUT = 120.0  # seconds
 BACKUP_TIMEOUT = 6 * 3600.0  # seconds; the first backup uploads all images
 LOGIN_TIMEOUT = 60.0  # seconds
+IMPORT_STEP_TIMEOUT = 120.0  # seconds
 KILL_TIMEOUT = 15.0  # seconds
 STARTUP_TIMEOUT = 30.0  # seconds to wait for the daemon to start listening
 RETRY_DELAY = 1.0
@@ -68,6 +71,10 @@ class LocalDaemonClient:
     async def kill_container(self, id: str) -> None:
         """Kill the container of a task on any node."""
         await self._post(f"/containers/{quote(id, safe='')}/kill", b"", KILL_TIMEOUT)
+
+    async def advance_import(self, record: ComposeImport) -> ImportReport:
+        response = await self._post(ADVANCE_IMPORT_PATH, msgspec.json.encode(record), IMPORT_STEP_TIMEOUT)
+        return msgspec.json.decode(response, type=ImportReport)
 
     async def restore_volume(
         self, restore: VolumeRestore, target: Target, report: Callable[[int], Awaitable[None]]

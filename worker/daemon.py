@@ -38,6 +38,7 @@ from worker.api import (
     checkup,
     cluster,
     cluster_recovery,
+    compose_import,
     content,
     dashboard,
     diskusage,
@@ -84,6 +85,8 @@ from worker.api.tunnel.server import run_tunnel_server
 from worker.builder.builder import LocalImageBuilder
 from worker.builder.layout import BuildDirectoryLayout
 from worker.builder.snapshot_store import BuildSnapshotStore
+from worker.compose_import.host import ImportHost
+from worker.compose_import.importer import ComposeImporter
 from worker.disk.image_collector import UnusedImageCollector
 from worker.disk.pressure import DiskPressureMonitor
 from worker.engine.container.index import ContainerIndex
@@ -171,6 +174,8 @@ class WorkerDaemon:
             settings, images.components, RetryingManagerClient(manager, membership), self._sharing
         )
         self._distribution = RegistryOperations(settings, images, self._sharing, self._registry)
+        self._import_host = ImportHost(settings, images, self._distribution, self._volumes, networks, self._containers)
+        self._importer = ComposeImporter(self._import_host)
         self._sandbox_socket = SandboxSocket(settings.state / "follow.sock")
         self._builder = LocalImageBuilder(settings, runtime, images, networks, self._distribution, snapshots)
         self._sampler = UsageSampler(settings.root, runtime, networks, self._proxy, self._containers)
@@ -198,6 +203,7 @@ class WorkerDaemon:
         ):
             stack.push_async_callback(close)
             await start_up()
+        stack.push_async_callback(self._importer.close)
         self._create_storage()
         self._create_disk_maintenance()
         self._checker = NodeDoctor(self._settings, self._membership, extra_findings=self._backups.findings)
@@ -314,6 +320,7 @@ class WorkerDaemon:
             group.create_task(run_with_restarts("probe backends", self._backend_filter.run), name="probe backends")
             group.create_task(run_with_restarts("remove volumes", self._volume_remover.run), name="remove volumes")
             group.create_task(self._replicator.run(), name="volume replication")
+            group.create_task(self._import_host.helpers.run(), name="import helpers")
             group.create_task(self._peer_server.run(self._peer_routes(tunnel.serve)), name="peer port")
             group.create_task(run_with_restarts("blob cache", self._sharing.trim_cache_periodically), name="blob cache")
             observers = [audit.record_request] if audit else []
@@ -398,6 +405,7 @@ class WorkerDaemon:
             *backup_targets.BackupTargetEndpoints(operations, manager, self._membership).routes(),
             *self._cluster_recovery_routes(),
             *project_files.routes(files),
+            *compose_import.routes(manager, pool),
             *content.routes(self._builder, files, DeployRoleImageAccess(self._settings, manager)),
         ]
 
@@ -439,6 +447,7 @@ class WorkerDaemon:
             *address.routes(settings, membership, self._api_listener),
             *file_stamp.routes(),
             *project_files.node_routes(self._volumes),
+            *compose_import.node_routes(settings, containers, self._importer),
             *web_ca.routes(self._proxy),
             *networks.NetworkEndpoints(self._networks, containers, manager).routes(),
             *doctor.routes(self._networks, manager),

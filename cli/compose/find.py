@@ -17,6 +17,7 @@ from cli.compose.diagnostics import (
     warn_unset_variable,
 )
 from common.compose.dependency_graph import parse_depends_on
+from common.compose.import_choice import ASK_ABOUT_IMPORT
 from common.compose.keys import require_compose_map
 from common.compose.values import as_bool, as_str_list
 from common.compose.variables import stored_compose_files
@@ -94,6 +95,7 @@ class ComposeProject(NamedTuple):
     files_source: str = ""  # "--file" or the source of COMPOSE_FILE; empty for the default files
     options: ComposeProjectOptions = ComposeProjectOptions()
     pulls_always: bool = False  # services with data follow their tags too
+    import_choice: str = ASK_ABOUT_IMPORT
 
 
 class ProjectLoader:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from typing import NotRequired, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 from cli.escape import echo, escape_control_chars
 from cli.show.style import colorize, should_use_color
@@ -48,6 +48,7 @@ class Plan(TypedDict):
     Revision: NotRequired[int]
     Notes: NotRequired[list[str]]
     NoStart: NotRequired[bool]
+    Import: NotRequired[dict[str, Any]]  # a ComposeImport
     Variables: NotRequired[dict[str, str]]  # the source of each, added by the client
 
 

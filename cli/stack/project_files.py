@@ -15,6 +15,7 @@ from cli.show.progress import with_progress_bar
 from cli.stack.node import DeployTargetNode
 from cli.stack.plan import FieldChange, Plan, Step
 from cli.stack.renamed_directory import check_directory_not_renamed
+from common.compose.import_choice import ASK_ABOUT_IMPORT
 from common.compose.names import Sections
 from common.composefile.project_paths import find_project_paths
 from common.fs.file_tree import stream_tar
@@ -61,7 +62,8 @@ class ProjectFileSender:
                 user_scan_cache_directory(),
                 keeps_deployed_files=project.keeps_deployed_files,
             )
-            if self._plan.new_volumes and not node.sees_project_files(project.compose):
+            is_undecided = project.import_choice == ASK_ABOUT_IMPORT
+            if self._plan.new_volumes and is_undecided and not node.sees_project_files(project.compose):
                 self._check_new_volumes()
 
     @property

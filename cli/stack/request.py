@@ -77,6 +77,7 @@ def build_deployment(
         "Directory": project.files.directory,
         "MovedTags": FOLLOW_ALL if project.pulls_always else KEEP_OFFICIAL,
         "KeepOrphans": project.keep_orphans,
+        "ImportChoice": project.import_choice,
         "Origin": describe_origin(project),
         "Templates": build_variable_templates(project.compose),
     }

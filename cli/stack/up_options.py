@@ -7,6 +7,15 @@ from typing import NamedTuple
 from cli.api.errors import CliError
 from cli.flags.usage import warn_ignored
 from cli.stack.build_flags import BuildFlags
+from common.compose.import_choice import ASK_ABOUT_IMPORT, IMPORT_PROJECT, START_EMPTY
+
+
+def parse_import_choice(*, import_project: bool, start_empty: bool) -> str:
+    if import_project and start_empty:
+        raise CliError("--import and --start-empty are mutually exclusive")
+    if import_project:
+        return IMPORT_PROJECT
+    return START_EMPTY if start_empty else ASK_ABOUT_IMPORT
 
 
 class UpOptions(NamedTuple):
@@ -25,6 +34,8 @@ class UpOptions(NamedTuple):
     timeout: int | None
     remove_orphans: bool
     renew_anon_volumes: bool
+    import_project: bool
+    start_empty: bool
     detach: bool
     wait: bool
     wait_timeout: int
@@ -52,7 +63,26 @@ class UpOptions(NamedTuple):
         always_build = self.build or (self.watch and not self.no_build)
         return BuildFlags(build=always_build, no_build=self.no_build, pull=self.pull)
 
+    @property
+    def import_choice(self) -> str:
+        return parse_import_choice(import_project=self.import_project, start_empty=self.start_empty)
+
+    def _reject_import_conflicts(self) -> None:
+        conflicts = {
+            "service names": self.names,
+            "--no-start": self.no_start,
+            "--no-recreate": self.no_recreate,
+            "--renew-anon-volumes": self.renew_anon_volumes,
+            "--pull": self.pull,
+            "--rm": self.rm,
+            "--watch": self.watch,
+        }
+        given = [name for name, value in conflicts.items() if value]
+        if self.import_choice == IMPORT_PROJECT and given:
+            raise CliError(f"--import takes over the whole project as it runs, and cannot be combined with {given[0]}")
+
     def reject_conflicts(self) -> None:
+        self._reject_import_conflicts()
         if self.build and self.no_build:
             raise CliError("--build and --no-build are mutually exclusive")
         if self.rm and self.names:

@@ -26,6 +26,7 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/node-data": "view which data a node holds",
     "/project": "plan stacks",
     "/recover": "recover the cluster",
+    "/imports": "import Docker Compose projects",
     "/repository": "deploy from repositories",
     "/restores": "restore volumes",
     "/restore": "restore the cluster",

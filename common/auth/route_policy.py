@@ -172,6 +172,8 @@ POST   /shoal/v1/cluster/backup/schedule                                 manager
 POST   /shoal/v1/cluster/backup/schedule/run                             managers
 POST   /shoal/v1/cluster/backup/save
 POST   /shoal/v1/cluster/forget                                          managers
+DELETE /shoal/v1/cluster/imports/{name}                                  managers
+GET    /shoal/v1/cluster/imports/{name}                                  managers
 POST   /shoal/v1/cluster/migrate                                         managers
 GET    /shoal/v1/cluster/references                  deploy view         managers
 POST   /shoal/v1/cluster/recover
@@ -257,6 +259,9 @@ GET    /shoal/v1/directories                                             tunnel
 GET    /shoal/v1/directories/nodes
 GET    /shoal/v1/file-stamp
 GET    /shoal/v1/image-presence                                          tunnel
+POST   /shoal/v1/imports/advance
+POST   /shoal/v1/imports/advance-local                                   tunnel
+GET    /shoal/v1/imports/project                                         tunnel
 GET    /shoal/v1/node-data
 POST   /shoal/v1/registry/collect
 POST   /shoal/v1/registry/configure

@@ -81,6 +81,7 @@ CLUSTER_API = "cluster API"  # an older manager would not listen on the cluster'
 RETAINED_DATA = "retained data"  # an older node would ignore the label that retains a Swarm service's data
 SLOT_HOSTNAMES = "slot hostnames"  # an older node would drop `Task.inherited_hostname`, and its digest would differ
 SLOT_VOLUME_MOVES = "anonymous volume moves"  # an older manager or node would drop `VolumePlacement.owner`
+COMPOSE_IMPORTS = "compose imports"  # an older manager would publish the stack early, and never finish the import
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -128,6 +129,7 @@ SUPPORTED_FEATURES = [
     RETAINED_DATA,
     SLOT_HOSTNAMES,
     SLOT_VOLUME_MOVES,
+    COMPOSE_IMPORTS,
 ]
 # assumed for older nodes that join without a feature list
 LEGACY_FEATURES = (

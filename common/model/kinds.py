@@ -43,6 +43,7 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
             "shared_paths",
             "backup_plan",
             "volume_restores",
+            "compose_imports",
         )
     ),
     model.Node: StoredKind(label="nodes", event_type="node", audited=("spec",)),

@@ -9,6 +9,7 @@ from msgspec import field
 
 from common.model.base import EPOCH, Object, Spec, Unsigned
 from common.model.cluster_backups import BackupBranch, ClusterBackupPlan, ClusterBackupStatus
+from common.model.compose_import import ComposeImport
 from common.model.policy import (
     Mask,
     Policy,
@@ -283,6 +284,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     - `removed_at`: the removal time of recently removed nodes.
     - `grant_salt`: keeps former managers from deriving current grant keys (common/auth/grants.py).
     - `volume_restores`: the active in-place restores, and the most recent finished ones.
+    - `compose_imports`: the same for imports from Docker Compose.
     - `recoveries`: how often the cluster was recovered from a backup target.
     - `backup_branches`: the restores and recoveries that led to this cluster, oldest first.
     - `backup_id`: replaces the cluster ID in the snapshots of a recovered cluster. Nodes receive it with their certificates.
@@ -317,6 +319,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     backup_plan: ClusterBackupPlan | None = None
     backup_status: ClusterBackupStatus = ClusterBackupStatus()
     volume_restores: list[VolumeRestore] = []
+    compose_imports: list[ComposeImport] = []
     recoveries: int = 0
     backup_branches: list[BackupBranch] = []
     backup_id: str = ""

@@ -553,6 +553,8 @@ class Service(Object, frozen=True, kw_only=True):
     - `policy`: read it through `service_policy` (manager/state/policy.py).
     - `restored_ports`: the fallback's `open_ports`, which the tasks of a rollback must open again.
     - `slot_hostnames`: the default hostnames that new tasks inherit, by slot key (manager/loops/slot_hostnames.py).
+    - `import_node`: the node on which its tasks must run while its stack is being imported (manager/stacks/compose_import).
+    - `unpublished`: nodes get none of its ports and routes, because the import can still be reverted.
     - `updated_by`: the deploy user who made the last update, or "" for an admin. An automatic rollback has that user's permissions.
     - `credentials`, `previous_credentials`: registry credentials for `spec` and `previous_spec`, encrypted by the Vault and never shown.
     """
@@ -580,5 +582,7 @@ class Service(Object, frozen=True, kw_only=True):
     canary_state: CanaryState | None = field(name="Trial", default=None)
     fallback: UpdateFallback | None = None
     slot_hostnames: dict[str, str] = {}
+    import_node: str = ""
+    unpublished: bool = False
     updated_by: str = ""
     pending_delete: bool = False

@@ -8,6 +8,7 @@ from typing import Any, Literal
 import msgspec
 
 from common.model.base import EPOCH, Object, Spec
+from common.model.compose_import import FoundComposeProject
 from common.model.shared import Platform
 
 MAX_REVISIONS = 10  # per stack
@@ -101,6 +102,8 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `recreate`: the services whose tasks are replaced even if nothing has changed.
     - `moved_tags`: whether services with data follow a tag that has moved (common/compose/images.py).
     - `resolved_tags`: the services whose tags the daemon resolved, with the time at which a user pulled that image to it, or EPOCH.
+    - `import_choice`: see common/compose/import_choice.py. Without one, the nodes are not searched.
+    - `compose_projects`: what the daemon found on the nodes. `built_services` lists those whose images an import does not keep.
     """
 
     project: Project = {}
@@ -128,6 +131,9 @@ class Deployment(Spec, frozen=True, kw_only=True):
     recreate: list[str] = []
     moved_tags: Literal["follow", "keep official", "ask", "keep"] = "follow"
     resolved_tags: dict[str, datetime] = {}
+    import_choice: Literal["", "ask", "import", "start empty"] = ""
+    compose_projects: list[FoundComposeProject] = []
+    built_services: list[str] = []
 
 
 class ServiceProgress(Spec, frozen=True, kw_only=True):

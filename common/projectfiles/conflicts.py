@@ -28,7 +28,8 @@ def check_not_on_nodes(source: PathSource, nodes: Sequence[str]) -> None:
     if nodes:
         problem = (
             f"would get a new volume, but {source.location} on node {', '.join(nodes)} has files, probably from an earlier "
-            f"deploy. To keep them, copy them into the project and use `{SEED}`"
+            f"deploy. To keep them, copy them into the project and use `{SEED}`. If Docker Compose runs the project there, "
+            "run `shoal up --import` instead"
         )
         raise ambiguous_path_error(source.path, source.where, problem, (SEED, DATA, FILES))
 
@@ -40,7 +41,7 @@ def describe_comparison(path: str, comparison: Comparison) -> list[str]:
         f"overwriting the application's files, because of `content: {FILES}`": comparison.overwrites,
         "skipping files that Git ignores, because the application writes there (`shoal compose cp` copies them)": comparison.skipped,
         "keeping deployed files that this checkout lacks, because Git ignores them": comparison.ignored,
-        "keeping files that the project no longer has, because version 0.2.0 did not record whether the application "
+        "keeping files that the project no longer has, because an import or version 0.2.0 did not record whether the application "
         "wrote them (delete them with `shoal compose exec`)": comparison.unverified,
     }
     return [f"{text}: {format_names(path, names)}" for text, names in groups.items() if names]

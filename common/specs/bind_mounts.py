@@ -21,14 +21,14 @@ _DATA_IN_SYSTEM_PATHS = ("/dev/shm/", "/run/media/")
 def writable_host_paths(template: TaskSpec) -> dict[str, str]:
     """Map container paths to host paths for the writable bind mounts, including volumes that bind a host directory."""
     mounts = template.container_spec.mounts if template.container_spec else ()
-    paths = {mount.target: _host_path(mount) for mount in mounts if not mount.read_only}
+    paths = {mount.target: mount_host_path(mount) for mount in mounts if not mount.read_only}
     return {target: path for target, path in paths.items() if can_hold_data(path)}
 
 
 def mounted_host_paths(template: TaskSpec) -> list[str]:
     """Return the host paths that can hold data, including those that are mounted read-only."""
     mounts = template.container_spec.mounts if template.container_spec else ()
-    return [*dict.fromkeys(filter(can_hold_data, map(_host_path, mounts)))]
+    return [*dict.fromkeys(filter(can_hold_data, map(mount_host_path, mounts)))]
 
 
 def is_within(path: str, directories: Iterable[str]) -> bool:
@@ -46,7 +46,7 @@ def normalize_host_path(path: str) -> str:
     return "/" + posixpath.normpath(path).lstrip("/") if path.startswith("/") else path
 
 
-def _host_path(mount: Mount) -> str:
+def mount_host_path(mount: Mount) -> str:
     if mount.type == "bind":
         return normalize_host_path(mount.source)
     driver = mount.volume_options.driver_config if mount.volume_options else None

@@ -11,6 +11,7 @@ from manager.api.balance import RebalanceApi
 from manager.api.ca import NodeCertificateApi
 from manager.api.canary_approval import CanaryApprovalApi
 from manager.api.cluster_backups import ClusterBackupScheduleApi
+from manager.api.compose_imports import ComposeImportsApi
 from manager.api.data_path.encryption import EncryptionApi
 from manager.api.doctor import DoctorApi, NetworkDoctorApi
 from manager.api.downgrade import DowngradeApi
@@ -91,6 +92,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         VolumeChoiceApi,
         VolumeLossesApi,
         VolumeRestoresApi,
+        ComposeImportsApi,
         SlotPinsApi,
         ReferencesApi,
         PruneCheckApi,

@@ -52,6 +52,8 @@ _INTERNAL_SERVICE_FIELDS = (
         "past_templates",
         "past_ports",
         "slot_hostnames",
+        "import_node",
+        "unpublished",
         "restored_ports",
         "policy",
         "respecified_at",

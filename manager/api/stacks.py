@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from common.api import http
 from common.auth import caller
+from common.compose.import_choice import IMPORT_PROJECT
 from common.compose.names import check_stack_name
 from common.errors import InvalidArgument, NotFound, Unavailable
 from common.ids import random_object_id
@@ -27,6 +28,7 @@ from manager.dispatcher.liveness import current_heartbeat_timing
 from manager.stacks.apply_variables import check_variables_unchanged, plan_apply_variables, with_restored_variables
 from manager.stacks.builds import describe_sync_failure
 from manager.stacks.capacity import add_capacity_errors_to_plan
+from manager.stacks.compose_import.planning import check_nothing_left_behind, plan_import, without_imported_ports
 from manager.stacks.gitops import disable_gitops_sync, enable_gitops_sync, plan_commit_deploy, validate_gitops_settings
 from manager.stacks.history import build_stack_history
 from manager.stacks.moved_tags import UnconfirmedTags
@@ -127,24 +129,30 @@ class StacksApi(Endpoints):
             raise InvalidArgument(f"stack {name} has no services: use DELETE to remove a stack")
         check_project_volumes_kept(self._context.store.view(), name, body.project, body.only)
         prepared = await asyncio.to_thread(prepare_deployment, name, replace(body, author=revision_author(body.author)))
+        is_import = body.import_choice == IMPORT_PROJECT
 
         def build(view: StoreView) -> PlannedDeploy:
+            if not is_import:
+                check_nothing_left_behind(view, prepared)
             if body.build_attempt:
                 return plan_commit_deploy(view, prepared, self._context.vault)
             deployment = with_kept_contents(view, name, prepared.deployment, self._context.vault)
             check_variables_unchanged(view, name, deployment, self._context.vault)
+            if is_import:
+                return plan_import(view, prepared._replace(deployment=deployment), self._context.vault)
             planned = plan_deploy(view, prepared._replace(deployment=deployment), self._context.vault)
             return without_starting_services(view, planned) if deployment.no_start else planned
 
         if body.build_attempt and body.source:
             _audit_as_commit(body.source.commit)
-        return await self._plan_or_apply(request, build)
+        return await self._plan_or_apply(request, build, imported=body if is_import else None)
 
     async def run_one_off(self, request: web.Request) -> web.Response:
         """Create a temporary job from the service in `Only`. The plan's only service step names the job."""
         name = check_stack_name(request.match_info["name"])
         confinement.check_stack_access(name, caller.current_caller())
         prepared = await asyncio.to_thread(prepare_deployment, name, await http.read_json(request, Deployment))
+        check_nothing_left_behind(self._context.store.view(), prepared)
         detach, use_aliases = http.query_bool(request, "detach"), http.query_bool(request, "use-aliases")
         options = OneOffOptions(random_object_id()[:8], detach, use_aliases, request.query.get("name", ""))
         return await self._plan_or_apply(
@@ -209,9 +217,13 @@ class StacksApi(Endpoints):
         name = request.match_info["name"]
         return await self._commit_and_respond(lambda view: (disable_gitops_sync(view, name), None))
 
-    async def _plan_or_apply(self, request: web.Request, build: Callable[[StoreView], PlannedDeploy]) -> web.Response:
+    async def _plan_or_apply(
+        self, request: web.Request, build: Callable[[StoreView], PlannedDeploy], imported: Deployment | None = None
+    ) -> web.Response:
         """Respond with the deploy's plan, and apply it unless the request is a `dry-run`."""
         dry_run, owners = http.query_bool(request, "dry-run"), await local_port_owners(request)
+        if imported:
+            owners = without_imported_ports(owners, imported, self._context.node_id)
 
         def build_changes(view: StoreView) -> tuple[Sequence[Change], DeployPlan]:
             planned = check_port_conflicts(view, build(view), self._context.node_id, owners)

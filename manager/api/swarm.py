@@ -225,6 +225,7 @@ def _cluster_json(cluster: Cluster) -> dict[str, Any]:
         unlock_key=b"",
         network_keys=0,
         volume_restores=[],
+        compose_imports=[],
     )
     raw = serializers.object_json(redacted)
     raw.pop("JoinSecrets", None)

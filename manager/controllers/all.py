@@ -6,6 +6,7 @@ from manager.context import Context
 from manager.controllers.autoscale.autoscaler import Autoscaler
 from manager.controllers.certificates.controller import AcmeContactUpdater, CertificateIssuer, CertificatePlanner
 from manager.controllers.cluster_backups import CaptureBackup, ClusterBackupController
+from manager.controllers.compose_imports import ComposeImportController
 from manager.controllers.gitops import GitOpsController
 from manager.controllers.members import ManagerMembershipController
 from manager.controllers.notifications.delivery import send_notification
@@ -28,6 +29,7 @@ def all_controllers(
         Autoscaler(context.store, context.dispatcher.query_loads),
         StopTimeoutController(context.store, daemon.kill_container),
         VolumeRestoreController(context.store, context.vault, daemon.restore_volume),
+        ComposeImportController(context.store, daemon.advance_import),
     ]
     if is_rehearsal(context.store.view()):
         return essential  # the others deploy, or act on accounts and receivers that the real cluster uses

@@ -41,7 +41,7 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
         return None
     ports = [port for port in service.endpoint.ports if port.publish_mode == "ingress"] if network.spec.ingress else []
     web = [*all_web_routes(service.spec)] if network.spec.ingress else []
-    if network.spec.ingress and not (ports or web):
+    if network.spec.ingress and (service.unpublished or not (ports or web)):
         return None
     backends = list(_backends(view, service, network_id, is_ingress=network.spec.ingress))
     is_unavailable = bool(web) and not any(backend.ready for backend in backends)

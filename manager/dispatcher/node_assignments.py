@@ -271,6 +271,7 @@ class NodeAssignments:
             resolved = replace(
                 resolved,
                 project_files=files,
+                endpoint_ports=() if service.unpublished else task.endpoint_ports,
                 route_ports=self._route_ports(service, task),
                 has_credentials=registry_auth.has_registry_credentials(view, service),
                 inherited_hostname=self._inherited_hostname(service, task),

@@ -9,6 +9,7 @@ import msgspec
 from common.compose.errors import ComposeError
 from common.errors import InvalidArgument
 from common.model.base import Spec
+from common.model.compose_import import ComposeImport
 from manager.stacks.spec_diff import FieldChange
 
 
@@ -46,6 +47,7 @@ class DeployPlan(Spec, frozen=True, kw_only=True, omit_defaults=False):
     steps: list[DeployPlanStep] = []
     notes: list[str] = []
     no_start: bool = False
+    compose_import: ComposeImport | msgspec.UnsetType = msgspec.field(name="Import", default=msgspec.UNSET)
 
 
 class DeployRejected(InvalidArgument):

@@ -146,7 +146,7 @@ def current_slot_pin(view: StoreView, service: Service, slot: int) -> SlotPin | 
     if not node_id:
         return None
 
-    pin = stored or _new_pin(service, slot)
+    pin = stored or new_slot_pin(service, slot)
     if pin.node_id != node_id:
         pin = replace(pin, node_id=node_id, node_name=node_id, host_paths=[], volume_paths=[], has_ports=False)
     if pin.service_id != service.id:
@@ -239,7 +239,7 @@ def _last_started_task(view: StoreView, service: Service, slot: int, stored: Slo
     return max(tasks, key=lambda task: task.created_at, default=None)
 
 
-def _new_pin(service: Service, slot: int) -> SlotPin:
+def new_slot_pin(service: Service, slot: int) -> SlotPin:
     return SlotPin(
         id="",
         spec=SlotPinSpec(name=slot_pin_name(service.spec.name, slot)),

@@ -10,10 +10,11 @@ from collections.abc import Sequence
 
 from common.errors import ShoalError
 from common.settings import DEFAULT_GROUP, DEFAULT_ROOT
-from common.volume_pool import AUTO, VOLUME_POOL_HELP, parse_volume_pool
+from common.volume_pool import AUTO, VOLUME_POOL_HELP, describe_unmounted_pool, parse_volume_pool
 from shoal.install import firewall, steps
 from shoal.install.teardown import plan_teardown
 from shoal.settings import load_settings
+from worker.volumes.pool.layout import VolumePoolLayout
 
 _INSTALLED_MESSAGE = (
     "Shoal is running. Try `shoal info`. To use it without sudo, add a user to its group, which grants root-level "
@@ -41,17 +42,19 @@ def main(argv: Sequence[str]) -> int:
     if args.firewall:
         _print_line("Shoal's firewall rules are removed." if args.remove else "Shoal's firewall rules are in place.")
     elif args.teardown:
-        _print_line(
-            "Shoal is stopped, and its data is deleted."
-            if args.delete_data
-            else "Shoal is stopped, and its data is kept."
-        )
+        _print_line("Shoal is stopped, and its data is deleted." if args.delete_data else _describe_kept_data())
     elif args.remove:
         _print_line(_REMOVED_MESSAGE)
     else:
         _warn_about_skipped_packages()
         _print_line(_INSTALLED_MESSAGE if steps.SYSTEMD_RUN_DIR.is_dir() else _no_systemd_message())
     return 0
+
+
+def _describe_kept_data() -> str:
+    message = "Shoal is stopped, and its data is kept."
+    root = load_settings([])[0].root
+    return f"{message} {describe_unmounted_pool(str(root))}" if VolumePoolLayout(root).has_pool() else message
 
 
 def _plan_steps(args: argparse.Namespace) -> list[steps.SetupStep]:

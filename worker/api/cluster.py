@@ -12,12 +12,16 @@ from msgspec.structs import replace
 
 from common.api import http
 from common.api.relay import forwardable_headers, relay_response
+from common.auth import caller
 from common.auth.caller import FORWARDED_HEADER
 from common.auth.route_policy import MANAGERS, ROUTE_POLICY, has_route_flag
+from common.compose.import_choice import IMPORT_PROJECT
 from common.compose.names import STACK_LABEL
+from common.errors import Forbidden
 from common.model import Deployment
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.settings import DaemonSettings
+from worker.api.compose_import import with_compose_projects
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.api.used_ports import used_ports_headers
 from worker.api.versions.negotiation import api_version_of_request
@@ -98,6 +102,9 @@ def deploy_routes(
                 await manager.get(REGISTRY_CREDENTIALS_PATH, {}),
             )
             lookup = ClusterImageLookup(request.match_info["name"], images, manager, pool)
+            deployment = replace(deployment, compose_projects=[], built_services=[*deployment.images])
+            if _may_search_for_compose_project(deployment) and not await lookup.is_stack_deployed():
+                deployment = await with_compose_projects(deployment, request.match_info["name"], manager, pool)
             deployment = await pin_deployment_images(distribution, deployment, request.headers, credentials, lookup)
         stack = request.match_info["name"]
         stale_tasks = find_stale_tasks(stack, deployment, containers.list(), images)
@@ -114,6 +121,13 @@ def deploy_routes(
         web.post(f"{_STACKS_PATH}/{{name}}", deploy),
         web.post(f"{_STACKS_PATH}/{{name}}/run", run_one_off),
     ]
+
+
+def _may_search_for_compose_project(deployment: Deployment) -> bool:
+    is_admin = caller.current_caller().role == caller.ADMIN
+    if deployment.import_choice == IMPORT_PROJECT and not is_admin:
+        raise Forbidden("importing a Docker Compose project requires the admin role")
+    return is_admin and bool(deployment.import_choice)
 
 
 def _stack_volume_names(volumes: LocalVolumeStore, stack: str) -> list[str]:

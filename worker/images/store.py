@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+from common.ids import random_hex_id
 from common.model.container import ContainerConfig
 from common.settings import DaemonSettings
 from common.text.image_reference import ImageReference, parse_reference
@@ -113,6 +114,16 @@ class LocalImageStore:
         await self.components.roots.remove_writable_layer(container_id)
         if not all(image in self.components.catalog for image in images):
             await self.components.garbage.collect()
+
+    @asynccontextmanager
+    async def mount_image(self, reference: str) -> AsyncIterator[Path]:
+        """Yield a directory with the image's files. Raises NotFound."""
+        root = f"tmp-{random_hex_id()}"  # after a crash, the image store removes layers with this prefix
+        await self.create_writable_layer(root, self.resolve(reference), bare=True)
+        try:
+            yield await self.mount_rootfs(root)
+        finally:
+            await asyncio.shield(self.remove_writable_layer(root))
 
     async def container_changes(self, container_id: str) -> Sequence[FileChange]:
         async with self.components.roots.lower_dirs(container_id) as lowers:

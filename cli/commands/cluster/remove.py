@@ -47,6 +47,7 @@ from cli.provision.survey import HostInspection, inspect_hosts
 from cli.provision.uninstall import Uninstaller, check_uninstall
 from cli.session import CliSession
 from cli.show.prompt import confirm
+from common.volume_pool import describe_unmounted_pool
 
 _FORCE_HINT = "Move the data first, for example with `shoal node update --availability drain NODE`, or pass --force to abandon it."
 
@@ -231,6 +232,8 @@ def _apply(
             progress.report(name, "uninstalled", "green")
         if keeps_data:
             notes.append("The hosts keep their data in /var/lib/shoal, and their settings in /etc/shoal.")
+            if any(facts.has_volume_pool for facts in inspection.facts):
+                notes.append(describe_unmounted_pool("/var/lib/shoal"))
     return notes
 
 

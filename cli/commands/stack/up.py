@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -23,6 +24,7 @@ from cli.show.status_area import StatusLines
 from cli.stack.addresses import print_service_addresses
 from cli.stack.build_flags import BuildFlags
 from cli.stack.database_ports import confirm_new_database_ports, warn_about_database_ports
+from cli.stack.compose_import import add_import_steps, confirm_import, follow_import, has_active_import
 from cli.stack.failure_report import format_failure_report
 from cli.stack.logs import StackLogs
 from cli.stack.monitor import SHORT_MONITOR_PERIOD, DeployFailed, DeploymentMonitor
@@ -51,14 +53,22 @@ from cli.stack.up_flags import (
     select_without_dependencies,
     stop_after_exit,
 )
-from cli.stack.up_options import UpOptions
+from cli.stack.up_options import UpOptions, parse_import_choice
 from cli.stack.variables import find_variable_sources
+from common.compose.import_choice import IMPORT_PROJECT
 
 if TYPE_CHECKING:
     from cli.develop.session import FileWatchSession
 
 
 EXIT_CHANGES_PENDING = 2  # returned by `shoal plan` if anything would change
+
+_import_option = click.option(
+    "--import", "import_project", is_flag=True, help="Take over the project and its data from Docker Compose on a node"
+)
+_start_empty_option = click.option(
+    "--start-empty", is_flag=True, help="Deploy without the data that Docker Compose has for the project"
+)
 
 
 class _Deployed(NamedTuple):
@@ -104,6 +114,8 @@ class _Deployed(NamedTuple):
 )
 @remove_orphans_option
 @click.option("-V", "--renew-anon-volumes", is_flag=True, help="Recreate the anonymous volumes of replaced tasks")
+@_import_option
+@_start_empty_option
 @click.option("-d", "--detach", is_flag=True, help="Run in the background without following the logs")
 @click.option("--wait", is_flag=True, help="Wait for all services to converge, without following the logs")
 @click.option(
@@ -142,8 +154,19 @@ def up(session: CliSession, /, **given: Any) -> None:
             return
 
         confirm_new_database_ports(client, project, yes=options.yes)
+        if options.import_project:
+            if has_active_import(client, project.name):
+                follow_import(client, project.name)
+                return
+            _preview_import(node, project, options)
+
         watcher = _create_watch_session(client, project, builds=not options.no_build) if options.watch else None
         deployed = _build_and_deploy(node, project, options)
+
+    if options.import_project:
+        deployed.lines.finish()
+        follow_import(client, project.name)
+        deployed = deployed._replace(lines=StatusLines(_selected_services(project), quiet=options.as_json))
 
     if options.no_start:
         deployed.lines.finish()
@@ -155,6 +178,7 @@ def up(session: CliSession, /, **given: Any) -> None:
 
 def _apply_options(client: DaemonClient, project: ComposeProject, options: UpOptions) -> ComposeProject:
     """Return the project as the options modify it. Raises CliError if --exit-code-from names none of its services."""
+    project = project._replace(import_choice=options.import_choice)
     if options.remove_orphans:
         project = project._replace(keep_orphans=False)
     if options.no_deps and options.names:
@@ -168,6 +192,14 @@ def _apply_options(client: DaemonClient, project: ComposeProject, options: UpOpt
             f"--exit-code-from: no such service: {options.exit_code_from} (available: {', '.join(services)})"
         )
     return project
+
+
+def _preview_import(node: DeployTargetNode, project: ComposeProject, options: UpOptions) -> None:
+    preview = _compute_plan(node, project, options.build_flags)
+    if not options.as_json:
+        _print_plan(preview, project, as_json=False, show_values=False)
+        sys.stdout.flush()
+        confirm_import(yes=options.yes)
 
 
 def _selected_services(project: ComposeProject) -> list[str]:
@@ -192,7 +224,8 @@ def _build_and_deploy(node: DeployTargetNode, project: ComposeProject, options: 
     if options.force_recreate:
         recreate_unchanged_tasks(node.client, plan, options.names or services)
 
-    print_plan_notes(plan)
+    if options.as_json or not options.import_project:  # the preview of an import has shown them
+        print_plan_notes(plan)
     if options.as_json:
         _print_plan(plan, project, as_json=True, show_values=options.show_values)
     return _Deployed(node, project, plan, lines, started_at)
@@ -301,15 +334,20 @@ def _explaining_failure(client: DaemonClient) -> Iterator[None]:
 )
 @project_options
 @service_options
+@_import_option
+@_start_empty_option
 @click.option("--json", "as_json", is_flag=True, help="Print the plan as JSON")
 @show_values_option
 @click.pass_obj
-def plan(session: CliSession, /, as_json: bool, show_values: bool, **given: Any) -> None:
+def plan(
+    session: CliSession, /, as_json: bool, show_values: bool, import_project: bool, start_empty: bool, **given: Any
+) -> None:
     """Does not build or change anything. Exits with 2 if there are pending changes."""
+    import_choice = parse_import_choice(import_project=import_project, start_empty=start_empty)
     loader = ProjectLoader(project_options_from(session, given))
     node = DeployTargetNode(session.client)
     with prefetch_deploy_state(node, loader):
-        project = load_and_announce_project(session, loader)
+        project = load_and_announce_project(session, loader)._replace(import_choice=import_choice)
         confirm_project_origin(session.client, project, prompt=False)
         result = _compute_plan(node, project, BuildFlags())
     _print_plan(result, project, as_json=as_json, show_values=show_values)
@@ -322,6 +360,8 @@ def _compute_plan(node: DeployTargetNode, project: ComposeProject, flags: BuildF
 
     plan = plan_without_building(node, project, flags)
     warn_about_database_ports(node.client, project)
+    if project.import_choice == IMPORT_PROJECT:
+        plan = add_import_steps(node.client, plan)
     if sources := find_variable_sources(project):
         plan["Variables"] = sources
     return plan

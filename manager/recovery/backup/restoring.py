@@ -23,8 +23,10 @@ from common.protocol.cluster_backup import ClusterBackupContent, RecoveredData, 
 from manager.auth.ca import removal
 from manager.auth.ca.authority import initialize_ca
 from manager.recovery.backup.lost_nodes import replace_lost_nodes
+from manager.stacks.compose_import.transitions import abandon_import
 from manager.stacks.volume_restore import finish_restore
 from manager.state.bootstrap import new_manager_node
+from manager.state.compose_imports import active_imports
 from manager.state.vault import Vault
 from manager.state.volume_restores import active_restores
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
@@ -95,6 +97,9 @@ def build_restored_state(
     for restore in active_restores(view):  # repeating one would replace whatever was written since it ended
         index += 1
         commit(finish_restore(view, restore, "the cluster's state was restored from a backup"))
+    for record in active_imports(view):  # it may have been committed since, so reverting it could delete current data
+        index += 1
+        commit(abandon_import(view, record, "the cluster's state was restored from a backup"))
     if recovered is not None:
         index += 1
         commit(replace_lost_nodes(view, vault, node_id, recovered))

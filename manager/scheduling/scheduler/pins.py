@@ -5,6 +5,8 @@
 3. The node of the services with which it shares a host path, unless its placement excludes that node.
 4. The node on which its slot has published a node-local port, unless that node was removed or its placement excludes it.
 
+While a stack is being imported from Docker Compose, that node takes precedence.
+
 A task that is not pinned prefers the node of its socket group (manager/state/colocation.py), or else the node with its empty
 anonymous volumes, or else that of the other loopback ports of its stack, or else one that suits its whole group.
 """
@@ -87,6 +89,8 @@ def find_node_affinity(
     """
     if not is_pinnable(service.spec):
         return NO_AFFINITY
+    if service.import_node:
+        return NodeAffinity(NodePin(node_id=service.import_node, reason="its stack is being imported on one node"))
 
     pin = current_slot_pin(view, service, slot) if has_slot_affinity(view, service) else None
     if pin and (data := _describe_immovable_data(view, pin, template)):

@@ -54,14 +54,20 @@ class ClusterImageLookup:
         self._lock = asyncio.Lock()
         self._services: Mapping[str, dict[str, Any]] | None = None  # by name
 
-    async def find_deployed_image(self, key: str) -> DeployedImage | None:
-        """Return the image of the service with this compose key, or None if the service does not exist."""
+    async def is_stack_deployed(self) -> bool:
+        return bool(await self._list_services())
+
+    async def _list_services(self) -> Mapping[str, dict[str, Any]]:
         async with self._lock:
             if self._services is None:
                 filters = json.dumps({"label": [f"{STACK_LABEL}={self.stack}"]})
                 listed = await self.manager.get("/services", [], filters=filters)
                 self._services = {service["Spec"]["Name"]: service for service in listed}
-        service = self._services.get(cluster_service_name(self.stack, key))
+        return self._services
+
+    async def find_deployed_image(self, key: str) -> DeployedImage | None:
+        """Return the image of the service with this compose key, or None if the service does not exist."""
+        service = (await self._list_services()).get(cluster_service_name(self.stack, key))
         if service is None:
             return None
 

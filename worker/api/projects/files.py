@@ -13,7 +13,6 @@ from urllib.parse import urlencode
 import msgspec
 
 from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable
-from common.ids import random_hex_id
 from common.net.registry_address import local_registry_domain
 from common.net.tunnel_api import LOCATE_PATH, NodeLocation
 from common.project_paths import files_repository, path_of_volume
@@ -87,13 +86,8 @@ class ProjectFileStore:
     async def _mounted(self, stack: str, tag: str) -> AsyncIterator[Path]:
         reference = self.image_reference(stack, tag)
         await self.pull_if_missing(reference)
-
-        root = f"tmp-{random_hex_id()}"  # after a crash, the image store removes layers with this prefix
-        await self.images.create_writable_layer(root, self.images.resolve(str(reference)), bare=True)
-        try:
-            yield await self.images.mount_rootfs(root)
-        finally:
-            await asyncio.shield(self.images.remove_writable_layer(root))
+        async with self.images.mount_image(str(reference)) as root:
+            yield root
 
     async def check(self, stack: str, request: CheckFilesRequest) -> CheckFilesResponse:
         """Compare the files with the volume on its primary, or with the deployed image. Raises InvalidArgument and Unavailable."""

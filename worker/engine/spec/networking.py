@@ -6,7 +6,7 @@ from typing import Any
 
 from common.compose.names import STACK_LABEL
 from common.errors import Conflict, NotFound
-from common.model.container import ContainerConfig
+from common.model.container import ContainerConfig, EndpointSettings
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.index import ContainerIndex
 from worker.engine.spec import ports
@@ -23,7 +23,7 @@ def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], user_namesp
         hostname=config.hostname,
         domainname=config.domainname,
         attachments=tuple(
-            NetworkAttachmentRequest(network=name, settings=settings)
+            NetworkAttachmentRequest(network=_network_reference(container, name, settings), settings=settings)
             for name, settings in container.record.endpoints.items()
         ),
         ports=ports.port_mappings(config, host) if host.network_mode not in ("host", "none") else (),
@@ -38,6 +38,11 @@ def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], user_namesp
         stack=config.labels.get(STACK_LABEL, ""),
         host_listeners=_exposed_tcp_ports(config) if host.network_mode == "host" else (),
     )
+
+
+def _network_reference(container: Container, name: str, settings: EndpointSettings) -> str:
+    """Return a task's network by ID, because a local network with the same name would take precedence."""
+    return settings.network_id if TASK_LABEL in container.labels and settings.network_id else name
 
 
 def _exposed_tcp_ports(config: ContainerConfig) -> tuple[int, ...]:

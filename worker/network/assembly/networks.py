@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
-from contextlib import AsyncExitStack
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import AsyncExitStack, contextmanager
 from datetime import UTC, datetime
 from functools import partial
 from ipaddress import ip_address
@@ -103,6 +103,7 @@ class LocalNetworkManager:
         self._prober = DataPathProber(self._threads, overlays, self._wireguard, senders, plane.local_node)
         self._anti_spoofing = AntiSpoofing(settings.nft_table)
         keeper = ListenerKeeper(settings.state / "network" / "port-listeners.pid")
+        self._ports_left_free: set[int] = set()
         self._ports = HostPortReservations(self._describe_port_owner, self._yield_port, keeper)
         self._publisher = PortPublisher(self._firewall, self._ports, self._threads)
         etc = ContainerEtcFiles(settings, self._records)
@@ -183,7 +184,20 @@ class LocalNetworkManager:
     def ingress_mesh(self) -> IngressMesh | None:
         return self._cluster.mesh
 
+    @contextmanager
+    def leave_ports_free(self, ports: set[int]) -> Iterator[None]:
+        """Keep the proxy and the registry off these TCP ports during the block, so that another engine can bind them."""
+        self._ports_left_free |= ports
+        try:
+            for port in ports:
+                self._yield_port("tcp", port)
+            yield
+        finally:
+            self._ports_left_free -= ports
+
     def describe_port_publisher(self, protocol: str, port: int) -> str:
+        if protocol == "tcp" and port in self._ports_left_free:
+            return "Docker Compose"
         users = (
             f"container {record.spec.name}"
             for record in self._sandboxes.all()
@@ -196,7 +210,9 @@ class LocalNetworkManager:
         return self.describe_port_publisher(protocol, port) or web
 
     def _is_exposed_on_host(self, port: int) -> bool:
-        return any(port in record.spec.host_listeners for record in self._sandboxes.all())
+        return port in self._ports_left_free or any(
+            port in record.spec.host_listeners for record in self._sandboxes.all()
+        )
 
     def _is_used_on_loopback(self, port: int) -> bool:
         return self._ports.is_reserved_on_loopback(port) or self._is_exposed_on_host(port)

@@ -1,0 +1,116 @@
+"""Shows, follows and cancels the import of a Docker Compose project. The cluster carries it out, also without this client."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cli.api.client import DaemonClient
+from cli.api.errors import EXIT_INTERRUPTED, ApiError, CliError, ConnectError, SilentExit
+from cli.api.urls import object_path
+from cli.escape import echo, escape_control_chars
+from cli.show.prompt import ask_yes_or_no, is_interactive
+from cli.stack.plan import FieldChange, Plan, Step
+from common.text.sizes import format_size
+
+POLL_INTERVAL = 0.3  # seconds
+RECONNECT_TIMEOUT = 60.0  # seconds
+_ADVANCE_PATH = "/shoal/v1/imports/advance"  # common/protocol/compose_import_api.py imports the model
+_STATE_DESCRIPTIONS = {
+    "preparing": "Copying images",
+    "copying": "Copying data",
+    "switching": "Stopping Compose's containers, and copying the last changes",
+    "verifying": "Testing the stack with its ports closed",
+    "restarting": "Restarting the stack with its node-local ports",
+    "starting": "Publishing the stack",
+    "reverting": "Returning to Compose's containers",
+}
+_QUESTION = """The site is down from the stop of Compose's containers until the stack has passed its test.
+Files that containers wrote outside their volumes and mounts are not copied. Import the project?"""
+
+ImportStatus = dict[str, Any]
+
+
+def add_import_steps(client: DaemonClient, plan: Plan) -> Plan:
+    """Have the node measure the data of a planned import, and add it to the plan. Raises CliError if it does not fit."""
+    record = plan.get("Import")
+    if not record:
+        raise CliError("the cluster runs version 0.2.0, which cannot import: run `shoal cluster upgrade` first")
+    report = client.post(_ADVANCE_PATH, record)
+    if error := report.get("Error"):
+        raise CliError(f"cannot import project {plan['Name']}: {escape_control_chars(error)}")
+
+    fields: list[FieldChange] = []
+    for volume in record.get("Volumes", ()):
+        size = format_size(report["Sizes"][volume["Name"]], 3)
+        fields.append(
+            {"Name": "copy", "New": f"{volume['Title']} ({size}) from {', '.join(volume['Sources'].values())}"}
+        )
+    fields += [{"Name": "keep image", "New": image} for image in record.get("KeptImages", ())]
+    fields += [{"Name": "replace", "New": f"container {container['Name']}"} for container in record["Containers"]]
+    name = f"from Compose on node {record['NodeName']}"
+    step: Step = {"Kind": "import", "Name": name, "Action": "create", "Fields": fields, "Shown": fields}
+    return {**plan, "Steps": [step, *plan["Steps"]]}
+
+
+def confirm_import(*, yes: bool) -> None:
+    if not yes and is_interactive() and not ask_yes_or_no(_QUESTION):
+        echo("Nothing was changed.", err=True)
+        raise SilentExit(1)
+
+
+def has_active_import(client: DaemonClient, stack: str) -> bool:
+    try:
+        return bool(client.get(_import_path(stack))["Active"])
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        return False
+
+
+def follow_import(client: DaemonClient, stack: str) -> None:
+    """Show the import's progress until it ends. Ctrl-C cancels it, unless it is committed. Raises CliError if it fails."""
+    try:
+        status = _wait_for_end(client, stack)
+    except KeyboardInterrupt:
+        echo("\nCanceling the import", err=True)
+        client.delete(_import_path(stack))
+        _wait_for_end(client, stack)
+        raise SilentExit(EXIT_INTERRUPTED) from None
+
+    if status["Error"]:
+        raise CliError(f"project {stack} was not imported: {escape_control_chars(status['Error'])}")
+    for note in status["Notes"]:
+        echo(escape_control_chars(note), err=True)
+    echo(f"Imported project {stack}. Its data now changes only in the stack: do not start it with Compose.", err=True)
+
+
+def _wait_for_end(client: DaemonClient, stack: str) -> ImportStatus:
+    shown = set()
+    while (status := _fetch_status(client, stack))["Active"]:
+        description = _STATE_DESCRIPTIONS.get(status["State"], status["State"])
+        for line in (description, status["Message"] and f"  {status['Message']}"):
+            if line and line not in shown:
+                echo(escape_control_chars(line), err=True)
+                shown.add(line)
+        client.clock.sleep(POLL_INTERVAL)
+    return status
+
+
+def _fetch_status(client: DaemonClient, stack: str) -> ImportStatus:
+    deadline = client.clock.monotonic() + RECONNECT_TIMEOUT
+    while True:
+        try:
+            status: ImportStatus = client.get(_import_path(stack))
+        except (ConnectError, ApiError) as error:
+            if isinstance(error, ApiError) and error.status != 503:
+                raise
+            if client.clock.monotonic() > deadline:
+                hint = "The cluster finishes or reverts the import: run `shoal up --import` again to follow it"
+                raise CliError(f"{error.message}\n{hint}") from None
+            client.clock.sleep(1)
+        else:
+            return status
+
+
+def _import_path(stack: str) -> str:
+    return "/shoal/v1/cluster" + object_path("imports", stack)

@@ -1,0 +1,155 @@
+"""Matches the mounts of Compose's containers with those of the stack's services, to decide what is copied where."""
+
+from __future__ import annotations
+
+import posixpath
+from collections import Counter
+
+from common.compose.names import STACK_LABEL
+from common.ids import random_hex_id
+from common.model import ContainerSpec, ServiceSpec
+from common.model.compose_import import SHOAL_ENGINE, ComposeMount, FoundComposeProject, ImportedVolume
+from common.model.shared import Mount
+from common.project_paths import display_path, is_files_image, path_of_volume
+from common.protocol.compose_import_api import digest_value
+from common.specs.bind_mounts import can_hold_data, is_within, mount_host_path
+from manager.stacks.translate import PreparedDeployment
+
+
+def container_spec_of(spec: ServiceSpec) -> ContainerSpec:
+    return spec.task_template.container_spec or ContainerSpec()
+
+
+class MountMatcher:
+    """Computes its results on construction. `obstacles` lists the data that the stack would not get."""
+
+    def __init__(self, prepared: PreparedDeployment, project: FoundComposeProject) -> None:
+        self.volumes: dict[str, ImportedVolume] = {}
+        self.read_only_paths: dict[str, str] = {}
+        self.used_in_place: set[str] = set()
+        self.obstacles: list[str] = []
+        self._prepared = prepared
+        self._project = project
+        self._content_digests = {*map(digest_value, prepared.deployment.contents.values())}
+        self._volume_of_source: dict[str, str] = {}
+
+        slots: Counter[str] = Counter()
+        for container in project.containers:
+            slots[container.service] += 1
+            if container.service in prepared.services:
+                self._match_container(container.service, slots[container.service], container.volumes)
+        self._match_unmounted_volumes()
+        for volume in self.volumes.values():
+            self._drop_nested_sources(volume)
+
+    def _match_container(self, key: str, slot: int, mounts: list[ComposeMount]) -> None:
+        spec = container_spec_of(self._prepared.services[key])
+        by_target = {posixpath.normpath(mount.target): mount for mount in spec.mounts}
+        for old in mounts:
+            new = by_target.get(old.target)
+            if old.is_anonymous and (new is None or new.anonymous):
+                self._add_anonymous_volume(key, slot, old)
+            elif new is not None:
+                self._match_mount(key, old, new)
+            elif old.target in _secret_and_config_targets(spec):
+                self._check_secret_or_config(key, old)
+            elif old.volume or can_hold_data(old.source):
+                self._reject_mount(key, old)
+
+    def _match_mount(self, key: str, old: ComposeMount, new: Mount) -> None:
+        if not old.volume and not can_hold_data(old.source):
+            return
+        is_same_volume = bool(old.volume) and old.volume == new.source
+        if mount_host_path(new) == old.source:
+            if not old.read_only:
+                self.used_in_place.add(old.source)
+        elif is_same_volume and (self._project.engine == SHOAL_ENGINE or (old.is_remote and not _is_local_volume(new))):
+            self.used_in_place.add(f"volume {old.volume}")
+        elif new.type == "image" and is_files_image(new.source) and old.read_only:
+            self.read_only_paths[old.source] = new.source
+        elif _is_local_volume(new) and not old.is_remote:
+            self._add_named_volume(old, new)
+        else:
+            self._reject_mount(key, old)
+
+    def _match_unmounted_volumes(self) -> None:
+        """Match by name the volumes of services that have no container."""
+        unmounted = {old.volume: old for old in self._project.volumes if old.source not in self._volume_of_source}
+        for key, spec in self._prepared.services.items():
+            for new in container_spec_of(spec).mounts:
+                if new.source in unmounted:
+                    self._match_mount(key, unmounted[new.source], new)
+
+    def _add_anonymous_volume(self, key: str, slot: int, old: ComposeMount) -> None:
+        mode = self._prepared.services[key].mode
+        replicas = mode.replicated.replicas if mode.replicated else None
+        if mode.global_ or mode.global_job or mode.replicated_job or slot > (1 if replicas is None else replicas):
+            self.obstacles.append(
+                f"service {key} has no replica {slot} to receive the anonymous volume at {old.target}: deploy as many "
+                "replicas as Compose runs"
+            )
+        title = f"{old.target} of {key}.{slot}"
+        labels = {STACK_LABEL: self._prepared.name}
+        volume = ImportedVolume(
+            name=random_hex_id(), title=title, labels=labels, service=key, slot=slot, target=old.target
+        )
+        self._add_source(volume, "", old)
+
+    def _add_named_volume(self, old: ComposeMount, new: Mount) -> None:
+        path = path_of_volume(self._prepared.name, new.source)
+        title = new.source if path is None else display_path(path)
+        options = new.volume_options
+        labels = options.labels if options and not new.external else {}
+        is_whole_volume = bool(old.volume) and path is None
+        subpath = options.subpath if options and not is_whole_volume else ""
+        self._add_source(ImportedVolume(name=new.source, title=title, labels=labels), subpath, old)
+
+    def _add_source(self, volume: ImportedVolume, subpath: str, old: ComposeMount) -> None:
+        volume = self.volumes.setdefault(volume.name, volume)
+        if volume.sources.setdefault(subpath, old.source) != old.source:
+            self._reject_merge(volume, volume.sources[subpath], old.source)
+        if self._volume_of_source.setdefault(old.source, volume.name) != volume.name:
+            self.obstacles.append(
+                f"Compose's containers share {_describe(old)}, but the stack would have separate copies: mount one "
+                "named volume in all of these services"
+            )
+
+    def _drop_nested_sources(self, volume: ImportedVolume) -> None:
+        for subpath, source in sorted(volume.sources.items(), reverse=True):
+            outer = next((p for p in volume.sources if p != subpath and is_within(f"/{subpath}", [f"/{p}"])), None)
+            if outer is None:
+                continue
+            if source != posixpath.join(volume.sources[outer], subpath.removeprefix(outer).lstrip("/")):
+                self._reject_merge(volume, volume.sources[outer], source)
+            del volume.sources[subpath]
+
+    def _check_secret_or_config(self, key: str, old: ComposeMount) -> None:
+        if old.digest not in self._content_digests:
+            self.obstacles.append(
+                f"service {key} would get other content at {old.target}: copy {old.source} from the node into the project"
+            )
+
+    def _reject_merge(self, volume: ImportedVolume, first: str, second: str) -> None:
+        self.obstacles.append(f"{volume.title} would replace both {first} and {second}: use the file that Compose runs")
+
+    def _reject_mount(self, key: str, old: ComposeMount) -> None:
+        if old.is_remote:
+            remedy = "declare it with the driver_opts that `docker volume inspect` shows (plugins are not supported)"
+        else:
+            remedy = "mount it as in the file that Compose runs"
+        self.obstacles.append(f"service {key} would lose {_describe(old)} at {old.target}: {remedy}")
+
+
+def _describe(mount: ComposeMount) -> str:
+    return f"volume {mount.volume}" if mount.volume else mount.source
+
+
+def _is_local_volume(mount: Mount) -> bool:
+    driver = mount.volume_options.driver_config if mount.volume_options else None
+    has_fixed_name = bool(mount.source) and "{{" not in mount.source
+    return mount.type == "volume" and has_fixed_name and not (driver and driver.options)
+
+
+def _secret_and_config_targets(spec: ContainerSpec) -> set[str]:
+    secrets = {posixpath.join("/run/secrets", secret.file.name) for secret in spec.secrets if secret.file}
+    return secrets | {posixpath.join("/", config.file.name) for config in spec.configs if config.file}

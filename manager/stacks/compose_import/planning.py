@@ -1,0 +1,249 @@
+"""Stops a first deploy that would leave Compose's data behind, and plans the transaction that begins an import."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from msgspec.structs import replace
+
+from common.compose.import_choice import ASK_ABOUT_IMPORT
+from common.errors import Conflict, InvalidArgument
+from common.ids import random_object_id
+from common.model import Deployment, Node, PinnedImage, Service, Volume
+from common.model.compose_import import (
+    IMPORTED,
+    PREPARING,
+    SHOAL_ENGINE,
+    ComposeContainer,
+    ComposeImport,
+    FoundComposeProject,
+)
+from common.model.feature_gates import COMPOSE_IMPORTS
+from common.specs.project_mounts import mounted_images
+from manager.stacks.compose_import.checks import find_obstacles, has_data, has_same_image_name
+from manager.stacks.compose_import.mounts import MountMatcher, container_spec_of
+from manager.stacks.overlay_view import UncommittedChangesView
+from manager.stacks.plan import DeployRejected
+from manager.stacks.planner import PlannedDeploy, plan_deploy
+from manager.stacks.revisions import find_stack
+from manager.stacks.services import VolumeMismatch
+from manager.stacks.translate import PreparedDeployment
+from manager.stacks.volumes import stack_volume_names
+from manager.state.compose_imports import find_import, store_import
+from manager.state.lookup import node_name, require_object, summarize_names
+from manager.state.vault import Vault
+from manager.state.volume_lineage import find_reported_copies
+from manager.state.volumes import find_volume_placement
+from manager.store.base import PutObject, StoreView
+from manager.validation.operations import check_not_being_imported
+from manager.validation.version_skew import check_managers_support
+
+
+def check_nothing_left_behind(view: StoreView, prepared: PreparedDeployment) -> None:
+    """Raise Conflict, with the user's choices, if a deploy without an import would hide or duplicate a Compose project."""
+    name = prepared.name
+    for project in prepared.deployment.compose_projects:
+        if project.engine == SHOAL_ENGINE:
+            raise Conflict(
+                f"project {name} has containers that `docker compose` created on {_locate(view, project)}. Run "
+                "`shoal up --import` to replace them and keep their data, or remove them with `docker compose down`"
+            )
+        if prepared.deployment.import_choice != ASK_ABOUT_IMPORT:
+            continue
+        if missing := _find_missing_data(view, prepared, project):
+            problem = (
+                f"would start without the data that {_locate(view, project)} has for it ({summarize_names(missing)})"
+            )
+        elif project.is_running:
+            problem = f"is already running in {_locate(view, project)}"
+        else:
+            continue
+        raise Conflict(
+            f"project {name} {problem}. Run `shoal up --import` to copy the data and replace Docker's containers, or "
+            "`shoal up --start-empty` to start without it. Docker's data stays in both cases"
+        )
+
+
+def _find_missing_data(view: StoreView, prepared: PreparedDeployment, project: FoundComposeProject) -> list[str]:
+    earlier = find_import(view, prepared.name)
+    if earlier and earlier.state == IMPORTED:
+        return []
+    volumes = MountMatcher(prepared, project).volumes.values()
+    named = [volume.name for volume in volumes if not volume.service]
+    if named and all(_has_volume(view, name) and not _is_being_removed(view, name) for name in named):
+        return []  # the stack has been deployed before
+    return sorted(volume.title for volume in volumes)
+
+
+def without_imported_ports(owners: Mapping[str, str], deployment: Deployment, node_id: str) -> dict[str, str]:
+    """Drop the node's ports that the import frees."""
+    projects = (project for project in deployment.compose_projects if project.node_id == node_id)
+    freed = {port for project in projects for each in project.containers for port in each.published_ports}
+    return {port: owner for port, owner in owners.items() if port not in freed}
+
+
+def plan_import(view: StoreView, prepared: PreparedDeployment, vault: Vault) -> PlannedDeploy:
+    """Plan a deploy whose services stay stopped and unpublished, with the record of their import. Raises ShoalError."""
+    project = _select_project(view, prepared)
+    node = require_object(view, Node, project.node_id)
+    mounts = MountMatcher(prepared, project)
+    obstacles = [*find_obstacles(prepared, project, node), *mounts.obstacles]
+    if obstacles:
+        lines = "".join(f"\n  {obstacle}" for obstacle in dict.fromkeys(obstacles))
+        raise Conflict(f"cannot import project {prepared.name} from {_locate(view, project)}:{lines}")
+    _check_names_free(view, mounts.volumes)
+
+    kept = _find_kept_images(prepared, project)
+    planned = plan_deploy(_with_volumes(view, node, mounts.volumes), _with_kept_images(prepared, kept), vault)
+    by_name = {
+        change.object.spec.name: change.object for change in planned.changes if isinstance(change.object, Service)
+    }
+    services = {key: by_name[spec.name] for key, spec in prepared.services.items()}
+    record = _build_record(view, prepared, project, mounts, services)
+
+    changes = [change for change in planned.changes if not isinstance(change.object, Service)]
+    changes += [PutObject(_hold_service(service, key, project)) for key, service in services.items()]
+    changes.append(store_import(view, replace(record, state=PREPARING, changed_at=view.now)))
+    notes = [*planned.plan.notes, *_describe_limits(prepared, project, mounts)]
+    return PlannedDeploy(replace(planned.plan, notes=notes, compose_import=record), changes)
+
+
+def _select_project(view: StoreView, prepared: PreparedDeployment) -> FoundComposeProject:
+    name = prepared.name
+    deployment = prepared.deployment
+    check_managers_support(view, COMPOSE_IMPORTS, "imports from Docker Compose")
+    check_not_being_imported(view, name)
+    if prepared.translated.errors:
+        raise DeployRejected(prepared.translated.errors)
+    if deployment.only or deployment.no_start:
+        raise InvalidArgument("an import deploys and starts the whole project: omit Only and NoStart")
+    if view.find(Service, "stack", name) or find_stack(view, name):
+        raise Conflict(f"stack {name} already exists: omit --import to update it, or remove it with `shoal down` first")
+
+    projects = [project for project in deployment.compose_projects if project.containers] or deployment.compose_projects
+    if not projects:
+        raise Conflict(
+            f"no reachable node has a Compose project named {name}: pass the name that `docker compose ls --all` shows "
+            "with -p. A node that runs version 0.2.0 must be upgraded first"
+        )
+    if len(projects) > 1:
+        places = " and ".join(sorted(_locate(view, project) for project in projects))
+        raise Conflict(f"project {name} exists in {places}: run `docker compose down` for the one that you do not need")
+    return projects[0]
+
+
+def _check_names_free(view: StoreView, names: Iterable[str]) -> None:
+    for name in names:
+        if _is_being_removed(view, name):
+            problem = "is still being removed: try again when all nodes have confirmed that"
+        elif _has_volume(view, name):
+            problem = f"already exists in Shoal: to replace its data, run `shoal volume rm --cluster {name}` first"
+        else:
+            continue
+        raise DeployRejected([VolumeMismatch("volumes", f"volume {name} {problem}")])
+
+
+def _has_volume(view: StoreView, name: str) -> bool:
+    return bool(find_volume_placement(view, name) or find_reported_copies(view, name))
+
+
+def _is_being_removed(view: StoreView, name: str) -> bool:
+    placement = find_volume_placement(view, name)
+    return bool(view.find(Volume, "name", name)) or (placement is not None and placement.pending_removal)
+
+
+def _is_known_to_be_absent(view: StoreView, name: str) -> bool:
+    return not _has_volume(view, name) and all(node.description.volumes is not None for node in view.all(Node))
+
+
+def _with_volumes(view: StoreView, node: Node, names: Iterable[str]) -> StoreView:
+    """Return a view in which the node has the imported volumes, so that external ones pass admission."""
+    overlay = UncommittedChangesView(view)
+    if node.description.volumes is not None:
+        overlay.put(replace(node, description=replace(node.description, volumes=[*node.description.volumes, *names])))
+    return overlay
+
+
+def _find_kept_images(prepared: PreparedDeployment, project: FoundComposeProject) -> dict[str, ComposeContainer]:
+    """Return, by compose key, the container whose image the service keeps. `docker compose up` would not pull it either."""
+    unbuilt = prepared.services.keys() - {*prepared.deployment.built_services}
+    candidates = (container for container in project.containers if container.service in unbuilt)
+    return {each.service: each for each in candidates if has_same_image_name(each, prepared.services[each.service])}
+
+
+def _with_kept_images(prepared: PreparedDeployment, kept: Mapping[str, ComposeContainer]) -> PreparedDeployment:
+    deployment = prepared.deployment
+    images = dict(deployment.images)
+    for key, container in kept.items():
+        platforms = images[key].platforms if key in images else []
+        images[key] = PinnedImage(digest=container.image_digest, platforms=platforms)
+    resolved = {key: time for key, time in deployment.resolved_tags.items() if key not in kept}
+    return prepared._replace(deployment=replace(deployment, images=images, resolved_tags=resolved))
+
+
+def _hold_service(service: Service, key: str, project: FoundComposeProject) -> Service:
+    containers = (container for container in project.containers if container.service == key)
+    hostnames = {f"{service.id}.{slot}": each.hostname for slot, each in enumerate(containers, 1) if has_data(each)}
+    return replace(service, stopped=True, unpublished=True, import_node=project.node_id, slot_hostnames=hostnames)
+
+
+def _build_record(
+    view: StoreView,
+    prepared: PreparedDeployment,
+    project: FoundComposeProject,
+    mounts: MountMatcher,
+    services: Mapping[str, Service],
+) -> ComposeImport:
+    specs = {key: container_spec_of(service.spec) for key, service in services.items()}
+    kept = {specs[key].image: container.image_id for key, container in _find_kept_images(prepared, project).items()}
+    images = {image for spec in specs.values() for image in (spec.image, *mounted_images(spec.mounts))}
+    volumes = stack_volume_names(prepared.services.values(), prepared.name)
+    volumes |= {volume.name for volume in mounts.volumes.values() if not volume.service}
+    order = _rank_by_dependencies(prepared)
+    containers = [
+        replace(each, variables={}, image_variables=[], volumes=[], start_order=order.get(each.service, 0))
+        for each in project.containers
+    ]
+    return ComposeImport(
+        id=random_object_id(),
+        stack=prepared.name,
+        node_id=project.node_id,
+        node_name=node_name(require_object(view, Node, project.node_id)),
+        engine=project.engine,
+        containers=containers,
+        services={key: service.id for key, service in services.items()},
+        volumes=[*mounts.volumes.values()],
+        kept_images=kept,
+        pulled_images=sorted(images - kept.keys()),
+        read_only_paths=mounts.read_only_paths,
+        new_volumes=sorted(name for name in volumes if _is_known_to_be_absent(view, name)),
+    )
+
+
+def _rank_by_dependencies(prepared: PreparedDeployment) -> dict[str, int]:
+    """Give each service a higher number than its dependencies. The members of a cycle are left out."""
+    waiting = {key: {each.service for each in spec.depends_on} for key, spec in prepared.services.items()}
+    ranks: dict[str, int] = {}
+    while ready := [key for key, dependencies in waiting.items() if waiting.keys().isdisjoint(dependencies)]:
+        ranks |= dict.fromkeys(ready, len(ranks))
+        for key in ready:
+            del waiting[key]
+    return ranks
+
+
+def _describe_limits(prepared: PreparedDeployment, project: FoundComposeProject, mounts: MountMatcher) -> Iterator[str]:
+    for name in sorted(mounts.used_in_place):
+        yield f"{name} is not copied: the stack uses it in place"
+    copied = {source for volume in mounts.volumes.values() for source in volume.sources.values()}
+    for old in project.volumes:
+        if old.source not in copied and f"volume {old.volume}" not in mounts.used_in_place:
+            yield f"volume {old.volume} is not copied, because no service of this deploy mounts it"
+    for key in sorted({container.service for container in project.containers if has_data(container)}):
+        if key not in prepared.services:
+            yield f"service {key} is not part of this deploy, so its own data is not copied"
+        elif key in prepared.deployment.built_services:
+            yield f"service {key} has data, and runs the image that is built from this checkout"
+
+
+def _locate(view: StoreView, project: FoundComposeProject) -> str:
+    return f"{project.engine} on node {node_name(require_object(view, Node, project.node_id))}"

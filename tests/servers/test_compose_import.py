@@ -1,0 +1,188 @@
+"""Imports a site from a real dockerd over SSH while visitors write to its PostgreSQL, its uploads and an anonymous volume."""
+
+import json
+import os
+import re
+import signal
+import subprocess
+import tempfile
+from contextlib import contextmanager
+
+import pytest
+
+from examples.lab.host import REPO
+from tests.harness.compose_site import (
+    DATABASE_IMAGE,
+    START_SCRIPT,
+    TIMEOUT,
+    ComposeSite,
+    describe_project,
+    postgres_program,
+)
+from tests.harness.filesystems import require_filesystem
+from tests.harness.lab import call_host_api, service_containers
+from tests.harness.servers import bare_servers
+from tests.harness.wait import until
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
+SERVING = ["running always", "running unless-stopped"]
+RETIRED = ["exited no", "exited no"]
+LIST_DOCKER_FILES = "find /var/lib/docker/volumes/*/ uploads -printf '%p %C@\\n' | sort"
+REGISTRY_CONFIG = "{version: 0.1, storage: {inmemory: {}}, http: {addr: '127.0.0.1:5001'}}"
+
+
+def start_site(servers, project):
+    site = ComposeSite(servers, servers.hosts[-1])
+    site.install_docker()
+    site.start(project)
+    servers.laptop.shoal("cluster", "create", *map(servers.address, servers.hosts))
+    return site
+
+
+@contextmanager
+def import_until(site, line):
+    """Yield the client's process once it has printed the line, and kill it afterward."""
+    command = site.servers.laptop.shoal_command("up", "--import", "--wait")
+    pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    with subprocess.Popen(command, text=True, start_new_session=True, **pipes) as client:
+        try:
+            output = ""
+            while line not in output:
+                text = client.stdout.readline()
+                assert text, output
+                output += text
+            yield client
+        finally:
+            os.killpg(client.pid, signal.SIGKILL)
+
+
+def wait_for_outcome(site):
+    def find_outcome():
+        status = call_host_api(site.servers.hosts[0], "/shoal/v1/cluster/imports/blog")
+        return not status["Active"] and status
+
+    until(site.host.answers, "shoald responds", timeout=TIMEOUT, every=1)
+    return until(find_outcome, "the import ends", timeout=TIMEOUT, every=1)
+
+
+def assert_only_docker_serves(site):
+    assert site.docker_states() == SERVING
+    assert not call_host_api(site.servers.hosts[0], "/services")
+    assert not site.shell("find /var/lib/shoal/volumes -name _data")
+
+
+def refusal(site, *arguments):
+    result = site.servers.laptop.try_shoal(*arguments)
+    assert result.returncode == 1, result.stdout
+    return result.stdout
+
+
+def reboot(site):
+    site.host.kill()
+    site.servers.boot(site.host)
+    site.start_dockerd()
+
+
+def test_site_moves_in_and_back_without_losing_a_write():
+    require_filesystem("xfs")
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as disks, bare_servers(1, disk=12 << 30, disks=disks) as servers:
+        laptop = servers.laptop
+        site = start_site(servers, describe_project())
+        hostname = site.shell("docker compose exec -T db hostname")
+
+        with site.visitors():
+            assert re.search(r"\./uploads.*blog_pgdata.*--import.*--start-empty", refusal(site, "up", "--wait"))
+            assert "blog_pgdata (" in laptop.try_shoal("plan", "--import").stdout
+            assert_only_docker_serves(site)
+            print(laptop.shoal("up", "--import", "--wait"))
+        assert site.docker_states() == RETIRED
+        assert laptop.shoal("exec", "db", "hostname") == hostname
+        assert "No changes" in laptop.shoal("plan")
+
+        files = site.shell(LIST_DOCKER_FILES)
+        with site.visitors():
+            reboot(site)
+        assert site.docker_states() == RETIRED
+        assert site.shell(LIST_DOCKER_FILES) == files
+
+        guide = (REPO / "docs/guides/from-docker.md").read_text()
+        with site.visitors():
+            site.shell(re.search(r"## Return to Docker Compose.*?```bash\n(.*?)```", guide, re.DOTALL)[1])
+        assert site.docker_states() == SERVING
+
+        output = laptop.shoal("cluster", "remove", "--uninstall", "--force", "--yes", servers.address(site.host))
+        site.shell(re.search("`(mount -o loop .*?)`", output)[1])
+        assert site.shell("cat /var/lib/shoal/volumes/blog_pgdata/_data/db/PG_VERSION")
+
+
+def test_docker_serves_after_every_failure():
+    with bare_servers(1) as servers:
+        checkout = servers.laptop.directory
+        project = describe_project()
+        site = start_site(servers, project)
+
+        site.shell("echo key >www/only-here")
+        assert "/root/blog/www/only-here" in refusal(site, "up", "--import")
+        site.shell("rm www/only-here; docker compose exec -T web fallocate -l 2000000000 /uploads/large")
+        assert "free some space" in refusal(site, "up", "--import")
+        site.shell("rm uploads/large")
+        assert_only_docker_serves(site)
+
+        (checkout / "start").write_text("httpd -h /www; sleep 2; exit 7\n")  # it would acknowledge writes
+        with site.visitors():
+            assert "blog_web failed" in refusal(site, "up", "--import")
+        assert_only_docker_serves(site)
+
+        (checkout / "start").write_text("exec sleep 1000\n")
+        interruptions = [
+            ("Stopping Compose", lambda client: site.host.kill_daemon(), "has restarted"),
+            ("does not listen on port 80", lambda client: reboot(site), ""),
+            ("Testing the stack", lambda client: os.killpg(client.pid, signal.SIGINT), "canceled"),
+            ("Testing the stack", lambda client: site.shell("docker start blog-db-1"), "was started"),
+        ]
+        for line, interrupt, error in interruptions:
+            with site.visitors(), import_until(site, line) as client:
+                interrupt(client)
+                outcome = wait_for_outcome(site)
+                assert outcome["State"] == "reverted"
+                assert error in outcome["Error"]
+            assert_only_docker_serves(site)
+
+        (checkout / "start").write_text(START_SCRIPT)
+        with site.visitors():
+            with import_until(site, "Copying"):
+                pass  # the laptop disconnects
+            assert wait_for_outcome(site)["State"] == "imported"
+        assert site.docker_states() == RETIRED
+
+
+def test_project_on_a_worker_keeps_its_node_and_image():
+    with bare_servers(2) as servers:
+        laptop = servers.laptop
+        manager, worker = servers.hosts
+        project = describe_project()
+        project["services"]["db"]["ports"] = ["127.0.0.1:5432:5432"]
+        project["volumes"]["pgdata"] = {"x-shoal": {"copies": 1}}
+        site = start_site(servers, project)
+        (worker.root / "tmp/registry.yml").write_text(REGISTRY_CONFIG)
+        site.shell("setsid --fork docker-registry serve /tmp/registry.yml >/dev/null 2>&1 </dev/null")
+        site.shell(f"until docker push {DATABASE_IMAGE}; do sleep 1; done")
+        site.load_database_image("newer")
+        site.shell(f"docker push {DATABASE_IMAGE}")
+
+        site.shell("kill $(cat /run/docker.pid); while [ -e /run/docker.pid ]; do sleep 0.2; done")
+        assert "blog_pgdata" in refusal(site, "up", "--wait")
+        assert "dockerd is not running" in refusal(site, "up", "--import")
+        site.start_dockerd()
+
+        with site.visitors():
+            print(laptop.shoal("up", "--import", "--wait"))
+        assert not service_containers(manager, "blog_web")
+        assert "BUILD=original" in laptop.shoal("exec", "db", "env")
+        assert "@sha256:" in json.dumps(call_host_api(manager, "/services/blog_db"))
+        site.shell(f"{postgres_program('pg_isready')} -h 127.0.0.1")
+
+        with site.visitors():
+            laptop.shoal("node", "update", "--availability", "drain", worker.name)
+            until(lambda: service_containers(manager, "blog_web"), "web moves with its data", timeout=TIMEOUT, every=1)
+            laptop.shoal("node", "update", "--availability", "active", worker.name)
