@@ -125,6 +125,7 @@ test-workflow: setup
 
 test-servers: setup
 	packaging/firewalls
+	packaging/peer
 	$(PYTEST) tests/servers
 
 test-projects:

@@ -40,6 +40,7 @@ BENCHMARKS = (
     "failover",
     "app_failover",
     "move",
+    "compose_import",
     "recover",
     "data_loss",
     "replication_lag",

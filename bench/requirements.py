@@ -17,6 +17,7 @@ _PROGRAMS_BY_BENCHMARK = {
     **dict.fromkeys(("reach", "changes", "project_files"), _LAB_PROGRAMS),
     "remote_up": (*_LAB_PROGRAMS, "ssh", "curl", "mkfs.ext4"),
     "follow": (*_LAB_PROGRAMS, "git", "curl", "ss"),
+    "compose_import": (*_LAB_PROGRAMS, "ssh", "curl", "pgbench", "mkfs.ext4", "mkfs.xfs"),
     "failover": (*_LAB_PROGRAMS, "etcd", "haproxy"),
     "app_failover": (*_LAB_PROGRAMS, "curl", "pgbench"),
     "pull": (*_NODE_PROGRAMS, "docker-registry", "skopeo", "curl", "mkfs.ext4"),

@@ -77,10 +77,10 @@ def follow_import(client: DaemonClient, stack: str) -> None:
         _wait_for_end(client, stack)
         raise SilentExit(EXIT_INTERRUPTED) from None
 
-    if status["Error"]:
-        raise CliError(f"project {stack} was not imported: {escape_control_chars(status['Error'])}")
     for note in status["Notes"]:
         echo(escape_control_chars(note), err=True)
+    if status["Error"]:
+        raise CliError(f"project {stack} was not imported: {escape_control_chars(status['Error'])}")
     echo(f"Imported project {stack}. Its data now changes only in the stack: do not start it with Compose.", err=True)
 
 

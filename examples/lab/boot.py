@@ -46,6 +46,9 @@ def set_up_host(name: str, disk: str, disks: str, code: str) -> None:
         mount("overlay", shared, f"lowerdir={shared},upperdir={disk}/{own},workdir={disk}/{own}.work")
     os.makedirs("/var/lib/shoal", exist_ok=True)
     mount("none", "/var/lib/shoal", source=f"{disk}/shoal", flags=MS_BIND)
+    if os.path.isdir("/var/lib/docker"):  # the host's daemon must not find this machine's Compose projects
+        os.makedirs(f"{disk}/docker", exist_ok=True)
+        mount("none", "/var/lib/docker", source=f"{disk}/docker", flags=MS_BIND)
 
     # Keep the source tree visible even if the host's own mounts hide its path.
     kept = os.open(code, os.O_RDONLY)

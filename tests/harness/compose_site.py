@@ -26,7 +26,7 @@ _DOCKER_ENGINE = REPO / ".venv/peer"  # unpacked by packaging/peer
 _PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"
 _START_DOCKERD = """
 mkdir -p /tmp/docker /var/lib/docker
-mountpoint -q /var/lib/docker || mount --bind /tmp/docker /var/lib/docker
+mount --bind /tmp/docker /var/lib/docker
 setsid --fork dockerd --exec-opt native.cgroupdriver=cgroupfs --cgroup-parent /moby >>/var/log/dockerd.log 2>&1 </dev/null
 """
 _DATABASE_SCRIPT = """

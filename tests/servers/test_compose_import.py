@@ -24,7 +24,7 @@ from tests.harness.lab import call_host_api, service_containers
 from tests.harness.servers import bare_servers
 from tests.harness.wait import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
+pytestmark = pytest.mark.slow
 SERVING = ["running always", "running unless-stopped"]
 RETIRED = ["exited no", "exited no"]
 LIST_DOCKER_FILES = "find /var/lib/docker/volumes/*/ uploads -printf '%p %C@\\n' | sort"

@@ -15,9 +15,7 @@ from common.api.relay import forwardable_headers, relay_response
 from common.auth import caller
 from common.auth.caller import FORWARDED_HEADER
 from common.auth.route_policy import MANAGERS, ROUTE_POLICY, has_route_flag
-from common.compose.import_choice import IMPORT_PROJECT
 from common.compose.names import STACK_LABEL
-from common.errors import Forbidden
 from common.model import Deployment
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.settings import DaemonSettings
@@ -103,7 +101,8 @@ def deploy_routes(
             )
             lookup = ClusterImageLookup(request.match_info["name"], images, manager, pool)
             deployment = replace(deployment, compose_projects=[], built_services=[*deployment.images])
-            if _may_search_for_compose_project(deployment) and not await lookup.is_stack_deployed():
+            is_admin = caller.current_caller().role == caller.ADMIN
+            if is_admin and deployment.import_choice and not await lookup.is_stack_deployed():
                 deployment = await with_compose_projects(deployment, request.match_info["name"], manager, pool)
             deployment = await pin_deployment_images(distribution, deployment, request.headers, credentials, lookup)
         stack = request.match_info["name"]
@@ -121,13 +120,6 @@ def deploy_routes(
         web.post(f"{_STACKS_PATH}/{{name}}", deploy),
         web.post(f"{_STACKS_PATH}/{{name}}/run", run_one_off),
     ]
-
-
-def _may_search_for_compose_project(deployment: Deployment) -> bool:
-    is_admin = caller.current_caller().role == caller.ADMIN
-    if deployment.import_choice == IMPORT_PROJECT and not is_admin:
-        raise Forbidden("importing a Docker Compose project requires the admin role")
-    return is_admin and bool(deployment.import_choice)
 
 
 def _stack_volume_names(volumes: LocalVolumeStore, stack: str) -> list[str]:

@@ -71,9 +71,10 @@ class ImportHost:
     async def prepare_images(self, record: ComposeImport) -> None:
         for name in record.pulled_images:
             await prefetch_image(self.images, self.distribution, name)
+        copied = [source for volume in record.volumes for source in volume.sources.values()]
         for source, image in record.read_only_paths.items():
             async with self.images.mount_image(image) as root:
-                await run_in_thread_shielded(check_read_only_path, source, root)
+                await run_in_thread_shielded(check_read_only_path, source, root, copied)
         for name, id in record.kept_images.items():
             await take_image(self.images, self.connect_engine(record), name, id)
 

@@ -17,12 +17,16 @@ from worker.volumes.project_tree import ProjectTree, read_manifest, scan_image
 _MAX_LISTED_FILES = 5
 
 
-def check_read_only_path(source: str, image_root: Path) -> None:
-    """Raise Conflict unless the checkout has the node's files, which are often certificates or production settings."""
+def check_read_only_path(source: str, image_root: Path, copied: Sequence[str]) -> None:
+    """Raise Conflict unless the checkout has the node's files, which are often certificates or production settings.
+
+    `copied` lists the paths that become volumes.
+    """
     if not os.path.exists(source):
         return
     checkout = scan_image(image_root)
-    files = _without_directories(scan_path(source).listing)
+    nested = [path.removeprefix(f"{source}/") for path in copied if path.startswith(f"{source}/")]
+    files = _without_directories(scan_path(source, excluded=nested).listing)
     names = [name for name, entry in files.items() if name not in checkout or checkout[name].content != entry.content]
     if names:
         raise Conflict(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 from common.errors import InvalidArgument
@@ -15,6 +16,8 @@ from manager.stacks.compose_import.mounts import container_spec_of
 from manager.stacks.translate import PreparedDeployment
 from manager.state.lookup import node_name
 
+_TUNNEL_IMAGE = re.compile(r"\b(autossh|cloudflared|frpc|netbird|newt|ngrok|rathole|tailscale|wireguard|zerotier)\b")
+
 
 def find_obstacles(prepared: PreparedDeployment, project: FoundComposeProject, node: Node) -> Iterator[str]:
     yield from project.obstacles
@@ -26,11 +29,11 @@ def find_obstacles(prepared: PreparedDeployment, project: FoundComposeProject, n
     for key, spec in prepared.services.items():
         if not node_satisfies_placement(node, spec.task_template):
             yield f"the placement of service {key} excludes the node: add its constraints after the import"
-        if project.is_running and (network := _find_open_network(prepared, spec)):
-            yield (
-                f"service {key} is on network {network}, where it cannot be tested without receiving requests: run "
-                "`docker compose stop` on the node, to import without that test"
-            )
+    if project.is_running and (entrance := _find_open_entrance(prepared, project)):
+        yield (
+            f"{entrance}, so the stack could receive requests while it is being tested: run `docker compose stop` on the "
+            "node, to import without that test"
+        )
 
     for container in project.containers:
         if container.service in prepared.services:
@@ -78,6 +81,18 @@ def _find_changed_variables(container: ComposeContainer, spec: ServiceSpec) -> l
     inherited |= {name for name in container.variables if name.lower().endswith("_proxy")}  # from Docker's config.json
     compared = (name for name in container.variables if name in new or name not in inherited)
     return sorted(name for name in compared if new.get(name) != container.variables[name])
+
+
+def _find_open_entrance(prepared: PreparedDeployment, project: FoundComposeProject) -> str:
+    """Describe a way into the stack that withholding its ports and routes does not close, or return ""."""
+    for key, spec in prepared.services.items():
+        if network := _find_open_network(prepared, spec):
+            return f"service {key} is on network {network}"
+        if _TUNNEL_IMAGE.search(container_spec_of(spec).image):
+            return f"service {key} runs a tunnel"
+    if not any(container.published_ports for container in project.containers):
+        return "the project gets its work without a published port"
+    return ""
 
 
 def _find_open_network(prepared: PreparedDeployment, spec: ServiceSpec) -> str:

@@ -6,8 +6,9 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
+from common.auth import caller
 from common.compose.import_choice import ASK_ABOUT_IMPORT
-from common.errors import Conflict, InvalidArgument
+from common.errors import Conflict, Forbidden, InvalidArgument
 from common.ids import random_object_id
 from common.model import Deployment, Node, PinnedImage, Service, Volume
 from common.model.compose_import import (
@@ -111,6 +112,8 @@ def plan_import(view: StoreView, prepared: PreparedDeployment, vault: Vault) -> 
 def _select_project(view: StoreView, prepared: PreparedDeployment) -> FoundComposeProject:
     name = prepared.name
     deployment = prepared.deployment
+    if caller.current_caller().role != caller.ADMIN:
+        raise Forbidden("importing a Docker Compose project requires the admin role")
     check_managers_support(view, COMPOSE_IMPORTS, "imports from Docker Compose")
     check_not_being_imported(view, name)
     if prepared.translated.errors:

@@ -59,6 +59,8 @@ def advance_import(view: StoreView, record: ComposeImport, report: ImportReport)
         return _verify(view, record, report)
     if record.state == RESTARTING:
         return [] if any(map(is_stopping, _services(view, record))) else _publish(view, record)
+    if record.state == STARTING:
+        return _finish_when_started(view, record, report)
     if not report.is_done:
         return _show_progress(view, record, report.error or report.message)
 
@@ -69,8 +71,7 @@ def advance_import(view: StoreView, record: ComposeImport, report: ImportReport)
         return [_enter(view, replace(record, has_switched=True), SWITCHING)]
     if record.state == SWITCHING:
         return _start_stack(view, record)
-    if record.state == STARTING:
-        return _finish_when_started(view, record)
+    record = replace(record, notes=["Compose's containers are as they were before, and the stack is removed."])
     return [_end(view, record, REVERTED), *_remove_new_volumes(view, record)]
 
 
@@ -131,10 +132,11 @@ def _pin_host_paths(view: StoreView, record: ComposeImport, service: Service) ->
         yield PutObject(replace(pin, node_id=record.node_id, node_name=record.node_name))
 
 
-def _finish_when_started(view: StoreView, record: ComposeImport) -> list[Change]:
-    wait = _describe_unready_service(view, record)
-    if wait and not _find_failure(view, record) and not _has_timed_out(view, record):
-        return _show_progress(view, record, wait)
+def _finish_when_started(view: StoreView, record: ComposeImport, report: ImportReport) -> list[Change]:
+    """End a committed import. From then on, the services can leave the node, and their failures are those of a deploy."""
+    wait = "" if _find_failure(view, record) else _describe_unready_service(view, record)
+    if (wait or not report.is_done) and not _has_timed_out(view, record):
+        return _show_progress(view, record, wait or report.error)
     released = (replace(service, import_node="") for service in _services(view, record))
     return [_end(view, record, IMPORTED), *map(PutObject, released)]
 

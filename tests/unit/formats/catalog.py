@@ -35,6 +35,7 @@ import common.protocol.backup_api
 import common.protocol.checkup
 import common.protocol.cluster_backup
 import common.protocol.cluster_recovery
+import common.protocol.compose_import_api
 import common.protocol.doctor
 import common.protocol.gitops_api
 import common.protocol.node_data
@@ -320,6 +321,7 @@ MESSAGES: dict[str, Any] = {
     "reference query": common.protocol.references.ReferenceQuery,
     "project files check request": common.protocol.project_files_api.CheckFilesRequest,
     "project files check response": common.protocol.project_files_api.CheckFilesResponse,
+    "compose import report": common.protocol.compose_import_api.ImportReport,
     "backup site request": common.protocol.backup_api.BackupSiteRequest,
     "backup site response": common.protocol.backup_api.BackupSite,
     "in-place restore request": common.protocol.backup_api.BeginRestoreRequest,

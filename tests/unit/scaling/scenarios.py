@@ -170,6 +170,7 @@ _PARSED_ONLY = {
     *("ContainerConfig", "FetchGitProjectRequest", "BackupRequest", "SetBackupScheduleRequest", "RecoverRequest"),
     *("StartServicesRequest", "StopServicesRequest", "StackRemovalRequest", "BeginRestoreRequest"),
     "DeployCommitRequest",
+    "ComposeImport",
 }
 # Lists that another check limits further than the parser does.
 _LOWER_LIMITS = {

@@ -1,0 +1,183 @@
+"""Tests what an import from Docker Compose copies, keeps and refuses."""
+
+from contextvars import copy_context
+
+import pytest
+from msgspec.structs import replace
+
+from common.auth import caller
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.errors import Conflict, Forbidden, ShoalError
+from common.model import Deployment, Node, PinnedImage, Service, Volume
+from common.model.compose_import import SHOAL_ENGINE, STARTING, ComposeContainer, ComposeMount, FoundComposeProject
+from common.protocol.compose_import_api import ImportReport, digest_value
+from manager.stacks.compose_import.planning import check_nothing_left_behind, plan_import
+from manager.stacks.compose_import.transitions import abandon_import, advance_import
+from manager.stacks.planner import plan_deploy
+from manager.stacks.teardown import plan_stack_removal
+from manager.stacks.translate import prepare_deployment
+from manager.state.compose_imports import active_imports
+from manager.state.vault import Vault
+from manager.store.base import PutObject
+from manager.validation.operations import check_operations_undisturbed
+from tests.simulation.cluster import Simulation
+
+VAULT = Vault(bytes(32))
+RUNNING_DIGEST = "sha256:" + "1" * 64
+PGDATA = ComposeMount(target="/data", source="/docker/pgdata", volume="blog_pgdata")
+ANONYMOUS = ComposeMount(target="/cache", source="/docker/abc", volume="abc", is_anonymous=True)
+DEPLOY = {"labels": {COMPOSE_MODE_LABEL: "true"}}
+
+
+def new_cluster(*volumes):
+    cluster = Simulation()
+    for name in ("one", "two"):
+        cluster.add_node(name)
+        node = cluster.view.get(Node, name)
+        cluster.commit(PutObject(replace(node, description=replace(node.description, volumes=[*volumes]))))
+    return cluster
+
+
+def compose_project(*, is_running=True, **db_fields):
+    base = ComposeContainer(is_running=is_running, restart_policy="always")
+    web = replace(base, id="w", name="blog-web-1", service="web", image="web:1", published_ports={"80/tcp": 80})
+    db = replace(base, id="d", name="blog-db-1", service="db", hostname="abc123", volumes=[PGDATA])
+    db = replace(db, image="postgres", image_id="sha256:id", image_digest=RUNNING_DIGEST)
+    return FoundComposeProject(node_id="two", containers=[replace(db, **db_fields), web], volumes=[PGDATA])
+
+
+def prepare(found=None, *, db=None, pgdata=None, choice="import"):
+    services = {
+        "db": {"image": "postgres", "volumes": ["pgdata:/data"], "deploy": DEPLOY, **(db or {})},
+        "web": {"image": "web:1", "ports": ["80:80"], "depends_on": ["db"], "deploy": DEPLOY},
+    }
+    project = {
+        "services": services,
+        "volumes": {"pgdata": pgdata or {}, "path.app": {}},
+        "networks": {"proxy": {"external": True}},
+        "secrets": {"key": {"file": "key"}},
+    }
+    deployment = Deployment(
+        project=project,
+        contents={"secrets.key": b"laptop"},
+        images={"db": PinnedImage(digest="sha256:" + "2" * 64)},
+        import_choice=choice,
+        compose_projects=[found or compose_project()],
+    )
+    return prepare_deployment("blog", deployment)
+
+
+def plan_record(prepared):
+    return plan_import(new_cluster().view, prepared, VAULT).plan.compose_import
+
+
+def begin_import():
+    cluster = new_cluster()
+    cluster.commit(*plan_import(cluster.view, prepare(), VAULT).changes)
+    return cluster
+
+
+def test_database_keeps_its_digest_and_hostname():
+    [db] = begin_import().view.find(Service, "name", "blog_db")
+    assert db.spec.task_template.container_spec.image == f"postgres:latest@{RUNNING_DIGEST}"
+    assert db.slot_hostnames == {f"{db.id}.1": "abc123"}
+
+
+def test_record_orders_containers_and_holds_no_variables():
+    found = compose_project(variables={"KEY": digest_value(b"x"), "PATH": "1"}, image_variables=["PATH"])
+    db, web = plan_record(prepare(found, db={"environment": {"KEY": "x", "NEW": "y"}})).containers
+    assert db.start_order < web.start_order
+    assert not db.variables
+
+
+def test_external_volume_is_copied():
+    [volume] = plan_record(prepare(pgdata={"external": True, "name": "blog_pgdata"})).volumes
+    assert (volume.name, volume.sources, volume.labels) == ("blog_pgdata", {"": "/docker/pgdata"}, {})
+
+
+def test_nested_project_paths_are_copied_once():
+    old = [ComposeMount(target="/a", source="/srv/app"), ComposeMount(target="/b", source="/srv/app/db")]
+    new = [
+        {"type": "volume", "source": "path.app", "target": target, "volume": {"subpath": subpath}}
+        for target, subpath in (("/a", "content"), ("/b", "content/db"))
+    ]
+    [volume] = plan_record(prepare(compose_project(volumes=old), db={"volumes": new})).volumes
+    assert volume.sources == {"content": "/srv/app"}
+
+
+def test_volume_on_shoal_is_neither_copied_nor_deleted_by_a_revert():
+    prepared = prepare(replace(compose_project(), engine=SHOAL_ENGINE))
+    record = plan_import(new_cluster("blog_pgdata").view, prepared, VAULT).plan.compose_import
+    assert (record.volumes, record.new_volumes) == ([], [])
+
+
+@pytest.mark.parametrize(
+    ("container", "service", "message"),
+    [
+        ({}, {"image": "postgres:18"}, "has data from postgres, but would run postgres:18"),
+        ({}, {"volumes": []}, "would lose volume blog_pgdata at /data"),
+        ({}, {"volumes": ["/srv/db:/data"]}, "would lose volume blog_pgdata"),
+        ({}, {"networks": ["proxy"]}, "is on network proxy"),
+        ({}, {"network_mode": "host"}, "is on network host"),
+        ({}, {"deploy": {**DEPLOY, "placement": {"constraints": ["node.id==one"]}}}, "excludes the node"),
+        ({"image": "cloudflare/cloudflared"}, {"image": "cloudflare/cloudflared"}, "runs a tunnel"),
+        ({"service": "other"}, {}, "has no service other"),
+        ({"variables": {"KEY": digest_value(b"server")}}, {"environment": {"KEY": "laptop"}}, "other values for KEY"),
+        ({"variables": {"KEY": digest_value(b"server")}}, {}, "other values for KEY"),
+        ({"volumes": [replace(PGDATA, is_remote=True)]}, {}, "plugins are not supported"),
+        ({"volumes": [ANONYMOUS]}, {"deploy": {**DEPLOY, "replicas": 0}}, "has no replica 1"),
+        ({"volumes": [ANONYMOUS, replace(ANONYMOUS, target="/b")]}, {}, "separate copies"),
+        ({"volumes": [ComposeMount(target="/run/secrets/key", digest="1")]}, {"secrets": ["key"]}, "other content"),
+    ],
+)
+def test_unfaithful_import_is_refused(container, service, message):
+    with pytest.raises(Conflict, match=message):
+        plan_record(prepare(compose_project(**container), db=service))
+
+
+def test_existing_volume_is_never_replaced():
+    with pytest.raises(ShoalError, match="blog_pgdata already exists"):
+        plan_import(new_cluster("blog_pgdata").view, prepare(), VAULT)
+
+
+def test_first_deploy_asks_until_the_stack_has_its_own_volumes():
+    taken_down = replace(compose_project(), containers=[])
+    with pytest.raises(Conflict, match=r"Docker on node two.*blog_pgdata.*--import.*--start-empty"):
+        check_nothing_left_behind(new_cluster().view, prepare(taken_down, choice="ask"))
+    check_nothing_left_behind(new_cluster().view, prepare(taken_down, choice="start empty"))
+    check_nothing_left_behind(new_cluster("blog_pgdata").view, prepare(taken_down, choice="ask"))
+    with pytest.raises(Conflict, match="is already running"):
+        check_nothing_left_behind(new_cluster("blog_pgdata").view, prepare(choice="ask"))
+
+
+def test_stack_cannot_be_changed_during_its_import():
+    view = begin_import().view
+    for changes in (plan_deploy(view, prepare(), VAULT).changes, plan_stack_removal(view, "blog")[0]):
+        with pytest.raises(Conflict, match="is being imported"):
+            check_operations_undisturbed(view, changes)
+
+
+def test_abandoned_import_starts_and_deletes_nothing():
+    cluster = begin_import()
+    cluster.commit(*abandon_import(cluster.view, active_imports(cluster.view)[0], "restored"))
+    assert [service.stopped for service in cluster.view.all(Service)] == [True, True]
+    assert not cluster.view.all(Volume)
+    assert not active_imports(cluster.view)
+
+
+def test_only_admins_can_import():
+    context = copy_context()
+    context.run(caller.set_caller, caller.Caller("ci", caller.DEPLOY, ("blog",)))
+    with pytest.raises(Forbidden, match="requires the admin role"):
+        context.run(plan_record, prepare())
+
+
+def test_stopped_project_is_published_without_a_test():
+    cluster = new_cluster()
+    prepared = prepare(compose_project(is_running=False), db={"volumes": ["pgdata:/data", "/srv/logs:/logs"]})
+    cluster.commit(*plan_import(cluster.view, prepared, VAULT).changes)
+    for _ in range(3):
+        cluster.commit(*advance_import(cluster.view, active_imports(cluster.view)[0], ImportReport(is_done=True)))
+    cluster.advance(10)
+    assert active_imports(cluster.view)[0].state == STARTING
+    assert [cluster.running(service.id)[0].node_id for service in cluster.view.all(Service)] == ["two", "two"]
