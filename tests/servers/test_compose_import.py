@@ -94,7 +94,7 @@ def test_site_moves_in_and_back_without_losing_a_write():
             assert re.search(r"\./uploads.*blog_pgdata.*--import.*--start-empty", refusal(site, "up", "--wait"))
             assert "blog_pgdata (" in laptop.try_shoal("plan", "--import").stdout
             assert_only_docker_serves(site)
-            print(laptop.shoal("up", "--import", "--wait"))
+            laptop.shoal("up", "--import", "--wait")
         assert site.docker_states() == RETIRED
         assert laptop.shoal("exec", "db", "hostname") == hostname
         assert "No changes" in laptop.shoal("plan")
@@ -176,7 +176,7 @@ def test_project_on_a_worker_keeps_its_node_and_image():
         site.start_dockerd()
 
         with site.visitors():
-            print(laptop.shoal("up", "--import", "--wait"))
+            laptop.shoal("up", "--import", "--wait")
         assert not service_containers(manager, "blog_web")
         assert "BUILD=original" in laptop.shoal("exec", "db", "env")
         assert "@sha256:" in json.dumps(call_host_api(manager, "/services/blog_db"))
