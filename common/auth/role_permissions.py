@@ -26,6 +26,7 @@ secrets                       change  shared  see  -    /secrets
 configs                       change  shared  see  -    /configs
 volumes                       use     -       see  -    /volumes
 backups of volumes            -       -       -    -    /shoal/v1/volumes /shoal/v1/cluster/restores
+imports from Docker Compose   -       -       -    -    /shoal/v1/imports /shoal/v1/cluster/imports
 placement of volumes          see     -       see  -    /shoal/v1/cluster/volumes
 pins of tasks                 see     -       see  -    /shoal/v1/cluster/pins
 stacks and their revisions    change  -       see  -    /shoal/v1/cluster/stacks /shoal/v1/stacks /shoal/v1/cluster/logs /dashboard/project

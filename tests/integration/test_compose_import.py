@@ -53,6 +53,8 @@ def test_import_replaces_the_containers_and_keeps_their_data(host, home):
     project.up("--import")
     assert project.exec("web", READ_DATA) == data
     assert "blog-web-1" not in host.docker("ps", "--all")
+    [tested] = host.docker("ps", "--quiet", "--filter", "status=exited", "--filter", "name=blog_web").split()
+    assert not call_host_api(host, f"/containers/{tested}/json")["HostConfig"]["PortBindings"]
     assert wait_for_page(host, "http://127.0.0.1:8081/a") == "3"
     assert "No changes" in project.shoal("plan")
 
