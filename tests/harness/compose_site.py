@@ -20,7 +20,7 @@ from tests.harness.plugins import PLUGINS
 from tests.harness.servers import Servers
 from tests.harness.wait import until
 
-DATABASE_IMAGE = "127.0.0.1:5001/postgres:15"
+DATABASE_IMAGE = "localhost:5000/postgres:15"
 TIMEOUT = 240  # seconds
 _DOCKER_ENGINE = REPO / ".venv/peer"  # unpacked by packaging/peer
 _PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"

@@ -28,7 +28,6 @@ pytestmark = pytest.mark.slow
 SERVING = ["running always", "running unless-stopped"]
 RETIRED = ["exited no", "exited no"]
 LIST_DOCKER_FILES = "find /var/lib/docker/volumes/*/ uploads -printf '%p %C@\\n' | sort"
-REGISTRY_CONFIG = "{version: 0.1, storage: {inmemory: {}}, http: {addr: '127.0.0.1:5001'}}"
 
 
 def start_site(servers, project):
@@ -164,9 +163,7 @@ def test_project_on_a_worker_keeps_its_node_and_image():
         project["services"]["db"]["ports"] = ["127.0.0.1:5432:5432"]
         project["volumes"]["pgdata"] = {"x-shoal": {"copies": 1}}
         site = start_site(servers, project)
-        (worker.root / "tmp/registry.yml").write_text(REGISTRY_CONFIG)
-        site.shell("setsid --fork docker-registry serve /tmp/registry.yml >/dev/null 2>&1 </dev/null")
-        site.shell(f"until docker push {DATABASE_IMAGE}; do sleep 1; done")
+        site.shell(f"docker push {DATABASE_IMAGE}")
         site.load_database_image("newer")
         site.shell(f"docker push {DATABASE_IMAGE}")
 

@@ -36,6 +36,13 @@ def _volume(number: int) -> dict[str, Any]:
 _ENTRIES: dict[str, Callable[[int], Any]] = {
     "env": lambda n: f"V{n}=x",
     "mounts": _volume,
+    "Deployment.compose_projects": lambda n: {"NodeID": f"v{n}"},
+    "FoundComposeProject.containers": lambda n: {"ID": f"v{n}"},
+    "FoundComposeProject.volumes": lambda n: {"Volume": f"v{n}"},
+    "ComposeContainer.volumes": lambda n: {"Volume": f"v{n}"},
+    "ComposeContainer.published_ports": lambda n: (f"{n}/tcp", n),
+    "ComposeImport.containers": lambda n: {"ID": f"v{n}"},
+    "ComposeImport.volumes": lambda n: {"Name": f"v{n}"},
     "CheckFilesRequest.files": lambda n: (f"content/{n}", ["text", 0o644, 1, "digest"]),
     "ulimits": lambda n: {"Name": "nofile", "Soft": n, "Hard": n},
     "devices": lambda n: {"PathOnHost": "/dev/null", "PathInContainer": f"/dev/d{n}", "CgroupPermissions": "r"},
