@@ -1,7 +1,7 @@
 """Measures a site's downtime while `shoal up --import` takes it over from Docker Compose, with 5 GB of data and with 500 MB.
 
-The data is pgbench's tables, and the visitors append rows to another table. The downtime is the longest time between two acknowledged
-visits. Docker's data is on ext4, and Shoal's is in the default volume pool.
+The data is pgbench's tables. Each visit updates a random page, so the final pass has to read every table file, which is the worst
+case. The downtime is the longest time between two acknowledged visits. Docker's data is on ext4, and Shoal's is in the volume pool.
 """
 
 from __future__ import annotations
@@ -20,6 +20,11 @@ LARGE_SIZE = 5 * 10**9
 _FILL_FACTOR = 10  # percent; emptier pages are faster to generate
 _BYTES_PER_SCALE = 136_500_000  # of pgbench_accounts
 _TIMEOUT = 1800  # seconds
+_PAGE_SIZE = 8192
+_UPDATE_RULE = """
+create rule scatter as on insert to visits do also update pgbench_accounts set abalance = abalance + 1
+where ctid = (select format('(%s,1)', (random() * {pages})::int)::tid)
+"""
 
 
 def main() -> Iterator[BenchResult]:
@@ -35,7 +40,7 @@ def measure_downtime(size: int) -> float:
         site.start(describe_project())
         options = f"-h 127.0.0.1 -U postgres -i -I dtg -F {_FILL_FACTOR} -s {round(size / _BYTES_PER_SCALE)}"
         site.shell(f"docker compose exec -T db {postgres_program('pgbench')} {options}", timeout=_TIMEOUT)
-        site.query("vacuum analyze")
+        site.query(_UPDATE_RULE.format(pages=size // _PAGE_SIZE))
         site.query("checkpoint")
         servers.laptop.shoal("cluster", "create", servers.address(site.host))
 

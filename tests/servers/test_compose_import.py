@@ -134,7 +134,7 @@ def test_docker_serves_after_every_failure():
 
         (checkout / "start").write_text("exec sleep 1000\n")
         interruptions = [
-            ("Stopping Compose", lambda client: site.host.kill_daemon(), "has restarted"),
+            ("Stopping Compose", lambda client: site.shell("kill -KILL $(cat /run/shoald.pid)"), "has restarted"),
             ("does not listen on port 80", lambda client: reboot(site), ""),
             ("Testing the stack", lambda client: os.killpg(client.pid, signal.SIGINT), "canceled"),
             ("Testing the stack", lambda client: site.shell("docker start blog-db-1"), "was started"),
