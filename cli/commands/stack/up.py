@@ -23,8 +23,8 @@ from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.stack.addresses import print_service_addresses
 from cli.stack.build_flags import BuildFlags
-from cli.stack.database_ports import confirm_new_database_ports, warn_about_database_ports
 from cli.stack.compose_import import add_import_steps, confirm_import, follow_import, has_active_import
+from cli.stack.database_ports import confirm_new_database_ports, warn_about_database_ports
 from cli.stack.failure_report import format_failure_report
 from cli.stack.logs import StackLogs
 from cli.stack.monitor import SHORT_MONITOR_PERIOD, DeployFailed, DeploymentMonitor
