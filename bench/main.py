@@ -43,6 +43,7 @@ BENCHMARKS = (
     "compose_import",
     "recover",
     "data_loss",
+    "replication_cost",
     "replication_lag",
     "routine_operations",
     "volume_pool",

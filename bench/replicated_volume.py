@@ -6,8 +6,10 @@ import json
 import os
 import re
 import statistics
+import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from pathlib import Path
@@ -69,13 +71,14 @@ def _mount_volumes(host: Host, filesystem: str, image: str) -> None:
 class ReplicatedVolume:
     """`shared` is a directory that the service has at /shared."""
 
-    def __init__(self, testbed: ClusterLab, shared: Path) -> None:
+    def __init__(self, testbed: ClusterLab, shared: Path, stack: str = "lag") -> None:
+        self._stack = stack
         self.lab = testbed
         self.shared = shared
         self.manager = testbed.managers[0]
         self.primary = testbed.host("worker1")
         self.replica = testbed.host("worker2")
-        self.data_dir = self.primary.root / _VOLUMES_DIR / "lag_data/_data"
+        self.data_dir = self.primary.root / _VOLUMES_DIR / f"{stack}_data/_data"
 
     def set_copies(self, count: int, **options: object) -> None:
         service = {
@@ -89,7 +92,7 @@ class ReplicatedVolume:
         }
         volumes = {"data": {"x-shoal": {"copies": count, **options}}}
         file = self.shared / "compose.json"
-        file.write_text(json.dumps({"name": "lag", "services": {"app": service}, "volumes": volumes}))
+        file.write_text(json.dumps({"name": self._stack, "services": {"app": service}, "volumes": volumes}))
         self.lab.managers[0].shoal("up", "-d", "-f", str(file), timeout=3600)
         if count:
             self.wait_for_replica()
@@ -104,6 +107,26 @@ class ReplicatedVolume:
     def healthy_snapshot_time(self) -> float:
         """Return the Unix time of the first replica's data. After a move, the old primary may hold that replica."""
         return max(map(read_snapshot_time, self.lab.workers[:2]))
+
+    @contextmanager
+    def sample_lag(self) -> Iterator[list[float]]:
+        """Collect the age of the block's oldest write that the healthy replica lacks, until the first sync after the block."""
+        started = time.time()
+        done = threading.Event()
+        lags: list[float] = []
+
+        def sample() -> None:
+            while not done.wait(_SAMPLE_INTERVAL):
+                lags.append(time.time() - max(self.healthy_snapshot_time(), started))
+
+        with ThreadPoolExecutor() as executor:
+            sampler = executor.submit(sample)
+            try:
+                yield lags
+                self.wait_for_replica()
+            finally:
+                done.set()
+        sampler.result()
 
     def observe(self, seconds: float) -> SyncFigures:
         """Observe whole syncs for at least `seconds`. The volume must be changing."""

@@ -1,7 +1,7 @@
 """Measures what replication costs with default settings, by file system, database size and number of files.
 
-The load is 50 pgbench transactions or one new file per second. The lag is the age of the snapshot on the replica's disk. Throughput
-is also measured at full speed, against the same volume after its replica is removed. Both nodes share the machine's CPUs and disk.
+The load is 50 pgbench transactions or one new file per second. The lag is the age of the snapshot on the replica's disk.
+Both nodes share the machine's CPUs and disk.
 The 20 GB database is aged for 30 minutes first, and is skipped unless the disk has space for two copies.
 """
 
@@ -20,7 +20,7 @@ from bench.replicated_volume import DISK, ReplicatedVolume, SyncFigures, deploy_
 
 MB = 10**6
 OBSERVED_SECONDS = 90
-PGBENCH_SECONDS = 40
+PGBENCH_SECONDS = 15
 WARMUP_SECONDS = 330  # until its first checkpoint, PostgreSQL may write nothing but its log
 AGING_SECONDS = 1800
 _FILL_FACTOR = 20  # percent; fewer rows per page make a large database faster to create
@@ -69,21 +69,9 @@ def measure_files(filesystem: str, count: int) -> Measurement:
 
 def measure_database(filesystem: str, megabytes: int, aging_seconds: float = WARMUP_SECONDS) -> Measurement:
     name = f"{filesystem}_{megabytes}mb"
-    with deploy_database(filesystem, megabytes) as volume:
-        with steady_load(volume):
-            time.sleep(aging_seconds)
-            figures = yield from _report(name, volume.observe(OBSERVED_SECONDS))
-        yield from compare_throughput(name, volume)
-    return figures
-
-
-def compare_throughput(name: str, volume: ReplicatedVolume) -> Iterator[BenchResult]:
-    steady = run_pgbench(volume, "-R50")
-    fastest = run_pgbench(volume)
-    volume.set_copies(0)
-    wait_for_database(volume)
-    yield _compare(f"{name}_pgbench_50", steady, "tps", "unreplicated", run_pgbench(volume, "-R50"))
-    yield _compare(f"{name}_pgbench_max", fastest, "tps", "unreplicated", run_pgbench(volume))
+    with deploy_database(filesystem, megabytes) as volume, steady_load(volume):
+        time.sleep(aging_seconds)
+        return (yield from _report(name, volume.observe(OBSERVED_SECONDS)))
 
 
 @contextmanager
@@ -101,13 +89,17 @@ def deploy_files(filesystem: str, count: int) -> Iterator[ReplicatedVolume]:
 @contextmanager
 def deploy_database(filesystem: str, megabytes: int, workers: int = 2) -> Iterator[ReplicatedVolume]:
     with deploy_volume(filesystem, _DATABASE_PROGRAM, workers) as volume:
-        wait_for_database(volume)
-        fill = _client_command(volume, "pgbench", "-iq", f"-F{_FILL_FACTOR}", f"-s{round(megabytes / _MB_PER_SCALE)}")
-        subprocess.run(fill, capture_output=True, check=True)
-        subprocess.run(_client_command(volume, "psql", "-qXc", "CHECKPOINT"), check=True)
+        fill_database(volume, megabytes)
         volume.set_copies(1)
         wait_for_database(volume)
         yield volume
+
+
+def fill_database(volume: ReplicatedVolume, megabytes: int) -> None:
+    wait_for_database(volume)
+    fill = _client_command(volume, "pgbench", "-iq", f"-F{_FILL_FACTOR}", f"-s{round(megabytes / _MB_PER_SCALE)}")
+    subprocess.run(fill, capture_output=True, check=True)
+    subprocess.run(_client_command(volume, "psql", "-qXc", "CHECKPOINT"), check=True)
 
 
 @contextmanager
@@ -121,9 +113,9 @@ def steady_load(volume: ReplicatedVolume, *, may_disconnect: bool = False) -> It
             pgbench.terminate()
 
 
-def run_pgbench(volume: ReplicatedVolume, *options: str) -> float:
+def run_pgbench(volume: ReplicatedVolume) -> float:
     """Return the transactions per second."""
-    command = _client_command(volume, "pgbench", "-n", "-c4", f"-T{PGBENCH_SECONDS}", *options)
+    command = _client_command(volume, "pgbench", "-n", "-c4", f"-T{PGBENCH_SECONDS}")
     return float(re.findall(r"^tps = (\S+)", subprocess.check_output(command, text=True), re.M)[0])
 
 

@@ -27,6 +27,7 @@ _PROGRAMS_BY_BENCHMARK = {
     "overlay_vms": (*_LAB_PROGRAMS, "wg", "qemu-system-x86_64"),
     "web": (*_NODE_PROGRAMS, "haproxy", "ab", "curl"),
     "recover": (*_LAB_PROGRAMS, "restic", "rsync", "mkfs.ext4"),
+    "replication_cost": (*_LAB_PROGRAMS, "pgbench", "mkfs.xfs"),
     "replication_lag": (*_LAB_PROGRAMS, "pgbench", "mkfs.ext4", "mkfs.xfs", "mkfs.btrfs"),
     "routine_operations": (*_LAB_PROGRAMS, "pgbench", "mkfs.xfs", "restic"),
     "volume_pool": ("pgbench", "mkfs.ext4", "mkfs.xfs"),

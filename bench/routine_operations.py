@@ -7,17 +7,14 @@ nodes share the machine's CPUs and disk, which needs space for three and a half 
 from __future__ import annotations
 
 import os
-import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 
 from bench.figure import BenchResult
 from bench.replicated_volume import VOLUME, ReplicatedVolume, count_bytes_read, read_snapshot_time
 from bench.replication_lag import MB, deploy_database, steady_load, wait_for_database
 
 _BASELINE_SECONDS = 30
-_SAMPLE_INTERVAL = 0.1  # seconds
 _TIMEOUT = 3600  # seconds
 
 
@@ -41,23 +38,9 @@ def main() -> Iterator[BenchResult]:
 
 
 def _measure_worst_lag(volume: ReplicatedVolume, operation: Callable[[ReplicatedVolume], None]) -> float:
-    """Return the highest age of the healthy replica, until its first sync after the operation."""
-    done = threading.Event()
-
-    def sample() -> float:
-        worst = 0.0
-        while not done.wait(_SAMPLE_INTERVAL):
-            worst = max(worst, time.time() - volume.healthy_snapshot_time())
-        return worst
-
-    with ThreadPoolExecutor() as executor:
-        lag = executor.submit(sample)
-        try:
-            operation(volume)
-            volume.wait_for_replica()
-        finally:
-            done.set()
-    return lag.result()
+    with volume.sample_lag() as lags:
+        operation(volume)
+    return max(lags)
 
 
 def _back_up_on_schedule(volume: ReplicatedVolume) -> None:
