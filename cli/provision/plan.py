@@ -147,6 +147,7 @@ def describe_two_servers(hosts: Sequence[HostPlan], cluster: ClusterFacts) -> li
         f"If {manager} fails, nothing fails over, because it is the only manager.",
         outage,
         f"  To continue without it, run `shoal cluster take-over {worker}`, and deploy again.",
+        f"  Only {manager} has the secrets, stored variables and backup keys: keep a copy, or pass --managers 2.",
     ]
 
 

@@ -33,6 +33,8 @@ from cli.show.prompt import confirm
 
 _NEW_CLUSTER_NOTICE = """This server has no copy of the cluster's state, so it stops its tasks and starts a new cluster.
 You will have to deploy your projects again, and to recreate secrets, stored variables, users and backup targets.
+Your data needs the old passwords and keys: if you have no copy, first read them from the containers that still run here.
+If you have a cluster backup, `shoal cluster restore` on a new server keeps all of these instead.
 Volumes that are not listed, including anonymous ones, start empty."""
 _SAME_CLUSTER_NOTICE = """This server keeps the cluster's state, and removes the other node.
 Volumes that only the other server had start empty."""
