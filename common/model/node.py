@@ -94,6 +94,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `free_space`: the approximate bytes available for volume replicas; None if not reported.
     - `devices`: the names of its CDI devices; None for an earlier release.
     - `disk_pressure`: its disk is nearly full (worker/disk/pressure.py), so it is not given new tasks.
+    - `volume_pool_failed`: XFS has shut its volume pool down. The node disconnects after reporting this.
     - `from_backup`: the description was restored from a cluster backup, and the node has not connected since.
     """
 
@@ -130,6 +131,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     haproxy_version: tuple[int, ...] = ()
     free_space: int | None = field(name="Room", default=None)
     disk_pressure: bool = False
+    volume_pool_failed: bool = False
     from_backup: bool = False
     devices: list[str] | None = None
 

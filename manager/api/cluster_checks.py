@@ -75,10 +75,11 @@ def check_nodes(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     for node in state.view.all(Node):
         if node.status.state == "down":
             reason = f": {node.status.message}" if node.status.message else ""
-            hint = (
-                "check the machine and run `systemctl status shoald` on it, or repair it with `shoal cluster add HOST`; if it is lost, run "
-                f"{node_removal_commands(state.view, node)}"
-            )
+            if node.description.volume_pool_failed:
+                remedy = 'find the cause in `dmesg` on it and reboot it (see "Repair a pool" in docs/reference/disk.md)'
+            else:
+                remedy = "check the machine and run `systemctl status shoald` on it, or repair it with `shoal cluster add HOST`"
+            hint = f"{remedy}; if it is lost, run {node_removal_commands(state.view, node)}"
             volumes = [p.spec.name for p in primary_volumes(state.view, node) if not has_replica(state.view, p)]
             if volumes:
                 hint += (

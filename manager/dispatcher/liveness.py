@@ -257,7 +257,8 @@ class NodeLiveness:
             since = max(seen_at or self._first_seen.setdefault(node.id, now), self._grace_start)
             if since <= now - grace:
                 if node.status.state != "down":
-                    changes[node.id] = replace(node.status, state="down", message="heartbeat failure")
+                    reason = "volume pool failure" if node.description.volume_pool_failed else "heartbeat failure"
+                    changes[node.id] = replace(node.status, state="down", message=reason)
             elif node.status.state == "down" and seen_at > now - grace:
                 changes[node.id] = replace(node.status, state="ready", message="")
         return changes

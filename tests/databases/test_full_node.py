@@ -1,5 +1,6 @@
 """Tests that a volume leaves a node that has no free space, on ext4 and in a volume pool, and one whose live sync always fails."""
 
+import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -124,6 +125,30 @@ def test_pool_is_mounted_at_startup_grows_and_can_be_left_when_full(cluster_lab:
     finally:
         worker.stop()
         run_python(worker, *unmount)
+
+
+def test_failed_pool_is_reported_and_its_volume_fails_over(cluster_lab: ClusterLab, tmp_path: Path) -> None:
+    require_filesystem("xfs")
+    manager = cluster_lab.managers[0]
+    worker = cluster_lab.workers[0]
+    worker.stop()
+    run_python(worker, "shoal.install.volume_pool", "plan_volume_pool(Path('/var/lib/shoal'), 'file').create()")
+    worker.start()
+    cluster_lab.cluster.until_ready()
+    deploy_on_worker(cluster_lab, tmp_path, "copies: 1, failover_after: 20s")
+    cluster_lab.cluster.until(
+        lambda: any(replica["Taken"] for replica in volume_status(cluster_lab)["Copies"]), "the volume has a replica"
+    )
+
+    # The loop device's next user would inherit the daemon's setting.
+    queue = Path("/sys/block", Path(worker.run("findmnt", "-no", "SOURCE", VOLUMES).strip()).name, "queue")
+    (queue / "discard_max_bytes").write_text((queue / "discard_max_hw_bytes").read_text())
+    worker.run("xfs_io", "-x", "-c", "shutdown", VOLUMES)
+    cluster_lab.cluster.until(lambda: service_containers(manager, "shop_db"), "the service fails over", timeout=200)
+    command = [sys.executable, "-m", "shoal", "-H", manager.url, "doctor"]
+    report = " ".join(subprocess.run(command, capture_output=True, text=True, check=False).stdout.split())
+    assert "this node is down: volume pool failure" in report
+    assert "dmesg" in report
 
 
 def test_volume_whose_live_sync_always_fails_is_drained(cluster_lab: ClusterLab, tmp_path: Path) -> None:

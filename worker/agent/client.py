@@ -37,6 +37,7 @@ from worker.agent.usage import UsageReporter
 from worker.images.p2p.locator import BlobLocator
 from worker.peers.server import PeerServer
 from worker.storage.fencing.lease import VolumeLease
+from worker.volumes.pool.layout import VolumePoolLayout
 
 log = structlog.get_logger()
 _BLANK_NODE = NodeDescription()
@@ -67,6 +68,7 @@ class ManagerSession:
         self._instance = random_object_id()
         self._networks = self.services.networks
         self._assignment_set = AssignmentSet(self.settings.root / "session" / "assignments")
+        self._pool = VolumePoolLayout(self.settings.root)
         self._outbox = TaskStatusOutbox()
         self._drainer = ConnectionDrainer(self._wait_programmed, self._outbox.wait_sent)
         self._last_error = ""  # why the last session ended
@@ -148,6 +150,7 @@ class ManagerSession:
         emit("session ended", manager=conn.address, error=self._last_error)
 
     async def _connect(self, address: str, timeout: float) -> ManagerConnection:
+        self._pool.require_working()
         await self.peer_server.wait_for_address()
         hello = wire.Hello(
             node_id=self.membership.node_id,
@@ -172,12 +175,14 @@ class ManagerSession:
         if self.membership.data_path_address() != self._data_path:
             self._data_path = self.membership.data_path_address()
             self.services.request_resync()
+        has_pool_failed = self._pool.has_failed()
         return replace(
             self._add_urgent_fields(describe_local_node(self.settings)),
             data_path=self._data_path,
             data_path_sources=[*self._networks.data_path_sources(self._data_path)],
             preserves_client_ip=self._networks.preserves_client_ip,
-            free_space=self.volumes.free_space.smoothed_free_bytes(),
+            free_space=0 if has_pool_failed else self.volumes.free_space.smoothed_free_bytes(),
+            volume_pool_failed=has_pool_failed,
         )
 
     def _add_urgent_fields(self, node: NodeDescription = _BLANK_NODE) -> NodeDescription:
@@ -196,6 +201,8 @@ class ManagerSession:
 
     def _on_description_sent(self, description: NodeDescription) -> None:
         self._networks.record_keys_sent(description.wireguard)
+        if description.volume_pool_failed:
+            self._pool.require_working()  # ends the session, so that the volumes fail over
 
     async def _run_session(
         self, conn: ManagerConnection, agent: TaskAgent, processor: AssignmentProcessor, dialer: ManagerDialer
