@@ -30,6 +30,7 @@ def xfs() -> Iterator[Path]:
 async def data(xfs: Path, testbed: ReplicationTestbed, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return the directory of a volume whose changes are tracked, and that is synced only on request."""
     monkeypatch.setattr(change_check, "MAX_ENTRIES", 0)
+    monkeypatch.setattr("worker.storage.replication.replicator._CACHE_POLL_INTERVAL", 3600)
     testbed.directory = Path(mkdtemp(dir=xfs))
     primary, _, _ = [await testbed.add_node(id) for id in "abc"]
     primary.replicator.stop_periodic_syncs()
@@ -105,6 +106,16 @@ async def test_shadows_exist_only_with_enough_space_and_a_replica(
     testbed.set_placement("data", "a")
     await replicator._trim_caches("data")
     assert not shadows.exists()
+
+
+async def test_low_space_removes_shadows_without_a_sync_or_a_cache_poll(
+    testbed: ReplicationTestbed, data: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await sync_and_compare(testbed, data, "b")
+    shadows = shadow_policy.shadows_dir(data)
+    assert shadows.exists()
+    monkeypatch.setattr(shadow_policy, "_SPACE_TO_KEEP", 1000)
+    await eventually(lambda: not shadows.exists())
 
 
 @pytest.mark.parametrize("is_old_data_modified", [False, True])

@@ -216,6 +216,18 @@ def test_only_changed_blocks_are_read(pair: ReplicaPair, file: Path) -> None:
     assert count_bytes_read() - before < FILE_SIZE // 16
 
 
+def test_log_segment_has_no_shadow_until_it_is_written(pair: ReplicaPair) -> None:
+    if pair.filesystem != "xfs":
+        pytest.skip("only on XFS does a shadow change how blocks are overwritten")
+    segment = pair.source / "segment"
+    segment.write_bytes(os.urandom(shadows.LOG_SEGMENT_SIZES[0]))
+    for is_written in (False, True):
+        pair.sync()
+        assert_replica_matches(pair)
+        assert any(path.is_file() for path in pair.workdir.glob("shadows/*/*")) == is_written
+        write_page(segment)
+
+
 def count_extents(path: Path) -> int:
     return int(re.findall(r": (\d+) extent", subprocess.check_output(["filefrag", "-s", path], text=True))[0])
 

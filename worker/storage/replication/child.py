@@ -46,6 +46,7 @@ from worker.storage.replication.steps import ReplicationSegmentWriter
 
 PROGRESS_FILE = "applied"  # stored next to the segments; counts the durably applied ones
 _BACKGROUND_NICENESS = 10
+_NORMAL_NICENESS = 0
 _URGENT_NICENESS = -10  # for work that blocks containers
 
 
@@ -67,8 +68,17 @@ def _scan_volume(job: ScanJob, resources: ExitStack) -> None:
         for snapshot, path in job.get("indexes", {}).items():
             index.import_index(snapshot, Path(path))
         while line := sys.stdin.readline().strip():
-            _run_pass(session, json.loads(line), _URGENT_NICENESS if job["awaited"] else _BACKGROUND_NICENESS)
+            _run_pass(session, json.loads(line), _choose_niceness(job))
     _respond({"ok": None})
+
+
+def _choose_niceness(job: ScanJob) -> int:
+    """Let scans that read whole files yield the CPU. Incremental ones do not, because any delay adds to the lag."""
+    if job["awaited"]:
+        return _URGENT_NICENESS
+    if job["shadows"] and not job["manifests"]:
+        return _NORMAL_NICENESS
+    return _BACKGROUND_NICENESS
 
 
 def _scan_for_earlier_release(job: LegacyScanJob, resources: ExitStack) -> None:

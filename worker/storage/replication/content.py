@@ -18,6 +18,8 @@ from worker.storage.replication.manifest import (
 )
 from worker.storage.replication.steps import PunchHoleStep, ReplicationSegmentWriter, WriteFileDataStep
 
+_PREFETCHED_RANGES = 256
+
 
 class FileBlockReader:
     def __init__(self, key: bytes) -> None:
@@ -27,7 +29,7 @@ class FileBlockReader:
     def read(self, fd: int, size: int, ranges: Iterable[ByteRange]) -> Iterator[tuple[int, memoryview, bytes]]:
         """Yield the offset, data and fingerprints of the blocks that overlap the ranges, in pieces that stay within a chunk."""
         aligned = ((start - start % BLOCK_SIZE, min(end + -end % BLOCK_SIZE, size)) for start, end in ranges)
-        for start, end in merge_ranges(aligned):
+        for start, end in _iter_prefetched(fd, merge_ranges(aligned)):
             offset = start
             while offset < end:
                 data = self._buffer[: min(end - offset, CHUNK_SIZE - offset % CHUNK_SIZE)]
@@ -109,6 +111,15 @@ def _iter_differing_runs(fingerprints: bytes, remotes: Sequence[bytes]) -> Itera
         if not is_equal:
             yield start, end, is_hole
         start = end
+
+
+def _iter_prefetched(fd: int, ranges: Sequence[ByteRange]) -> Iterator[ByteRange]:
+    """Yield the ranges, and request them from the disk in batches. On a busy disk, each separate read would wait for its turn."""
+    for first in range(0, len(ranges), _PREFETCHED_RANGES):
+        batch = ranges[first : first + _PREFETCHED_RANGES]
+        for start, end in batch[1:]:
+            os.posix_fadvise(fd, start, min(end - start, CHUNK_SIZE), os.POSIX_FADV_WILLNEED)
+        yield from batch
 
 
 def _read_padded(fd: int, buffer: memoryview, offset: int) -> None:

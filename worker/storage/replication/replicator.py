@@ -47,7 +47,12 @@ from worker.storage.replication.replica_readers import VolumeReplicaReaders
 from worker.storage.replication.replica_store import ReplicaMetadata, VolumeReplicaStore
 from worker.storage.replication.roles import VolumeRoles
 from worker.storage.replication.schedule import sync_interval
-from worker.storage.replication.shadow_policy import has_space_for_shadows, remove_shadows, shadows_dir
+from worker.storage.replication.shadow_policy import (
+    has_space_for_shadows,
+    remove_shadows,
+    shadows_dir,
+    wait_for_low_space,
+)
 from worker.storage.replication.slots import hold_slot_for
 from worker.storage.replication.sync import VolumeSync, VolumeSyncResult
 from worker.volumes.epoch_record import VolumeHandover
@@ -621,7 +626,9 @@ class VolumeReplicator:
     async def _poll_caches(self) -> None:
         """Stop tracking the volumes that are no longer replicated from this node, and remove shadows that only take up space."""
         while True:
-            await asyncio.sleep(_CACHE_POLL_INTERVAL)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_CACHE_POLL_INTERVAL):
+                    await wait_for_low_space(self._volumes.replicas_dir.parent)
             for name in {*self._primaries, *self._volumes.epoch_records()}:
                 if not self._locks[name].locked():
                     async with self._locks[name]:

@@ -16,7 +16,7 @@ import fcntl
 import os
 import struct
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import groupby
 from mmap import ACCESS_COPY, MADV_RANDOM, PAGESIZE, mmap
 
@@ -27,6 +27,7 @@ _DEDUPE_RANGE = struct.Struct("=QQH6xqQ16x")  # offset, length, number of destin
 _MADV_COLD = 20
 _MADV_POPULATE_READ = 22
 _READAHEAD_SIZE = 1 << 17  # bytes; the kernel may truncate a longer request
+_BATCH_SIZE = 64  # ranges that are out of the page cache together
 _libc = ctypes.CDLL(None)
 
 
@@ -34,9 +35,25 @@ def reshare_ranges(live_fd: int, shadow_fd: int, ranges: Sequence[ByteRange]) ->
     """Make both files share the ranges that were copied to the shadow, unless they have changed again. Raises OSError."""
     os.fdatasync(shadow_fd)  # the copy must be as durable as the block that it replaces
     os.posix_fadvise(live_fd, 0, 0, os.POSIX_FADV_RANDOM)
-    for start, end in ranges:
-        if not _try_move_back(live_fd, shadow_fd, start, end):
-            _deduplicate(live_fd, shadow_fd, start, end)
+    for first in range(0, len(ranges), _BATCH_SIZE):
+        _reshare_batch(live_fd, shadow_fd, ranges[first : first + _BATCH_SIZE])
+
+
+def _reshare_batch(live_fd: int, shadow_fd: int, ranges: Sequence[ByteRange]) -> None:
+    """Reload the ranges without their neighbors, all before the first is needed, so that the batch waits for the disk only once."""
+    aligned = [(start, end) for start, end in ranges if not start % PAGESIZE and not end % PAGESIZE]
+    with ExitStack() as evictions:
+        for start, end in aligned:
+            evictions.enter_context(_evict_temporarily(live_fd, *_add_neighbors(start, end)))
+            _load_pages(live_fd, start, end)
+        moved = {(start, end) for start, end in aligned if _try_move_back(live_fd, shadow_fd, start, end)}
+
+    for start, end in {*ranges} - moved:
+        _deduplicate(live_fd, shadow_fd, start, end)
+
+
+def _add_neighbors(start: int, end: int) -> ByteRange:
+    return max(start - PAGESIZE, 0), end + PAGESIZE
 
 
 def _try_move_back(live_fd: int, shadow_fd: int, start: int, end: int) -> bool:
@@ -46,17 +63,11 @@ def _try_move_back(live_fd: int, shadow_fd: int, start: int, end: int) -> bool:
     application that uses the folio through mmap or sendfile could see the zeros. The first and last page are therefore pinned until
     the end, so that readahead cannot replace them. If their outer neighbors are not cached, their folios lie within the range.
     """
-    if start % PAGESIZE or end % PAGESIZE:
-        return False
-    low = max(start - PAGESIZE, 0)
-    high = end + PAGESIZE
-    with _evict_temporarily(live_fd, low, high):
-        os.posix_fadvise(live_fd, start, end - start, os.POSIX_FADV_WILLNEED)
-        with _pin_pages(live_fd, start, end - PAGESIZE):
-            cached = _find_cached_pages(live_fd, low, high)
-            if cached and not cached[-1] and (start == 0 or not cached[0]):
-                _deduplicate(shadow_fd, live_fd, start, end)
-                return True
+    with _pin_pages(live_fd, start, end - PAGESIZE):
+        cached = _find_cached_pages(live_fd, *_add_neighbors(start, end))
+        if cached and not cached[-1] and (start == 0 or not cached[0]):
+            _deduplicate(shadow_fd, live_fd, start, end)
+            return True
     return False
 
 

@@ -22,7 +22,7 @@ from worker.storage.replication.content import FileContentDiffer
 from worker.storage.replication.extents import ByteRange
 from worker.storage.replication.index import IndexedPath, VolumeIndex, walk_order_key
 from worker.storage.replication.manifest import FileManifestEntry
-from worker.storage.replication.shadows import ShadowStore, ShadowUpdate
+from worker.storage.replication.shadows import ShadowStore, ShadowUpdate, is_spare_log_segment
 from worker.storage.replication.steps import CreatePathStep, RemovePathStep, ReplicationSegmentWriter, SetMetadataStep
 from worker.storage.replication.walk import (
     DirectoryWalkEntry,
@@ -277,6 +277,8 @@ class VolumeScanner:
             entry, known, update = self._unread_shadows.pop()
             with self._shadows.reading(self._root_fd, entry, update) as fd:
                 self._diff_file(fd, entry, known, update.changed)
+            if update.changed is None and is_spare_log_segment(entry, known.entry):
+                self._shadows.discard(entry.path)
 
     def _diff_file(
         self, fd: int, entry: FileManifestEntry, known: IndexedPath, changed: Sequence[ByteRange] | None

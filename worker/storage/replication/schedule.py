@@ -14,12 +14,15 @@ from common.model import VolumePlacementSpec
 SYNC_INTERVAL = 5.0  # the default
 SLOW_SYNC_INTERVAL = 60.0  # the default with hooks, and the longest interval of an idle, failing or CPU-bound volume
 _BURST_ALLOWANCE = 15.0  # cooldown that cheap syncs can save up, so that one slow freeze does not increase the lag
+_BURST_ALLOWANCE_WITH_SHADOWS = 60.0
+_MAX_REST_WITH_SHADOWS = 1.0  # between the end of a slow sync and the next one
 _REPORT_THRESHOLD = 2  # the real interval is reported if it exceeds this multiple of the configured one
 _REPORT_TOLERANCE = 0.25  # and again after it has changed by this fraction
 
 # The cooldown is a multiple of each cost: a factor of 50 limits that cost to 2% of the time.
 _FREEZE_FACTOR = 50
 _FREEZE_FACTOR_WITH_EXPLICIT_INTERVAL = 10
+_FREEZE_FACTOR_WITH_SHADOWS = 10  # such a freeze reads little, and is long only while the node is busy
 _HOOK_FACTOR = 20
 _CPU_FACTOR = 20
 _CPU_FACTOR_WITH_SHADOWS = 3  # the work follows the change, so waiting mostly makes the next sync larger
@@ -50,6 +53,7 @@ class VolumeSyncSchedule:
     def __init__(self) -> None:
         self.cooldown_until = self.idle_until = -math.inf
         self._started = self._duration = 0.0
+        self._rest = 0.0
         self._backoff = 0.0
         self._last_enforced_interval = 0.0
         self.stretched_interval = 0
@@ -70,15 +74,21 @@ class VolumeSyncSchedule:
         self._backoff = min(max(2 * self._backoff, SYNC_INTERVAL), SLOW_SYNC_INTERVAL)
 
     def _charge(self, spec: VolumePlacementSpec, started: float, finished: float, cost: VolumeSyncCost) -> None:
+        allowance = _BURST_ALLOWANCE
+        if cost.has_shadows and not (spec.pre_copy or spec.post_copy):
+            allowance = _BURST_ALLOWANCE_WITH_SHADOWS
+
         if spec.every:
             cooldown = cost.frozen_seconds * _FREEZE_FACTOR_WITH_EXPLICIT_INTERVAL
         else:
             cpu_factor = _CPU_FACTOR_WITH_SHADOWS if cost.has_shadows else _CPU_FACTOR
             cpu_cooldown = min((cost.cpu_seconds or 0.0) * cpu_factor, SLOW_SYNC_INTERVAL)
-            cooldown = max(cost.frozen_seconds * _FREEZE_FACTOR, cpu_cooldown)
+            freeze_factor = _FREEZE_FACTOR_WITH_SHADOWS if cost.has_shadows else _FREEZE_FACTOR
+            cooldown = max(cost.frozen_seconds * freeze_factor, cpu_cooldown)
         cooldown = max(cooldown, cost.hook_seconds * _HOOK_FACTOR)
-        self.cooldown_until = max(self.cooldown_until, started - _BURST_ALLOWANCE) + cooldown
+        self.cooldown_until = max(self.cooldown_until, started - allowance) + cooldown
         self._started, self._duration, self.idle_until = started, finished - started, -math.inf
+        self._rest = min(self._duration, _MAX_REST_WITH_SHADOWS if cost.has_shadows else SYNC_INTERVAL)
         self._update_stretched_interval(spec, max(cooldown, self._duration))
 
     def _update_stretched_interval(self, spec: VolumePlacementSpec, enforced: float) -> None:
@@ -94,6 +104,5 @@ class VolumeSyncSchedule:
         interval = sync_interval(spec)
         if self._backoff:  # a failure must not double a long interval
             interval = min(max(interval, self._backoff), SLOW_SYNC_INTERVAL)
-        rest = min(self._duration, SYNC_INTERVAL)
-        delay = max(min(interval, max_interval), self._duration + rest)
+        delay = max(min(interval, max_interval), self._duration + self._rest)
         return max(self._started + delay, self.cooldown_until)

@@ -17,6 +17,7 @@ _SHADOW_FILESYSTEMS = ("xfs", "btrfs")  # these have both reflinks and reliable 
 # Free space, in multiples of the reserve. The gap prevents flapping, because new shadows are read in full.
 _SPACE_TO_CREATE = 3
 _SPACE_TO_KEEP = 2
+_SPACE_POLL_INTERVAL = 1.0  # seconds
 
 
 def shadows_dir(data_dir: Path) -> Path:
@@ -35,8 +36,19 @@ def can_use_shadows(data_dir: Path, filesystem: str, scratch: Path) -> bool:
 
 
 def has_space_for_shadows(data_dir: Path) -> bool:
-    disk = measure_filesystem(data_dir)
-    factor = _SPACE_TO_KEEP if shadows_dir(data_dir).exists() else _SPACE_TO_CREATE
+    return _has_space(data_dir, _SPACE_TO_KEEP if shadows_dir(data_dir).exists() else _SPACE_TO_CREATE)
+
+
+async def wait_for_low_space(directory: Path) -> None:
+    """Return once shadows must yield. That is urgent: on a full disk, even overwriting a shadowed block fails."""
+    while True:
+        await asyncio.sleep(_SPACE_POLL_INTERVAL)
+        if not _has_space(directory, _SPACE_TO_KEEP):
+            return
+
+
+def _has_space(directory: Path, factor: int) -> bool:
+    disk = measure_filesystem(directory)
     return disk.f_bavail * disk.f_frsize >= factor * reserved_disk_bytes(disk)
 
 

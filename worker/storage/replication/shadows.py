@@ -36,6 +36,7 @@ MIN_SHADOWED_SIZE = 256 << 10  # bytes; a smaller file is faster to read
 MIN_RESHARED_SIZE = 32 << 20  # bytes; a smaller file cannot have many extents
 TOLERATED_EXTENTS = 10_000  # per volume, shared among its files by size; they add about 40 ms to a freeze
 _MAX_RESHARED_RANGE = 1 << 20  # bytes; a longer range fragments the file little
+LOG_SEGMENT_SIZES = (16 << 20, 32 << 20, 64 << 20)  # bytes; PostgreSQL uses the first by default
 _RANGE = struct.Struct("=QQ")
 _WHOLE_FILE = (0, 1 << 63)
 
@@ -133,6 +134,14 @@ class ShadowStore:
                 (self._directory / pending.name).unlink(missing_ok=True)
             pending.unlink()
         self._indexed.clear()
+
+
+def is_spare_log_segment(entry: FileManifestEntry, previous: FileManifestEntry | None) -> bool:
+    """Return whether a file looks like a log segment that a database has prepared, but has not started to fill.
+
+    A shadow would make each commit to it allocate a block, which nearly doubles the flushes. Without one, it is read in full once.
+    """
+    return entry.size in LOG_SEGMENT_SIZES and (previous is None or previous.mtime_ns == entry.mtime_ns)
 
 
 def _ranges_changed_by_resize(old_size: int, size: int) -> list[ByteRange]:

@@ -31,6 +31,8 @@ def intervals_after(spec: VolumePlacementSpec, costs: list[VolumeSyncCost | None
     [
         (DEFAULT, VolumeSyncCost(frozen_seconds=0.05, cpu_seconds=0.1), 5),
         (DEFAULT, VolumeSyncCost(frozen_seconds=2), 100),
+        (DEFAULT, VolumeSyncCost(frozen_seconds=0.4, has_shadows=True), 5),
+        (DEFAULT, VolumeSyncCost(frozen_seconds=2, has_shadows=True), 20),
         (DEFAULT, VolumeSyncCost(cpu_seconds=1), 20),
         (DEFAULT, VolumeSyncCost(cpu_seconds=1, has_shadows=True), 5),
         (DEFAULT, VolumeSyncCost(cpu_seconds=30), 60),
@@ -48,6 +50,11 @@ def test_interval_grows_with_the_cost(spec: VolumePlacementSpec, cost: VolumeSyn
 def test_one_slow_freeze_does_not_delay_the_next_sync() -> None:
     quick, slow = VolumeSyncCost(frozen_seconds=0.05), VolumeSyncCost(frozen_seconds=0.3)
     assert intervals_after(DEFAULT, [quick, slow, quick]) == [5, 5, 5]
+
+
+def test_briefly_overloaded_node_keeps_the_interval_of_incremental_syncs() -> None:
+    costs = [VolumeSyncCost(frozen_seconds=seconds, has_shadows=True) for seconds in (0.05, 1, 5, 0.5, 0.05)]
+    assert intervals_after(DEFAULT, costs) == [5] * 5
 
 
 def test_failures_back_off_until_a_sync_succeeds() -> None:
@@ -73,6 +80,12 @@ def test_long_first_sync_does_not_delay_the_next() -> None:
     schedule = VolumeSyncSchedule()
     schedule.record_success(DEFAULT, 0, 720, VolumeSyncCost(cpu_seconds=100), is_idle=False)
     assert (schedule.next_start(DEFAULT), schedule.stretched_interval) == (725, 0)
+
+
+def test_slow_incremental_sync_is_followed_promptly() -> None:
+    schedule = VolumeSyncSchedule()
+    schedule.record_success(DEFAULT, 0, 8, VolumeSyncCost(cpu_seconds=0.2, has_shadows=True), is_idle=False)
+    assert schedule.next_start(DEFAULT) == 9
 
 
 def test_stretched_interval_is_reported_while_syncs_stay_expensive() -> None:
