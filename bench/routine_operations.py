@@ -63,7 +63,7 @@ def _remove_replica(volume: ReplicatedVolume) -> None:
     volume.set_copies(1)
     replicas = spare.root / "var/lib/shoal/volumes/.copies"
     volume.lab.cluster.until(lambda: not any(replicas.iterdir()), "the second replica is deleted", timeout=600)
-    spare.run("fstrim", "/var/lib/shoal/volumes", timeout=600)
+    spare.run("fstrim", "--quiet-unsupported", "/var/lib/shoal/volumes", timeout=600)
     volume.manager.docker("node", "update", "--availability", "active", spare.name)
 
 

@@ -140,9 +140,6 @@ def test_failed_pool_is_reported_and_its_volume_fails_over(cluster_lab: ClusterL
         lambda: any(replica["Taken"] for replica in volume_status(cluster_lab)["Copies"]), "the volume has a replica"
     )
 
-    # The loop device's next user would inherit the daemon's setting.
-    queue = Path("/sys/block", Path(worker.run("findmnt", "-no", "SOURCE", VOLUMES).strip()).name, "queue")
-    (queue / "discard_max_bytes").write_text((queue / "discard_max_hw_bytes").read_text())
     worker.run("xfs_io", "-x", "-c", "shutdown", VOLUMES)
     cluster_lab.cluster.until(lambda: service_containers(manager, "shop_db"), "the service fails over", timeout=200)
     command = [sys.executable, "-m", "shoal", "-H", manager.url, "doctor"]
