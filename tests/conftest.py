@@ -28,8 +28,17 @@ settings.load_profile("same")
 _plain = structlog.dev.ConsoleRenderer(colors=False, exception_formatter=structlog.dev.plain_traceback)
 structlog.configure(processors=[*structlog.get_config()["processors"][:-1], _plain])
 
+
+def _is_shared_memory_usable() -> bool:
+    """Return False in a default Docker container, whose /dev/shm has 64 MB and cannot hold programs."""
+    if not os.access("/dev/shm", os.W_OK):
+        return False
+    status = os.statvfs("/dev/shm")
+    return status.f_blocks * status.f_frsize >= 512 << 20 and not status.f_flag & os.ST_NOEXEC
+
+
 # Tests write and sync thousands of small files.
-if os.access("/dev/shm", os.W_OK):
+if _is_shared_memory_usable():
     os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", "/dev/shm")
 
 # Setup dominates a test file's run time. Most expensive first: chaos and kill runs, a lab, a cluster of daemons, one daemon.
