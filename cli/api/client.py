@@ -64,7 +64,7 @@ class DaemonClient:
 
     @property
     def is_remote(self) -> bool:
-        return self.host not in ("localhost", "127.0.0.1", "::1")
+        return not self._endpoint.path
 
     def get(self, path: str, **query: Any) -> Any:
         return self._request_json("GET", path, query, None)

@@ -34,13 +34,15 @@ def confirm_new_database_ports(client: DaemonClient, project: ComposeProject, *,
 
 
 def _find_exposed_ports(client: DaemonClient, project: ComposeProject) -> list[DatabasePort]:
+    if not client.is_remote:
+        return []
     services = project.compose["services"]
     ports = []
     for name in project.only or services:
         with suppress(ComposeError):  # the manager reports it, together with all other errors
             for entry in parse_each(services[name].get("ports"), name, translate_ports):
                 ports += find_database_ports(f"{project.name}_{name}", entry)
-    return ports if ports and client.is_remote else []
+    return ports
 
 
 def _fetch_published_ports(client: DaemonClient, stack: str) -> list[DatabasePort]:

@@ -67,8 +67,7 @@ def down(
         services = scope["services"].split(",") if scope else []
         confirm_origin(session.client, name, files, names or services, "removes", prompt=not yes)
 
-    is_remote = not session.endpoint.path
-    prompt = volumes and is_remote and is_interactive() and not yes
+    prompt = volumes and session.client.is_remote and is_interactive() and not yes
     if names:
         if selected := select_stack_services(session, options, names, skip_undeployed=True):
             remove_with_dependents(session.client, name, selected, volumes=volumes, timeout=timeout, prompt=prompt)
