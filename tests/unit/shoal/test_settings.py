@@ -10,6 +10,11 @@ from common.settings import DaemonSettings, decode_settings, encode_settings
 from shoal.settings import load_settings
 
 
+@pytest.fixture(autouse=True)
+def no_required_packages(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("common.host.requirements.REQUIREMENTS", ())
+
+
 def _load(*argv: str, env: dict[str, str] | None = None) -> DaemonSettings:
     return load_settings(["--runtime", "sh", "--conmon", "sh", *argv], env or {})[0]
 

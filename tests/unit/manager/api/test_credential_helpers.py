@@ -26,6 +26,7 @@ def install_helper(helper: Path, then: str) -> None:
     helper.chmod(0o755)
 
 
+@pytest.mark.needs("root")
 async def test_stderr_is_ignored_on_success(helper: Path) -> None:
     install_helper(helper, """echo "{\\"Username\\": \\"$WHO\\", \\"Secret\\": \\"for $registry\\"}" """)
     header = await run_credential_helper("cloud", "registry.example.com", {"WHO": "ops"})
@@ -39,6 +40,7 @@ async def test_stderr_is_ignored_on_success(helper: Path) -> None:
 @pytest.mark.parametrize(
     ("then", "reason"), [("echo no role; exit 1", "failed: no role$"), ("exit 1", "failed: a new version is there$")]
 )
+@pytest.mark.needs("root")
 async def test_failure_reports_stdout_or_else_stderr(helper: Path, then: str, reason: str) -> None:
     install_helper(helper, then)
     with pytest.raises(ShoalError, match=reason):

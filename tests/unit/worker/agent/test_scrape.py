@@ -86,8 +86,7 @@ async def test_scrape_returns_a_number_or_an_error_message(
     port: int, path: str, metric: str, expected: float | str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(scrape, "MAX_RESPONSE_SIZE", 1000)
-    if path == "/late":
-        monkeypatch.setattr(scrape, "SCRAPE_TIMEOUT", 0.2)
+    monkeypatch.setattr(scrape, "SCRAPE_TIMEOUT", 0.2 if path == "/late" else 120)
     request = MetricRequest(task="t", url=f"http://queue:{port}{path}", metric=metric, networks=["work"])
     assert await scrape.scrape_metric(*fake_networks_and_containers(), request) == expected
 

@@ -114,9 +114,12 @@ async def test_data_directory_is_locked_exclusively(tmp_path: Path) -> None:
 
 async def test_obsolete_segments_and_snapshots_are_deleted(tmp_path: Path) -> None:
     await run_and_propose(raft(tmp_path, snapshot_every=5), Recorder(), *(b"%d" % n for n in range(200)))
-    await run_and_propose(raft(tmp_path, snapshot_every=5), Recorder(), *(b"%d" % n for n in range(20)))
-    assert len(wal_segments(tmp_path)) <= 3
-    assert len(list((tmp_path / "snapshots").iterdir())) <= 2
+    log = raft(tmp_path, snapshot_every=5)
+    async with log.run(Recorder()):  # stopping could interrupt a snapshot before the older ones are deleted
+        for n in range(20):
+            await log.propose(b"%d" % n)
+        await eventually(lambda: len(wal_segments(tmp_path)) <= 3)
+        await eventually(lambda: len(list((tmp_path / "snapshots").iterdir())) == 1)
 
 
 async def test_snapshot_interval_and_retention_are_configurable(tmp_path: Path) -> None:
