@@ -5,6 +5,7 @@ from collections.abc import Iterable
 import msgspec
 import pytest
 
+from tests.harness.needs import require
 from tests.unit.formats.catalog import EXTERNAL, INTERNAL, ROOTS
 from tests.unit.formats.literals import SourceScan, find_missing_literals, parse_literal
 from tests.unit.formats.probes import PROBES
@@ -54,6 +55,8 @@ def test_source_keeps_its_serialized_literals(release: str, source: SourceScan) 
     ("release", "name"), [(release, name) for release in RELEASE_NAMES for name in read_recording(release, "probes")]
 )
 def test_computed_names_are_unchanged(release: str, name: str) -> None:
+    if name == "responses of child processes":
+        require("privileges")  # the replication child raises its priority
     missing = set(read_recording(release, "probes")[name]).difference(PROBES[name]())
     fail_on_changes(release, ((name, f"missing: {line}") for line in sorted(missing)))
 
