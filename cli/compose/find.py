@@ -19,6 +19,7 @@ from cli.compose.diagnostics import (
 from common.compose.dependency_graph import parse_depends_on
 from common.compose.import_choice import ASK_ABOUT_IMPORT
 from common.compose.keys import require_compose_map
+from common.compose.service_names import cluster_service_name
 from common.compose.values import as_bool, as_str_list
 from common.compose.variables import stored_compose_files
 from common.composefile.interpolate import UnsetCallback, ignore_unset_variable
@@ -135,11 +136,14 @@ class ProjectLoader:
     @reporting_compose_errors()
     def load(self) -> ComposeProject:
         """Load the project, omitting services that no active profile enables."""
-        options = self._options
         paths, files_source = self._find_compose_files()
         variables = self._read_variables(paths, warn_unset_variable)
         with reporting_compose_errors(EXIT_INVALID_COMPOSE):
             compose = print_compose_warnings(self._merge_files(paths, variables, interpolates=True))
+        options = self._options._replace(
+            services=tuple(find_service_key(compose, name) for name in self._options.services),
+            scales=tuple((find_service_key(compose, name), count) for name, count in self._options.scales),
+        )
 
         with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
             profiles = [
@@ -315,6 +319,13 @@ def _validate_project_name(name: str) -> str:
             "only letters, digits, - and _"
         )
     return name
+
+
+def find_service_key(compose: MergedComposeFiles, name: str) -> str:
+    """Return the key of the service that the cluster lists as `name`, such as `shop_web`. Any other name is returned as it is."""
+    if name in compose["services"]:
+        return name
+    return next((key for key in compose["services"] if cluster_service_name(compose.name, key) == name), name)
 
 
 def service_profiles(compose: MergedComposeFiles, names: Iterable[str]) -> list[str]:

@@ -61,7 +61,7 @@ def build(
     """Pushes the images to the cluster's registry, for `shoal up --no-build`. Running services do not change."""
     set_progress_mode(progress)
     project = load_current_project(session, names)
-    project = project if with_dependencies else project._replace(only=names)
+    project = project if with_dependencies else project._replace(only=project.options.services)
     args = {name: value if equals else None for name, equals, value in (text.partition("=") for text in build_arg)}
     build_services(session, project, args, no_cache=no_cache, pull=pull, quiet=quiet)
 
@@ -117,7 +117,7 @@ def pull(
 ) -> None:
     """Pulls to the node that you are connected to. Other nodes pull an image when they start a task."""
     project = load_current_project(session, names)
-    project = project if include_deps else project._replace(only=names)
+    project = project if include_deps else project._replace(only=project.options.services)
     pull_services(session, project, quiet=quiet, ignore_failures=ignore_pull_failures)
 
 

@@ -114,6 +114,7 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
         flags.interactive and not flags.detach, should_allocate_tty(read_options(TerminalFlags, params))
     )
     project, node = load_current_project(session, [name]), DeployTargetNode(session.client)
+    [name] = project.options.services
     project = project._replace(keeps_deployed_files=True)
     if flags.container_name:
         _check_name_is_free(session.client, flags.container_name)

@@ -15,7 +15,7 @@ import click
 
 from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_INTERRUPTED, CliError, SilentExit
-from cli.compose.find import ComposeProject, ProjectLoader
+from cli.compose.find import ComposeProject, ProjectLoader, find_service_key
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.typed import read_options
@@ -145,6 +145,8 @@ def up(session: CliSession, /, **given: Any) -> None:
     node = DeployTargetNode(client)
     with prefetch_deploy_state(node, loader):
         project = load_and_announce_project(session, loader)
+        watched_service = find_service_key(project.compose, options.exit_code_from)
+        options = options._replace(names=tuple(project.options.services), exit_code_from=watched_service)
         options.warn_about_ignored()
         project = _apply_options(client, project, options)
         confirm_project_origin(client, project, prompt=not (options.yes or options.dry_run))
