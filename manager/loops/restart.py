@@ -68,11 +68,7 @@ class TaskRestartLoop(TaskCreatingLoop):
     def keys(self, change: ObjectChange) -> Iterable[str]:
         subject = change.object
         if isinstance(subject, Task) and subject.service_id:
-            slot = (
-                (f"slot:{slot_key(subject)}",)
-                if task_lifecycle_changed(change) and not _is_new_unheld_task(change)
-                else ()
-            )
+            slot = (f"slot:{slot_key(subject)}",) if _affects_slot(change) else ()
             return (
                 (*slot, f"turn:{subject.service_id}") if task_became_healthy(change) or change.after is None else slot
             )
@@ -265,6 +261,13 @@ def _tasks_awaiting_eviction(view: StoreView, service_id: str) -> Iterator[Task]
             for task in tasks
             if should_task_run(task) and task.node_id and not can_keep_tasks(view.get(Node, task.node_id))
         )
+
+
+def _affects_slot(change: ObjectChange) -> bool:
+    before, after = change.as_tasks()
+    if before and after and after.consecutive_restarts < before.consecutive_restarts:
+        return True  # a deploy has reset the backoff
+    return task_lifecycle_changed(change) and not _is_new_unheld_task(change)
 
 
 def _affects_held_tasks(change: ObjectChange) -> bool:

@@ -8,7 +8,9 @@ from msgspec.structs import replace
 
 from common.model import Service, Task, Version
 from common.one_off import ONE_OFF_LABEL
+from manager.loops.restart_backoff import is_task_start_held
 from manager.loops.stopped import disregard_finished_task
+from manager.state.dependencies import is_replacing_tasks
 from manager.state.slots import (
     NOT_UNBLOCKED,
     IdGenerator,
@@ -21,6 +23,7 @@ from manager.state.slots import (
     new_task,
     should_task_run,
 )
+from manager.state.task_counts import keeps_failing, tasks_in_phase
 from manager.store.base import PutObject, StoreView
 from manager.validation.admission import advance_job_iteration
 from manager.validation.slot_pins import check_host_paths_located
@@ -69,6 +72,17 @@ def rerun_tasks(view: StoreView, service: Service, tasks: list[Task], ids: IdGen
         changes.append(PutObject(disregard_finished_task(view, task)))
         changes.append(PutObject(new_task(service, ids(), slot=task.slot, node_id=node_id, version=version)))
     return tuple(changes)
+
+
+def reset_restart_backoff(view: StoreView, service: Service) -> list[PutObject]:
+    """Return the changes that retry crash-looping slots immediately, because the user may have removed the cause.
+
+    An update keeps its count of failures, which decides on its rollback.
+    """
+    if is_job(service) or is_replacing_tasks(service):
+        return []
+    held = filter(is_task_start_held, tasks_in_phase(view, service, "delayed"))
+    return [PutObject(replace(task, consecutive_restarts=0)) for task in held if keeps_failing(service, task)]
 
 
 def _with_dependency_wait(service: Service) -> Service:

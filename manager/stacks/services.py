@@ -29,7 +29,7 @@ from manager.stacks.plan_format import (
     describe_new_service,
     describe_registry_credentials,
 )
-from manager.stacks.rerun import finished_tasks, rerun_tasks, start_service
+from manager.stacks.rerun import finished_tasks, rerun_tasks, reset_restart_backoff, start_service
 from manager.stacks.spec_diff import FieldChange, diff_service_specs
 from manager.stacks.volumes import volume_driver_options
 from manager.state import pull_credentials
@@ -171,13 +171,15 @@ def _is_update_stuck(service: Service) -> bool:
 def _plan_unchanged_service(
     view: StoreView, desired: DesiredService, existing: Service, kept: Service, ids: IdGenerator, *, reruns: bool
 ) -> ObjectDeployPlan:
-    """Start a stopped service or rerun its finished tasks, if requested. `kept` has the new markers and credentials."""
+    """Start a stopped service or rerun its exited tasks, if requested. `kept` has the new markers and credentials."""
     step = _keep_step(desired)
     if existing.stopped and desired.start_stopped:
         changes = start_service(view, replace(kept, stopped=True), ids)
         return ObjectDeployPlan(replace(step, action="update", fields=[_STARTED]), tuple(changes))
     if reruns and desired.rerun_exited and (tasks := finished_tasks(view, existing)):
         return ObjectDeployPlan(replace(step, restarts=len(tasks)), rerun_tasks(view, kept, tasks, ids))
+    if reruns and desired.rerun_exited and (retries := reset_restart_backoff(view, existing)):
+        return ObjectDeployPlan(replace(step, restarts=len(retries)), (PutObject(kept), *retries))
     return ObjectDeployPlan(step, () if kept == existing else (PutObject(kept),))
 
 

@@ -1,0 +1,34 @@
+"""Tests `up` after the cause of a failed first deploy has been removed outside the project."""
+
+import pytest
+
+from common.model import TaskState
+from tests.simulation.variables.checkout import Checkout
+from tests.simulation.worker import Behavior, Fault
+
+
+@pytest.mark.parametrize("restart", ["always", "'no'"])
+@pytest.mark.parametrize("state", [TaskState.STARTING, TaskState.RUNNING])
+def test_unchanged_up_reports_a_new_attempt_instead_of_the_old_error(
+    laptop: Checkout, state: TaskState, restart: str
+) -> None:
+    world = laptop.cluster.world
+    laptop.write({"compose.yaml": f"services: {{web: {{image: app, restart: {restart}}}}}"})
+    world.behavior = lambda task: Behavior(Fault(state, error="network conflict"))
+    for _ in range(2):
+        assert "network conflict" in laptop.shoal("up --wait", code=1)
+        laptop.cluster.wait(100)
+
+    world.behavior = lambda task: Behavior()
+    laptop.shoal("up --wait --wait-timeout 15")
+
+
+def test_failed_service_can_be_deployed_by_the_name_in_its_error(laptop: Checkout) -> None:
+    world = laptop.cluster.world
+    laptop.write({"compose.yaml": "services: {web: {image: app}, db: {image: app}}"})
+    world.behavior = lambda task: Behavior(Fault(TaskState.STARTING, error="network conflict"))
+    assert "shop_web" in laptop.shoal("up --wait web", code=1)
+
+    world.behavior = lambda task: Behavior()
+    laptop.shoal("up --wait --no-deps --force-recreate --scale shop_web=2 shop_web")
+    assert laptop.shoal("service ls --format '{{.Name}} {{.Replicas}}'").split() == ["shop_web", "2/2"]
