@@ -39,7 +39,7 @@ def measure_downtime(size: int) -> float:
         site.install_docker()
         site.start(describe_project())
         options = f"-h 127.0.0.1 -U postgres -i -I dtg -F {_FILL_FACTOR} -s {round(size / _BYTES_PER_SCALE)}"
-        site.shell(f"docker compose exec -T db {postgres_program('pgbench')} {options}", timeout=_TIMEOUT)
+        site.shell(f"docker compose exec -T db {postgres_program('pgbench')} {options} postgres", timeout=_TIMEOUT)
         site.query(_UPDATE_RULE.format(pages=size // _PAGE_SIZE))
         site.query("checkpoint")
         servers.laptop.shoal("cluster", "create", servers.address(site.host))
