@@ -70,9 +70,9 @@ def assert_only_docker_serves(site):
     assert not site.shell("find /var/lib/shoal/volumes -name _data")
 
 
-def refusal(site, *arguments):
+def refusal(site, *arguments, exit_code=1):
     result = site.servers.laptop.try_shoal(*arguments)
-    assert result.returncode == 1, result.stdout
+    assert result.returncode == exit_code, result.stdout
     return result.stdout
 
 
@@ -183,3 +183,24 @@ def test_project_on_a_worker_keeps_its_node_and_image():
             laptop.shoal("node", "update", "--availability", "drain", worker.name)
             until(lambda: service_containers(manager, "blog_web"), "web moves with its data", timeout=TIMEOUT, every=1)
             laptop.shoal("node", "update", "--availability", "active", worker.name)
+
+
+def test_project_that_was_taken_down_is_imported_after_an_empty_start():
+    with bare_servers(1) as servers:
+        laptop = servers.laptop
+        site = start_site(servers, describe_project())
+        assert site.visit()
+        site.shell(f"docker compose down; docker push {DATABASE_IMAGE}")
+        assert "blog_pgdata" in refusal(site, "up", "--wait")
+        assert "docker compose create" in refusal(site, "up", "--import")
+
+        laptop.shoal("up", "--start-empty", "--wait")
+        assert not laptop.shoal("exec", "web", "ls", "/uploads")
+        laptop.shoal("down", "--volumes")
+        site.shell("docker compose create")
+        assert "shoal volume rm --cluster blog_path.uploads" in refusal(site, "up", "--import", exit_code=15)
+        laptop.shoal("volume", "rm", "--cluster", "blog_path.uploads")
+
+        laptop.shoal("up", "--import", "--wait")
+        assert laptop.shoal("exec", "web", "ls", "/uploads").split() == [*site.acknowledged]
+        until(site.visit, "the site finds its table", timeout=TIMEOUT, every=0.5)
