@@ -74,7 +74,7 @@ def _move(volume: ReplicatedVolume) -> None:
 
 
 def _measure_unchanged_backup(volume: ReplicatedVolume) -> BenchResult:
-    volume.manager.shoal("stop", "-p", "lag", timeout=600)
+    volume.manager.shoal("compose", "-f", str(volume.shared / "compose.json"), "stop", timeout=600)
     volume.wait_for_replica()
     reads = []
     for _ in range(2):

@@ -227,6 +227,17 @@ def test_volume_moves_while_its_service_runs(volumes: SimulatedVolume) -> None:
     assert volumes.writers() == {target}
 
 
+@pytest.mark.parametrize("target", ["first-by-id", "ultimate-by-id"])
+def test_target_of_a_move_displaces_no_replica(volumes: SimulatedVolume, target: str) -> None:
+    volumes.cluster.add_node(target)
+    before = volumes.placement
+    volumes.cluster.commit(PutObject(request_volume_move(volumes.cluster.view, before, target)))
+    for _ in range(4):
+        volumes.run_round()
+        assert {*before.replicas} <= {*volumes.placement.replicas}
+    assert (volumes.placement.primary, volumes.placement.replicas) == (target, before.replicas)
+
+
 def test_former_primary_becomes_a_replica_after_move(volumes: SimulatedVolume) -> None:
     for _ in range(2):
         before = volumes.placement

@@ -132,7 +132,9 @@ def select_replica_nodes(view: StoreView, placement: VolumePlacement, preferred:
     is_short = len({*retained} - {manager_id}) < count
     new = [node.id for node in _rank_candidates(view, placement, retained, preferred)] if is_short else []
     desired = sorted((*retained, *new), key=lambda id: id == manager_id)[:count]
-    if len(desired) < count or not all(has_current_replica(placement, id) for id in desired):
+    # The target of a move replaces no replica, because it is about to become the primary.
+    lasting = [id for id in desired if has_current_replica(placement, id) and id != placement.move_target]
+    if len(lasting) < count:
         desired += [id for id in existing if has_current_replica(placement, id)]
     return sorted({*desired, "" if placement.revert_to else placement.move_target} - {""})
 

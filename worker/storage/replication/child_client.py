@@ -124,7 +124,7 @@ class ReplicationHelperPool:
             "manifests": {snapshot: str(path) for snapshot, path in scan.manifests.items()},
             "absent": scan.absent_nodes,
             "shadows": str(scan.shadows) if scan.shadows else None,
-            "reshares": scan.filesystem == "xfs",
+            "reshares": scan.filesystem == "xfs" and not scan.blocks_services,
             "timeless": scan.filesystem in _UNRELIABLE_MTIME_FILESYSTEMS,
             "awaited": scan.blocks_services,
             "indexes": {snapshot: str(path) for snapshot, path in scan.indexes.items()},
