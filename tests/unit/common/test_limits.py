@@ -12,6 +12,7 @@ from common.api.parse import convert_json_object
 from common.compose.names import STACK_LABEL
 from common.errors import InvalidArgument
 from common.limits import InputLimits
+from common.model.compose_import import ComposeContainer
 from common.model.container import ContainerConfig, HostConfig
 from common.model.shared import Mount, VolumeOptions
 from common.model.stack import Deployment
@@ -81,7 +82,7 @@ def test_field_specific_limits_name_existing_fields() -> None:
     """The table spells class names as strings, so a rename would silently lower a limit."""
     fields = {
         f"{kind.__name__}.{field}"
-        for kind in (CheckFilesRequest, Deployment, PutManifest, ReferenceQuery)
+        for kind in (CheckFilesRequest, ComposeContainer, Deployment, PutManifest, ReferenceQuery)
         for field in kind.__struct_fields__
     }
     assert {name for name in limits._LIMIT_BY_FIELD if "." in name} <= fields
