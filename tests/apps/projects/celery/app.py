@@ -11,6 +11,8 @@ RESULTS = Path("/results")
 
 app = Flask(__name__)
 jobs = Celery(broker=os.environ["BROKER_URL"])
+# Otherwise, a job counts as sent once it is in the socket buffer, even if RabbitMQ has lost power.
+jobs.conf.broker_transport_options = {"confirm_publish": True}
 
 
 @jobs.task
@@ -25,7 +27,7 @@ def add_note():
 
 @app.post("/defer")
 def defer_note():
-    with jobs.connection(transport_options={"confirm_publish": True}) as broker:
+    with jobs.connection() as broker:
         broker.SimpleQueue("deferred").put(request.form["note"])
     return "queued"
 
