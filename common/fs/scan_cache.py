@@ -104,7 +104,7 @@ class ScanCache(Generic[T]):
         return dict(zip(keys, marshal.loads(results), strict=True))
 
     def _load(self) -> dict[str, _StoredDirectory]:
-        with suppress(OSError, ValueError, EOFError), open(self._path, "rb") as file:
+        with suppress(OSError, ValueError, EOFError), open(self._path, "rb", buffering=0) as file:
             checksum = file.read(_CHECKSUM_SIZE)
             data = file.read()
             if checksum == _checksum(data):

@@ -23,6 +23,7 @@ SKIPPED_DIRECTORIES = (".git", "__pycache__")
 _SKIPPED_NAMES = (*SKIPPED_DIRECTORIES, ".DS_Store")  # the Finder rewrites it when a directory is viewed
 _READ_FLAGS = os.O_RDONLY | getattr(os, "O_BINARY", 0)
 _DIGEST_LENGTH = 32  # hexadecimal digits
+_DIGEST_BATCH_SIZE = 256  # entries; larger batches spend their time on page faults
 _PLACEHOLDER_NAMES = (".gitkeep", ".keep", ".gitignore", ".DS_Store")
 # A directory with one of these entries belongs to a database server.
 _DATABASE_MARKERS = frozenset(
@@ -211,9 +212,13 @@ def format_digest(digest: hashlib._Hash) -> str:
 
 def listing_digest(listing: Listing) -> str:
     digest = hashlib.sha256()
-    for name in sorted(listing):
-        kind, mode, _, content = listing[name]
-        digest.update(f"{name}\0{kind} {mode} {content}\0".encode("utf-8", "surrogateescape"))
+    names = sorted(listing)
+    for start in range(0, len(names), _DIGEST_BATCH_SIZE):
+        lines = []
+        for name in names[start : start + _DIGEST_BATCH_SIZE]:
+            entry = listing[name]
+            lines.append(f"{name}\0{entry.kind} {entry.mode} {entry.content}\0")
+        digest.update("".join(lines).encode(errors="surrogateescape"))
     return format_digest(digest)
 
 
