@@ -198,9 +198,9 @@ class BuildSnapshotStore:
             await asyncio.to_thread(sync_filesystem, self._layout.snapshots)
         for id in pending:
             if (snapshot := self._by_id.get(id)) is not None:
-                self._by_id[id] = snapshot = msgspec.structs.replace(
-                    snapshot, boot="", size=sizes.get(id, snapshot.size)
-                )
+                # A snapshot that has become a layer has that size. Its directory may have moved while it was measured.
+                size = snapshot.size if snapshot.chain else sizes.get(id, snapshot.size)
+                self._by_id[id] = snapshot = msgspec.structs.replace(snapshot, boot="", size=size)
                 self._write(snapshot, durable=False)
             self._dirty.discard(id)
 
