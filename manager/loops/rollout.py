@@ -113,7 +113,8 @@ class Rollout:
         self._canary_state, self._canary = service.canary_state, service.spec.canary or Canary()
         tasks = view.find(Task, "service", service.id)
         self._has_trial = config.has_trial
-        self._loading_tasks = _find_loading_tasks(service, tasks) if _waits_for_loading(service, config) else []
+        loading = _find_loading_tasks(service, tasks) if _waits_for_loading(service, config) else []
+        self._loading_tasks = {task.id: task for task in loading}
         slots = [
             tasks
             for tasks in group_by_slot(tasks).values()
@@ -245,7 +246,7 @@ class Rollout:
         future = self._view.now + MAX_CLOCK_SKEW
         settled = ((task, task.settled_at) for slot in self.canary_slots for task in slot.new if _is_running(task))
         canaries = [task for task, at in settled if at and (at > future or not self._is_serving(task))]
-        return canaries or [task for task in self._loading_tasks if task.settled_at]
+        return canaries or [task for task in self._loading_tasks.values() if task.settled_at]
 
     @property
     def replaced_slots(self) -> list[SlotUpdateProgress]:
@@ -388,7 +389,7 @@ class Rollout:
 
     def _is_serving(self, task: Task) -> bool:
         """Return whether the task is running and healthy enough for the update to proceed."""
-        if task in self._loading_tasks:
+        if task.id in self._loading_tasks:
             return False
         return _is_running(task) and (task.status.healthy or (is_unhealthy(task) and self._tolerates_unhealthy))
 
