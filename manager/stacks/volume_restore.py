@@ -17,6 +17,7 @@ from common.one_off import ONE_OFF_LABEL
 from manager.stacks.rerun import start_service
 from manager.state.dependencies import resolve_dependency
 from manager.state.health import FAILED, assess_health
+from manager.state.operation_records import drop_oldest_finished
 from manager.state.progress_lookup import is_skipped_migration
 from manager.state.references import ReferenceReason, find_references, referencing_services
 from manager.state.slots import is_task_stopped
@@ -119,8 +120,7 @@ def store_restore(view: StoreView, restore: VolumeRestore) -> Change:
     """Return the change that adds or updates the record, and drops the oldest finished ones."""
     cluster = next(iter(view.all(Cluster)))
     others = [other for other in cluster.volume_restores if other.id != restore.id]
-    expired = [other for other in others if not other.is_active][:-MAX_FINISHED_RESTORES]
-    kept = [other for other in others if other not in expired]
+    kept = drop_oldest_finished(others, MAX_FINISHED_RESTORES)
     return PutObject(replace(cluster, volume_restores=[*kept, restore]))
 
 

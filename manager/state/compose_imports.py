@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from common.model import Cluster
 from common.model.compose_import import ComposeImport
+from manager.state.operation_records import drop_oldest_finished
 from manager.store.base import Change, PutObject, StoreView
 
 MAX_FINISHED_IMPORTS = 50
@@ -24,6 +25,5 @@ def store_import(view: StoreView, record: ComposeImport) -> Change:
     """Return the change that replaces the stack's record, and drops the oldest finished ones."""
     cluster = next(iter(view.all(Cluster)))
     others = [other for other in cluster.compose_imports if other.stack != record.stack]
-    expired = [other for other in others if not other.is_active][:-MAX_FINISHED_IMPORTS]
-    kept = [other for other in others if other not in expired]
+    kept = drop_oldest_finished(others, MAX_FINISHED_IMPORTS)
     return PutObject(replace(cluster, compose_imports=[*kept, record]))
