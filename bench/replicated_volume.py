@@ -159,6 +159,14 @@ class ReplicatedVolume:
             peak_memory=max(_sum_field(host, "status", "VmHWM") << 10 for host in (self.primary, self.replica)),
         )
 
+    def read_cost_seconds(self) -> dict[str, float]:
+        """Return Shoal's CPU time on each node so far, and for how long syncs have paused the service."""
+        return {
+            "primary_cpu": _cpu_seconds(self.primary),
+            "replica_cpu": _cpu_seconds(self.replica),
+            "paused": self._paused_seconds(),
+        }
+
     def _read_counters(self) -> tuple[float, ...]:
         received = re.findall(r"\beth0: *(\d+)", self.replica.run("cat", "/proc/net/dev"))[0]
         cpu = _cpu_seconds(self.primary) + _cpu_seconds(self.replica)
