@@ -11,6 +11,7 @@ from cli.show.prompt import confirm, is_interactive
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
 from common.compose.ports import translate_ports
+from common.compose.service_names import display_service_name
 from common.compose.values import parse_each
 from common.specs.database_ports import DatabasePort, find_database_ports
 
@@ -49,7 +50,8 @@ def _fetch_published_ports(client: DaemonClient, stack: str) -> list[DatabasePor
     ports = []
     for service in client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]}):
         endpoint = service["Spec"].get("EndpointSpec") or {}
-        ports += find_database_ports(service["Spec"]["Name"], endpoint.get("Ports") or ())
+        name = display_service_name(service["Spec"]["Name"], service["Spec"].get("Labels") or {})
+        ports += find_database_ports(name, endpoint.get("Ports") or ())
     return ports
 
 

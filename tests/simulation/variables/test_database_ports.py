@@ -51,6 +51,12 @@ def test_terminal_is_asked_only_before_the_first_publication(
     assert WARNING in finding.text
 
 
+def test_service_with_a_derived_name_is_reported_only_once(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": "services: {db.main: {image: db, ports: ['5432:5432']}}"})
+    assert "service shop_db.main publishes PostgreSQL" in laptop.shoal("up -d")
+    assert "publishes" not in laptop.shoal("up -d")
+
+
 def test_script_and_yes_only_get_a_warning(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> None:
     publish(laptop, "'5432:5432'")
     assert '"127.0.0.1:5432:5432"' in laptop.shoal("plan", code=2)
