@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable
 
 from cli.api.client import DaemonClient
@@ -13,12 +12,9 @@ from cli.escape import echo
 from cli.names.services import compose_service_name
 from cli.stack.images import target_image_name
 from cli.stack.node import DeployTargetNode
-from cli.stack.teardown import REMOVAL_POLL_INTERVAL
 from cli.stack.variables import load_stack_project
 from common.compose.names import STACK_LABEL
 from common.text.image_reference import parse_reference
-
-CONTAINER_REMOVAL_TIMEOUT = 10.0  # seconds for the node to delete the containers of removed tasks
 
 
 def list_project_images(client: DaemonClient, options: ComposeProjectOptions, *, only_unnamed: bool) -> list[str]:
@@ -43,10 +39,7 @@ def list_project_images(client: DaemonClient, options: ComposeProjectOptions, *,
 
 def remove_project_images(client: DaemonClient, stack: str, images: Iterable[str]) -> None:
     """Remove the images that the node has, except those that other containers use. Raises CliError."""
-    deadline = time.monotonic() + CONTAINER_REMOVAL_TIMEOUT
     for image in images:
-        while _has_containers(client, stack) and time.monotonic() < deadline:
-            time.sleep(REMOVAL_POLL_INTERVAL)
         try:
             client.delete(image_api_path(image))
         except ApiError as error:
@@ -56,7 +49,3 @@ def remove_project_images(client: DaemonClient, stack: str, images: Iterable[str
                 raise CliError(f"removed stack {stack}, but cannot remove image {image}: {error.reason}") from None
         else:
             echo(f"image {image}  removed", err=True)
-
-
-def _has_containers(client: DaemonClient, stack: str) -> bool:
-    return bool(client.get("/containers/json", all=True, filters={"label": [f"{STACK_LABEL}={stack}"]}))

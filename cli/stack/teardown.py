@@ -18,10 +18,11 @@ from cli.show.status_area import StatusLines
 from cli.stack.older_teardown import remove_step_by_step
 from cli.stack.plan import Plan, Step, print_plan_notes
 from cli.stack.request import stack_api_path
-from common.compose.names import STACK_LABEL
+from common.compose.names import SERVICE_ID_LABEL, STACK_LABEL
 from common.compose.service_names import display_service_name, is_pre_start_job
 
 REMOVAL_POLL_INTERVAL = 0.3  # seconds
+CONTAINER_REMOVAL_TIMEOUT = 60.0  # seconds for the node to delete the containers after the last task has stopped
 VOLUME_REMOVAL_TIMEOUT = 10.0  # seconds to wait for an unused volume to be removed
 
 
@@ -160,14 +161,22 @@ def _wait_for_removal(client: DaemonClient, name: str, plan: Plan, listed: list[
 def _wait_for_tasks_to_stop(
     client: DaemonClient, stack: str, services: list[str], listed: list[Service], lines: StatusLines
 ) -> None:
-    """Wait until the services with these display names, and their tasks, are deleted."""
+    """Wait until the services with these display names, their tasks and their containers on this node are deleted."""
     names = {service["ID"]: _display_name(service) for service in listed}  # by ID, since the names may be reused
+    deadline = client.clock.monotonic() + CONTAINER_REMOVAL_TIMEOUT
     while services:
         filters = {"label": [f"{STACK_LABEL}={stack}"]}
         existing = client.get("/services", filters=filters, status=True)
         reasons = {task["ServiceID"]: "" for task in client.get("/tasks", filters=filters)}
         reasons |= {service["ID"]: service["Health"]["Why"] for service in existing if service.get("Stopped")}
         remaining = {names[id]: reason for id, reason in reasons.items() if id in names}
+
+        if remaining.keys() & services:
+            deadline = client.clock.monotonic() + CONTAINER_REMOVAL_TIMEOUT
+        if client.clock.monotonic() < deadline:
+            for id in _find_services_with_containers(client, filters) & names.keys():
+                remaining.setdefault(names[id], "deleting its containers")
+
         for service in services:
             if service in remaining:
                 lines.set_status(f"service {service}", remaining[service] or "stopping", "yellow")
@@ -175,6 +184,15 @@ def _wait_for_tasks_to_stop(
                 lines.set_status(f"service {service}", "removed", "green")
         services = [service for service in services if service in remaining]
         client.clock.sleep(REMOVAL_POLL_INTERVAL if services else 0)
+
+
+def _find_services_with_containers(client: DaemonClient, filters: dict[str, list[str]]) -> set[str]:
+    """Return their IDs. A node deletes a container only after its task, and until then its volumes and its image are in use."""
+    try:
+        containers = client.get("/containers/json", all=True, filters=filters)
+    except ApiError:  # the user's role may not allow it, and the removal completes regardless
+        return set()
+    return {container["Labels"].get(SERVICE_ID_LABEL, "") for container in containers}
 
 
 def _display_name(service: Service) -> str:

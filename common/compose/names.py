@@ -22,6 +22,7 @@ PINNED_NODE_KEY = "x-shoal-place"  # {"id": node the service is pinned to, "reas
 SECTIONS = ("services", "networks", "volumes", "secrets", "configs")
 LOCAL_NETWORKS = ("bridge", "host", "none")  # networks that exist separately on every node
 STACK_LABEL = "com.docker.stack.namespace"
+SERVICE_ID_LABEL = "com.docker.swarm.service.id"  # on the container of a task
 IMAGE_LABEL = "com.docker.stack.image"  # the image as written in the file; the deployed spec has its digest
 Sections = Mapping[str, Mapping[str, dict[str, Any]]]
 _STACK_NAME = re.compile(r"[a-z0-9][a-z0-9_-]*", re.IGNORECASE)

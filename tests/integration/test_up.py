@@ -377,6 +377,7 @@ def test_external_volume_is_never_created_or_removed(project: ComposeProject) ->
     docker.docker("volume", "create", "old")
     project.shoal("up", "--wait")
     project.shoal("down", "-v")
+    assert docker.docker("ps", "-aq", "--filter", "volume=old") == ""
     assert docker.docker("volume", "rm", "old") == "old\n"
 
 

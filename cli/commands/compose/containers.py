@@ -31,9 +31,8 @@ from cli.show.listing import Columns, print_list
 from cli.stack.current import current_project_name, find_project_services
 from cli.stack.replicas import select_replica_tasks
 from cli.terminal.tty import check_stdin_is_tty
-from common.compose.names import STACK_LABEL
+from common.compose.names import SERVICE_ID_LABEL, STACK_LABEL
 
-_SERVICE_ID_LABEL = "com.docker.swarm.service.id"
 _PS_COLUMNS = ["Name", "Image", "Command", "Service", "RunningFor", "Status", "Ports"]
 index_option = click.option("--index", type=int, default=0, help="Replica to use, counting from 1")
 terminal_options = option_group(
@@ -122,7 +121,7 @@ def list_project_containers(
     containers = [
         _with_service_fields(container, services[id])
         for container in listed
-        if (id := container["Labels"].get(_SERVICE_ID_LABEL)) in services
+        if (id := container["Labels"].get(SERVICE_ID_LABEL)) in services
     ]
     return sorted(containers, key=lambda container: (container["Service"], container["Names"]))
 

@@ -95,6 +95,7 @@ class SimulatedDaemon:
             web.get("/shoal/v1/cluster/web/ready", _respond_with({})),
             web.get("/tasks/{id}/logs", self._return_no_logs),
             web.post("/containers/{id}/restart", _respond_with({})),
+            web.get("/containers/json", _respond_with([])),
             web.get("/containers/{id}/json", _respond_with({"State": {}})),
             web.post("/shoal/v1/stacks/{name}/files", self._store_files),
             web.post("/shoal/v1/stacks/{name}/files/check", _respond_with({})),
