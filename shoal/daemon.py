@@ -121,6 +121,7 @@ def _enable_gc() -> None:
 async def _run_node(settings: DaemonSettings, file: NodeIdentityFile, identity: NodeIdentity) -> None:
     from worker.daemon import run_worker
     from worker.membership.membership import NodeMembership
+    from worker.volumes.pool.quota import has_project_quota, keep_quota_current
     from worker.volumes.pool.resizing import keep_pool_file_sized
 
     _enable_gc()
@@ -134,6 +135,8 @@ async def _run_node(settings: DaemonSettings, file: NodeIdentityFile, identity: 
         group.create_task(run_with_restarts("address watcher", membership.watch_address), name="address watcher")
         if (pool := VolumePoolLayout(settings.root)).image.exists():
             group.create_task(run_with_restarts("volume pool", lambda: keep_pool_file_sized(pool)), name="volume pool")
+            if has_project_quota(pool):
+                group.create_task(run_with_restarts("pool quota", lambda: keep_quota_current(pool)), name="pool quota")
         await run_worker(settings, membership)
 
 

@@ -25,6 +25,7 @@ from worker.storage.replication.reflink import supports_reflink
 from worker.volumes.pool import creation, devices, mounting
 from worker.volumes.pool.layout import VolumePoolLayout
 from worker.volumes.pool.mounting import mount_volume_pool
+from worker.volumes.pool.projects import has_inherited_project
 from worker.volumes.pool.resizing import allocate_outside_ballast, resize_pool_file
 from worker.volumes.pool.space import free_bytes, measure_filesystem, measure_pool_space, measure_root_filesystem
 
@@ -213,6 +214,16 @@ def test_df_in_the_pool_stays_below_90_percent_while_the_disk_has_space(layout: 
         allocate(data_dir(layout) / "large", 50 * MIB)
         resize_pool_file(layout)
     assert (data_dir(layout) / "large").stat().st_size > 1300 * MIB
+
+
+def test_migrated_directories_and_ballast_are_assigned_to_the_quota(layout: VolumePoolLayout) -> None:
+    (data_dir(layout) / "base").mkdir()
+    create_pool(layout)
+    assert has_inherited_project(data_dir(layout))
+    assert has_inherited_project(data_dir(layout) / "base")
+    assert not has_inherited_project(layout.mount_point)
+    assert devices.run_tool("xfs_io", "-c", "lsproj", next(layout.ballast_dir.iterdir())) == "projid = 1"
+    (data_dir(layout) / "table").rename(data_dir(layout) / "base/table")
 
 
 def test_root_file_system_gets_the_space_that_it_is_reported_to_have(layout: VolumePoolLayout) -> None:

@@ -32,3 +32,15 @@ def client(vm: Host) -> Iterator[docker.DockerClient]:
     client.images.load(busybox_archive().read_bytes())
     yield client
     client.close()
+
+
+@pytest.fixture
+def machine() -> Iterator[Host]:
+    """Provide a VM of the test's own, which is not booted yet."""
+    directory = Folder.named(f"power-{os.getpid()}")
+    vms = image.prepare_vms(Path(os.environ.get("SHOAL_VMS", image.CACHE)), directory.group)
+    lab = Lab.up(directory, Blueprint(managers=1, workers=0, vms=vms), start=False)
+    try:
+        yield lab.host("manager1")
+    finally:
+        lab.down()

@@ -1,16 +1,12 @@
 """Cuts a virtual machine's power right after its replicas have acknowledged a sync. The guest loses everything that it has not flushed."""
 
 import json
-import os
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from examples.lab.hosts import Host, Lab
-from examples.lab.layout import Blueprint, Folder
-from examples.lab.vms import image
+from examples.lab.hosts import Host
 
 pytestmark = pytest.mark.slow
 RECEIVER = Path(__file__).with_name("replica_receiver.py")
@@ -19,17 +15,6 @@ modprobe -a loop xfs
 mount -o remount,commit=3600 /dev/vda /
 sysctl -q vm.dirty_writeback_centisecs=0 fs.xfs.xfssyncd_centisecs=360000
 """
-
-
-@pytest.fixture
-def machine() -> Iterator[Host]:
-    directory = Folder.named(f"power-{os.getpid()}")
-    vms = image.prepare_vms(Path(os.environ.get("SHOAL_VMS", image.CACHE)), directory.group)
-    lab = Lab.up(directory, Blueprint(managers=1, workers=0, vms=vms), start=False)
-    try:
-        yield lab.host("manager1")
-    finally:
-        lab.down()
 
 
 def sync_and_cut_power(machine: Host, snapshot: str) -> Any:

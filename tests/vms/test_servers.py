@@ -56,6 +56,9 @@ def test_bare_vms_become_a_cluster_that_survives_a_reboot_and_an_upgrade(tmp_pat
         until(lambda: servers.responding_nodes(worker.ip) == names, "both nodes respond again", timeout=600, every=1)
         until(lambda: "shop_db" in worker.run("shoal", "ps"), "the writer runs again", timeout=600, every=5)
         assert worker.run("stat", "--file-system", "--format=%T", VOLUMES_DIR) == "xfs\n"
+        for vm, data in ((worker, f"{VOLUMES_DIR}/shop_data/_data"), (manager, f"{replica}/data")):
+            used_mib = int(vm.run("df", "--output=used", "--block-size=1M", data).split()[-1])
+            assert used_mib < 10, "df does not count the pool's ballast"
         replicated_at = int(manager.run("stat", "--format=%W", f"{replica}/data/stopped"))
         booted_at = int(worker.run("awk", "/^btime/ {print $2}", "/proc/stat"))
         assert 0 < replicated_at <= booted_at + 1, "the last write was replicated during the shutdown"

@@ -16,6 +16,8 @@ MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC, MS_REMOUNT = 1, 2, 4, 8, 32
 MS_BIND, MS_REC, MS_UNBINDABLE, MS_PRIVATE, MS_SLAVE = 4096, 16384, 1 << 17, 1 << 18, 1 << 19
 MNT_DETACH, UMOUNT_NOFOLLOW = 2, 8
 CLONE_FS, CLONE_NEWNS, CLONE_NEWUTS = 0x200, 0x20000, 0x4000000
+FS_IOC_FSGETXATTR = 0x801C581F
+FS_IOC_FSSETXATTR = 0x401C5820
 
 _OPENAT2 = 437  # the same number on every architecture
 _RESOLVE_NO_MAGICLINKS, _RESOLVE_NO_SYMLINKS, _RESOLVE_BENEATH, _RESOLVE_IN_ROOT = 0x02, 0x04, 0x08, 0x10
@@ -265,6 +267,13 @@ def punch_hole(fd: int, offset: int, length: int) -> None:
 def syncfs(descriptor: int) -> None:
     """Flush the file system that contains `descriptor`. Errors from earlier writes are reported here."""
     _check_errno(_libc.syncfs(descriptor), "")
+
+
+def quotactl(command: int, device: os.PathLike[str], id: int, argument: bytes) -> bytes:
+    """Run a quota command on the file system of a block device, and return `argument` as the kernel left it. Raises OSError."""
+    buffer = ctypes.create_string_buffer(argument, len(argument))
+    _check_errno(_libc.quotactl(ctypes.c_uint(command), os.fsencode(device), id, buffer), os.fspath(device))
+    return buffer.raw
 
 
 def _check_errno(result: int, path: str) -> int:

@@ -49,6 +49,7 @@ from worker.volumes.epoch_record import (
 )
 from worker.volumes.options import mount_volume, validate_volume_options
 from worker.volumes.pool.layout import BALLAST_DIR, RECOVERED_FILES_DIR
+from worker.volumes.pool.projects import report_pool_usage_in
 from worker.volumes.project_record import has_application_data
 from worker.volumes.replacement import UNDO_DIR, prepare_undo, undo_replacement
 
@@ -160,7 +161,7 @@ class LocalVolumeStore:
         staging = self._directory / f".new-{random_hex_id()[:12]}"
         try:
             self.being_restored.add(name)
-            await asyncio.to_thread((staging / "_data").mkdir, parents=True, mode=0o755)
+            await asyncio.to_thread(_create_data_dir, staging / "_data")
             yield staging / "_data"
             await asyncio.to_thread(_sync_filesystem, staging)  # slow, so it comes before the volume is set aside
             async with self._locks[name]:
@@ -430,7 +431,7 @@ class LocalVolumeStore:
     def _create_on_disk(self, info: VolumeInfo, content: Path | None, record: VolumeEpochRecord | None) -> None:
         staging = content or self._directory / f".new-{info.name}"
         if content is None:
-            (staging / "_data").mkdir(parents=True, mode=0o755)
+            _create_data_dir(staging / "_data")
         else:
             _sync_filesystem(content)
         os.chmod(staging, 0o711)
@@ -561,6 +562,11 @@ class LocalVolumeStore:
         self._events.publish("volume", action, name, {"driver": "local", **attributes})
         if action in ("create", "destroy"):
             self.changed.set()
+
+
+def _create_data_dir(directory: Path) -> None:
+    directory.mkdir(parents=True, mode=0o755)
+    report_pool_usage_in(directory)
 
 
 def _sync_filesystem(directory: Path) -> None:

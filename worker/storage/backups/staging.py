@@ -31,6 +31,7 @@ from worker.storage.replication.free_space import available_replica_space
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.reflink import supports_reflink
 from worker.volumes.local import LocalVolumeStore
+from worker.volumes.pool.projects import exclude_from_pool_usage
 
 _MAX_CATCH_UP_PASSES = 3
 _VERSIONS_FILE = "versions"
@@ -100,6 +101,7 @@ async def stage_directory(
     try:
         with translate_disk_full("the backup"):
             directory.mkdir(mode=0o700)
+            await asyncio.to_thread(exclude_from_pool_usage, directory)
             async with _start_mirror(name, source, directory / "data", filesystem) as mirror:
                 await run_mirror_pass(mirror, "live")
                 moment = await capture(mirror)

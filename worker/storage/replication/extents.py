@@ -15,13 +15,12 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 from worker.runtime.fiemap import EXTENT_UNWRITTEN, FIEMAP_EXTENT, read_extent_map
+from worker.runtime.syscalls import FS_IOC_FSGETXATTR, FS_IOC_FSSETXATTR
 
 ByteRange = tuple[int, int]  # start and end
 
 # from linux/fs.h and linux/fiemap.h
 _FICLONERANGE = 0x4020940D
-_FS_IOC_FSGETXATTR = 0x801C581F
-_FS_IOC_FSSETXATTR = 0x401C5820
 _FS_XFLAG_COWEXTSIZE = 0x10000
 _FIEMAP_FLAG_SYNC = 0x1
 _PLAIN_EXTENT_FLAGS = 0x1 | 0x1000 | 0x2000  # last, merged, shared; with any other flag, the address proves nothing
@@ -74,15 +73,15 @@ def clone_ranges(source_fd: int, clone_fd: int, size: int, ranges: Iterable[Byte
 def minimize_cow_extent_size(fd: int) -> None:
     """Stop XFS from reserving 128 KiB around each write to a shared block, which can double a database's disk usage."""
     with suppress(OSError):  # other file systems have no such setting
-        flags, others, _ = _FSXATTR.unpack(fcntl.ioctl(fd, _FS_IOC_FSGETXATTR, bytes(_FSXATTR.size)))
+        flags, others, _ = _FSXATTR.unpack(fcntl.ioctl(fd, FS_IOC_FSGETXATTR, bytes(_FSXATTR.size)))
         if not flags & _FS_XFLAG_COWEXTSIZE:
             attributes = _FSXATTR.pack(flags | _FS_XFLAG_COWEXTSIZE, others, os.fstatvfs(fd).f_bsize)
-            fcntl.ioctl(fd, _FS_IOC_FSSETXATTR, attributes)
+            fcntl.ioctl(fd, FS_IOC_FSSETXATTR, attributes)
 
 
 def count_extents(fd: int) -> int:
     """Return the number of a file's extents on XFS, without mapping them."""
-    count: int = _EXTENT_COUNT.unpack(fcntl.ioctl(fd, _FS_IOC_FSGETXATTR, bytes(_EXTENT_COUNT.size)))[0]
+    count: int = _EXTENT_COUNT.unpack(fcntl.ioctl(fd, FS_IOC_FSGETXATTR, bytes(_EXTENT_COUNT.size)))[0]
     return count
 
 

@@ -35,6 +35,7 @@ from worker.storage.replication.index import index_path, read_index_summary
 from worker.storage.replication.shadow_policy import can_use_shadows, remove_shadows, shadow_generation_dir
 from worker.storage.replication.steps import require_free_space
 from worker.volumes.epoch_record import TRANSITION_DIR
+from worker.volumes.pool.projects import report_pool_usage_in
 
 _DATA_DIR, _METADATA_FILE, _SYNC_DIR_PREFIX, _COMMIT_FILE = "data", "copy.json", "run-", "commit.json"
 
@@ -324,6 +325,7 @@ class VolumeReplicaStore:
         path = self._directory / name
         if not (path / _DATA_DIR).exists():
             (path / _DATA_DIR).mkdir(parents=True, mode=0o755)
+            report_pool_usage_in(path / _DATA_DIR)
             path.chmod(0o700)
             self._replicas[name] = None
         return path

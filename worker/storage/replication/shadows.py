@@ -31,6 +31,7 @@ from worker.storage.replication.extents import (
 from worker.storage.replication.manifest import FileManifestEntry
 from worker.storage.replication.reshare import reshare_ranges
 from worker.storage.replication.walk import READ_FLAGS
+from worker.volumes.pool.projects import exclude_from_pool_usage
 
 MIN_SHADOWED_SIZE = 256 << 10  # bytes; a smaller file is faster to read
 MIN_RESHARED_SIZE = 32 << 20  # bytes; a smaller file cannot have many extents
@@ -56,6 +57,7 @@ class ShadowStore:
         self._reshares = reshares
         directory.parent.mkdir(mode=0o700, exist_ok=True)
         self._pending_dir.mkdir(parents=True, exist_ok=True)
+        exclude_from_pool_usage(directory)
         for generation in directory.parent.iterdir():
             if generation != directory:
                 shutil.rmtree(generation)

@@ -55,7 +55,10 @@ def format_disk(disk: Path, uuid: str) -> None:
 
 def mount_image(image: Path, mount_point: Path) -> None:
     """Mount a file. mount(8) reuses the file's loop device if it has one, and the last unmount detaches it."""
-    run_tool("mount", "-t", "xfs", "-o", "loop,nodiscard", image, mount_point)
+    try:
+        run_tool("mount", "-t", "xfs", "-o", "loop,nodiscard,prjquota", image, mount_point)
+    except ShoalError:  # the kernel may lack XFS quotas
+        run_tool("mount", "-t", "xfs", "-o", "loop,nodiscard", image, mount_point)
 
 
 def mount_disk(disk: Path, mount_point: Path) -> None:

@@ -11,6 +11,7 @@ from common.errors import ShoalError, Unavailable
 from common.fs.durable import fsync_directory
 from worker.volumes.pool import devices
 from worker.volumes.pool.layout import VolumePoolLayout
+from worker.volumes.pool.quota import assign_projects
 from worker.volumes.pool.space import measure_pool_space
 
 DISK_WAIT_TIMEOUT = 30.0  # seconds; long enough that systemd's start limit never stops the retries
@@ -70,6 +71,7 @@ def _mount_pool_file(layout: VolumePoolLayout) -> None:
     if not layout.mount_point.is_mount():
         devices.mount_image(layout.image, layout.mount_point)
         _extend_to_enlarged_disk(layout)
+        assign_projects(layout)
     _require_mounted_from(layout.mount_point, devices.find_loop_devices(layout.image))
     try:
         devices.configure_loop_device(layout.mount_point)

@@ -22,6 +22,7 @@ from common.ids import random_hex_id
 from worker.runtime.fiemap import EXTENT_UNWRITTEN, FIEMAP_EXTENT, read_extent_map
 from worker.runtime.syscalls import open_directory, punch_hole, syncfs
 from worker.volumes.pool.layout import VolumePoolLayout
+from worker.volumes.pool.projects import exclude_from_pool_usage
 from worker.volumes.pool.space import measure_pool_space
 
 POLL_INTERVAL = 0.5  # seconds
@@ -70,7 +71,9 @@ def _replace_deleted_ballast(layout: VolumePoolLayout) -> None:
 
 def add_ballast(image: Path, directory: Path, count: int, size: int) -> None:
     """Create `count` ballast files of `size` bytes. Their blocks are punched out only once no crash can reassign them."""
-    directory.mkdir(mode=0o700, exist_ok=True)
+    if not directory.exists():
+        directory.mkdir(mode=0o700)
+        exclude_from_pool_usage(directory)
     ballasts = [directory / random_hex_id()[:16] for _ in range(count)]
     for ballast in ballasts:
         with ballast.open("xb") as file:

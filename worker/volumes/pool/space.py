@@ -2,8 +2,8 @@
 
 Applications see only the space that the pool holds in advance as free, and some refuse writes once `df` shows 90%. The pool therefore
 holds most of the free space, and shows 90% only when the root file system has nothing left to give. Showing the same space as free on
-both sides would overcommit it, and a full root file system would then lose writes to volumes. Project quotas can only lower the free
-space that XFS reports.
+both sides would overcommit it, and a full root file system would then lose writes to volumes. The quota of quota.py hides the
+ballast, but cannot raise the free space that XFS reports.
 """
 
 from __future__ import annotations
@@ -102,11 +102,11 @@ def measure_pool_space(layout: VolumePoolLayout) -> VolumePoolSpace:
 
 def measure_filesystem(path: Path) -> os.statvfs_result:
     """Return the result of statvfs(3). A pool file is described as it will be when it has grown as far as it can."""
-    disk = os.statvfs(path)
     layout = find_enclosing_pool_file(path)
     if layout is None:
-        return disk
+        return os.statvfs(path)
 
+    disk = os.statvfs(layout.mount_point)  # a volume shows the quota instead
     growth = measure_pool_space(layout).growth_limit
     return _add_free_space(disk, growth, growth // _INODE_SIZE)
 
