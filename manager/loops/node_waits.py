@@ -19,7 +19,7 @@ from manager.scheduling.scheduler.pins import find_node_affinity
 from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.policy import service_policy
 from manager.state.slot_pins import has_task_started, is_pinnable
-from manager.state.slots import desired_replicas, service_mode_name, should_task_run, shut_down_task
+from manager.state.slots import desired_replicas, runs_at_most_once, service_mode_name, should_task_run, shut_down_task
 from manager.state.volumes import describe_nodes, explain_volume_pinning, nodes_with_volume, pinned_volume_names
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
@@ -108,9 +108,13 @@ def find_node_wait_reason(view: StoreView, service: Service, task: Task) -> str:
 
 
 def _can_wait(service: Service, task: Task) -> bool:
-    """Return whether the task can stay. Updates, ordered starts and the autoscaler would take its last state for current."""
-    if service_mode_name(service) != "replicated" or service.spec.one_by_one or service.spec.autoscale:
+    """Return whether the task can stay. An update would take its last state for current."""
+    mode = service_mode_name(service)
+    if mode == "replicated-job":
+        return has_task_started(task) and not runs_at_most_once(service)
+    if mode != "replicated":
         return False
+
     is_updating = service.update_status is not None and service.update_status.completed_at is None
     if is_updating and not _is_starting_in_update(service, task):
         return False

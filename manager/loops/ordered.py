@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from common.model import Node, Service, Task, TaskState
 from manager.loops.rollout import SlotUpdateProgress
-from manager.state.disruption import find_unhealthy_sibling_task, is_running_healthy
+from manager.state.disruption import find_unhealthy_sibling_task, is_confirmed_healthy, is_running_healthy
 from manager.state.slots import can_keep_tasks, is_task_stopped, should_task_run
 from manager.state.volumes import awaits_volume_move, has_per_slot_volumes, slot_has_volume_data
 from manager.store.base import ObjectChange, StoreView
@@ -24,7 +24,7 @@ def startable_tasks(view: StoreView, service: Service, tasks: Iterable[Task]) ->
         yield from tasks
         return
     may_start = all(
-        is_running_healthy(task) for task in view.find(Task, "service", service.id) if should_task_run(task)
+        is_confirmed_healthy(task) for task in view.find(Task, "service", service.id) if should_task_run(task)
     )
     for task in tasks:
         if may_start or slot_has_volume_data(view, service, task):
@@ -81,6 +81,6 @@ def task_became_healthy(change: ObjectChange) -> bool:
     return (
         isinstance(before, Task)
         and isinstance(after, Task)
-        and is_running_healthy(after)
-        and not is_running_healthy(before)
+        and is_confirmed_healthy(after)
+        and not is_confirmed_healthy(before)
     )

@@ -22,7 +22,7 @@ from common.text.update_failure import format_update_failure
 from manager.loops.base import Requeue, TaskCreatingLoop
 from manager.loops.canary import advance_canary
 from manager.loops.handover import can_prepare_replacement
-from manager.loops.ordered import replaceable_slots
+from manager.loops.ordered import replaceable_slots, task_became_healthy
 from manager.loops.restart_backoff import delay_before_restart
 from manager.loops.rollback import roll_back_update
 from manager.loops.rollout import MAX_OVERLAP_ATTEMPTS, Rollout, SlotUpdateProgress
@@ -201,7 +201,7 @@ def _affects_rollout(change: ObjectChange) -> bool:
     before, after = change.as_tasks()
     if before is None or after is None or before.status.state is not after.status.state:
         return True
-    return _relevant_task_fields(before) != _relevant_task_fields(after)
+    return _relevant_task_fields(before) != _relevant_task_fields(after) or task_became_healthy(change)
 
 
 def _relevant_task_fields(task: Task) -> tuple[object, ...]:

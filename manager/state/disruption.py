@@ -8,13 +8,25 @@ from __future__ import annotations
 from common.model import Node, Service, Task, TaskState
 from manager.state.dependencies import UPDATING_STATES
 from manager.state.lookup import node_name
-from manager.state.slots import can_keep_tasks, group_by_slot, is_on_lost_node, is_slot_finished, should_task_run
+from manager.state.slots import (
+    can_keep_tasks,
+    group_by_slot,
+    is_on_lost_node,
+    is_slot_finished,
+    is_waiting_for_node,
+    should_task_run,
+)
 from manager.state.specs import is_version_outdated
 from manager.store.base import StoreView
 
 
 def is_running_healthy(task: Task) -> bool:
-    return task.status.state is TaskState.RUNNING and task.status.healthy
+    return task.status.state is TaskState.RUNNING and task.status.healthy and not is_waiting_for_node(task)
+
+
+def is_confirmed_healthy(task: Task) -> bool:
+    """Return whether other replicas can rely on the task. A node that has only just returned may still report its exit."""
+    return is_running_healthy(task) and not task.waited_for_node
 
 
 def find_unhealthy_sibling_task(view: StoreView, service: Service, slot: int) -> Task | None:
@@ -28,7 +40,7 @@ def find_unhealthy_sibling_task(view: StoreView, service: Service, slot: int) ->
 
 def _is_slot_healthy(view: StoreView, service: Service, tasks: list[Task]) -> bool:
     return any(
-        should_task_run(task) and is_running_healthy(task) and not is_on_lost_node(view, task) for task in tasks
+        should_task_run(task) and is_confirmed_healthy(task) and not is_on_lost_node(view, task) for task in tasks
     ) or is_slot_finished(service, tasks)
 
 
@@ -58,4 +70,6 @@ def _task_error(view: StoreView, task: Task) -> str:
     node = view.get(Node, task.node_id)
     if node is not None and is_on_lost_node(view, task):
         return f"node {node_name(node)} is down"
+    if is_running_healthy(task) and task.waited_for_node:
+        return ""
     return task.status.err or ("health check is failing" if task.status.state is TaskState.RUNNING else "")

@@ -142,7 +142,14 @@ def _assess_stopped_service(view: StoreView, service: Service) -> Assessment:
 def _assess_scheduled_job(view: StoreView, service: Service) -> Assessment:
     """Assess a scheduled job, which is healthy as long as its next runs can start, regardless of the last result."""
     runs = active_job_runs(service)
-    result = (_assess_dependencies(view, service) or _assess_task_errors(view, service)) if runs else None
+    result = None
+    if runs:
+        result = (
+            _assess_dependencies(view, service)
+            or _assess_node_wait(view, service)
+            or _assess_task_errors(view, service)
+        )
+
     is_overdue = runs and view.now - (runs[-1].started_at or EPOCH) >= TASK_CREATION_TIME
     if (
         not result

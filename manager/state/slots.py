@@ -276,12 +276,14 @@ def may_restart(service: Service, task: Task) -> bool:
     In a compose project, a task that was stopped for being unhealthy is replaced even if the policy is "none", because docker compose
     would have kept the container running.
     """
+    if task.status.state == TaskState.COMPLETE and is_job(service):
+        return False
     if task.waited_for_node:
         return True  # it was lost with its node, which does not count as an exit
     policy = restart_policy(service)
     if policy.condition == "none":
         return runtime_policy(service.spec.labels).keeps_unhealthy_tasks and UNHEALTHY_ERROR in task.status.err
-    if task.status.state == TaskState.COMPLETE and (policy.condition == "on-failure" or is_job(service)):
+    if task.status.state == TaskState.COMPLETE and policy.condition == "on-failure":
         return False
     if not policy.max_attempts or not has_desired_version(service, task):
         return True

@@ -3,12 +3,18 @@
 import pytest
 from msgspec.structs import replace
 
-from common.model import ServiceSpec, Task, TaskState
-from common.model.service import TaskRestartPolicy
+from common.model import Autoscale, ServiceSpec, Task, TaskState
+from common.model.service import Schedule, TaskRestartPolicy
 from manager.api.serializers import task_json
+from manager.stacks.one_off import OneOffOptions, derive_one_off_spec
 from manager.state.health import DEGRADED, HEALTHY, assess_health
 from manager.state.problems import find_task_problem
+from manager.state.runs import COMPLETE, FAILED
+from manager.state.slots import is_waiting_for_node
 from tests.simulation.cluster import Simulation
+from tests.simulation.test_autoscale import AutoscaleWorld
+from tests.simulation.test_ordered_replicas import scale, slots
+from tests.simulation.test_schedules import JOB, JobSimulation, utc_time
 from tests.simulation.test_slot_pins import LOOPBACK, bind, deploy, nodes_of, service, update
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec
 
@@ -17,7 +23,12 @@ SPECS = {
     "host path": service(bind("/srv/db")),
     "port": service(port=LOOPBACK),
     "constraint": service(constraints=["node.id!=node1"]),
+    "autoscaled": replace(service(bind("/srv/db")), autoscale=Autoscale(min=1, max=3, cpu=50)),
+    "ordered": replace(volume_service_spec(), one_by_one=True),
 }
+ORDERED_PAIR = replace(service(port=LOOPBACK, count=2), one_by_one=True)
+MIGRATION = replace(volume_service_spec(), mode=JOB)
+JOBS = {"job": MIGRATION, "one-off": derive_one_off_spec(MIGRATION, OneOffOptions(id="1", detach=True))}
 
 
 @pytest.fixture
@@ -120,3 +131,137 @@ def test_scaling_down_removes_the_waiting_replica(cluster: Simulation) -> None:
     cluster.update("db", service(port=LOOPBACK))
     cluster.advance(10)
     assert [task.slot for task in cluster.running("db")] == [2]
+
+
+def test_autoscaler_scales_without_measuring_the_waiting_task() -> None:
+    world = AutoscaleWorld(lambda time: 0.6, Autoscale(min=2, max=3, cpu=30))
+    cluster = world.cluster
+    pinned = service(port=LOOPBACK)
+    spec = cluster.service("web").spec
+    cluster.update("web", replace(spec, labels=pinned.labels, endpoint_spec=pinned.endpoint_spec))
+    world.advance(120)
+    task, _ = cluster.running("web")
+
+    cluster.set_node(task.node_id, state="down")
+    world.unreporting_nodes.add(task.node_id)
+    world.curve = lambda time: 1
+    world.advance(120)
+    assert task.node_id not in world.tracker.build_requests(cluster.view)
+    assert world.replicas == 3
+    assert not cluster.service("web").scaling.error
+
+    cluster.set_node(task.node_id, state="ready")
+    cluster.advance(1)
+    assert task.id in world.tracker.build_requests(cluster.view)[task.node_id].tasks
+
+
+def test_ordered_start_resumes_once_the_waiting_task_has_survived(cluster: Simulation) -> None:
+    task = lose_node(cluster, ORDERED_PAIR)
+    scale(cluster, 3)
+    assert slots(cluster) == [1, 2]
+
+    cluster.set_node(task.node_id, state="ready")
+    cluster.advance(1)
+    assert slots(cluster) == [1, 2]
+
+    cluster.advance(31)
+    assert slots(cluster) == [1, 2, 3]
+    assert cluster.running("db")[0].id == task.id
+
+
+@pytest.mark.parametrize("disruption", ["drain", "update"])
+def test_ordered_sibling_runs_until_the_waiting_task_has_survived(cluster: Simulation, disruption: str) -> None:
+    deploy(cluster, ORDERED_PAIR)
+    sibling, task = cluster.running("db")
+    cluster.set_node(task.node_id, state="down")
+    cluster.advance(60)
+
+    cluster.set_node(task.node_id, state="ready")
+    cluster.settle()
+    if disruption == "drain":
+        cluster.set_node(sibling.node_id, availability="drain")
+    else:
+        update(cluster)
+    cluster.advance(1)
+    assert sibling.id in [each.id for each in cluster.running("db")]
+    assert "failing" not in assess_health(cluster.view, cluster.service("db")).reason
+
+    cluster.advance(60)
+    assert sibling.id not in [each.id for each in cluster.running("db")]
+
+
+def interrupt_job(spec: ServiceSpec) -> JobSimulation:
+    """Start a long job on node0, and mark that node as down while another one is available."""
+    begin = utc_time("2026-01-01 00:59")
+    cluster = JobSimulation(spec.schedule, begin, labels=spec.labels, task_template=spec.task_template)
+    cluster.busy = True
+    cluster.advance(90)
+
+    cluster.add_node("node1")
+    cluster.set_node("node0", state="down")
+    cluster.advance(120)
+    return cluster
+
+
+def hourly_job(restart_condition: str) -> ServiceSpec:
+    template = replace(MIGRATION.task_template, restart_policy=TaskRestartPolicy(condition=restart_condition))
+    return replace(MIGRATION, task_template=template, schedule=Schedule(cron="@hourly"))
+
+
+@pytest.mark.parametrize("kind", JOBS)
+@pytest.mark.parametrize("remaining_time", [0, 60])
+def test_pinned_job_waits_and_runs_once(kind: str, remaining_time: int) -> None:
+    cluster = interrupt_job(JOBS[kind])
+    (task,) = cluster.tasks("job")
+    health = assess_health(cluster.view, cluster.service("job"))
+    assert (health.state, health.running, health.done) == (DEGRADED, 0, 0)
+
+    cluster.set_node("node0", state="ready")
+    if remaining_time:
+        cluster.advance(remaining_time)
+    cluster.report(cluster.tasks("job")[0], TaskState.COMPLETE)
+    cluster.change_leader()
+    cluster.advance(60)
+    assert [each.id for each in cluster.tasks("job")] == [task.id]
+    health = assess_health(cluster.view, cluster.service("job"))
+    assert (health.state, health.running, health.done) == (HEALTHY, 0, 1)
+
+
+@pytest.mark.parametrize("kind", JOBS)
+@pytest.mark.parametrize("state", [TaskState.FAILED, TaskState.SHUTDOWN])
+def test_job_that_did_not_survive_the_outage_is_retried(kind: str, state: TaskState) -> None:
+    cluster = interrupt_job(JOBS[kind])
+    (task,) = cluster.tasks("job")
+
+    cluster.set_node("node0", state="ready")
+    cluster.report(task, state)
+    cluster.busy = False
+    cluster.advance(60)
+    assert [each.status.state for each in cluster.tasks("job")] == [state, TaskState.COMPLETE]
+    assert assess_health(cluster.view, cluster.service("job")).done == 1
+
+
+def test_job_that_can_run_elsewhere_does_not_wait() -> None:
+    cluster = interrupt_job(service())
+    assert [task.node_id for task in cluster.tasks("job")] == ["node0", "node1"]
+
+
+def test_scheduled_run_with_retries_waits_across_an_update() -> None:
+    spec = hourly_job("on-failure")
+    cluster = interrupt_job(spec)
+    cluster.update_job(task_template=replace(spec.task_template, force_update=1))
+    cluster.advance(30)
+    assert assess_health(cluster.view, cluster.service("job")).state == DEGRADED
+
+    cluster.set_node("node0", state="ready")
+    cluster.busy = False
+    cluster.advance(60)
+    assert len(cluster.tasks("job")) == 1
+    assert cluster.states() == [COMPLETE]
+
+
+def test_scheduled_run_without_retries_fails_instead_of_waiting() -> None:
+    cluster = interrupt_job(hourly_job("none"))
+    (task,) = cluster.tasks("job")
+    assert not is_waiting_for_node(task)
+    assert cluster.states() == [FAILED]

@@ -12,7 +12,7 @@ from common.model.feature_gates import AUTOSCALE
 from common.protocol.wire import LoadReport, MetricRequest
 from manager.state.lookup import node_name
 from manager.state.scale import is_per_task_metric
-from manager.state.slots import group_by_slot, should_task_run
+from manager.state.slots import group_by_slot, is_waiting_for_node, should_task_run
 from manager.state.specs import task_template_at_version
 from manager.store.base import StoreView
 
@@ -32,6 +32,9 @@ def current_tasks(view: StoreView, service: Service) -> list[Task]:
 
 def is_task_serving(view: StoreView, task: Task) -> bool:
     """An unhealthy task counts as starting during STARTUP_GRACE_PERIOD, and as overloaded but serving after that."""
+    if is_waiting_for_node(task):
+        return False
+
     status = task.status
     return status.state is TaskState.RUNNING and (
         status.healthy or view.now - (status.up_since or EPOCH) >= STARTUP_GRACE_PERIOD
