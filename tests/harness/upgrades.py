@@ -63,7 +63,7 @@ def run_upgrade(client: Sequence[str], *arguments: str, kill_at: str = "") -> tu
 def build_previous_wheel(directory: Path) -> Path:
     source = directory / "source"
     _extract_previous_release(source)
-    pip = ["env", "--unset=SSL_CERT_FILE", sys.executable, "-m", "pip"]
+    pip = ["env", "--unset=SSL_CERT_FILE", "SHOAL_SKIP_DASHBOARD=1", sys.executable, "-m", "pip"]
     run(*pip, "wheel", "--quiet", "--no-deps", "--wheel-dir", str(directory), str(source), timeout=600)
     return next(directory.glob("shoal-*.whl"))
 
