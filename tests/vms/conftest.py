@@ -15,7 +15,7 @@ from tests.harness.images import busybox_archive
 _MEMORY = 640  # MiB: enough for memory-limited containers and the page cache
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def vm() -> Iterator[Host]:
     directory = Folder.named(f"vm-{os.getpid()}")
     vms = image.prepare_vms(Path(os.environ.get("SHOAL_VMS", image.CACHE)), directory.group, memory=_MEMORY, cpus=2)
@@ -26,7 +26,7 @@ def vm() -> Iterator[Host]:
         lab.down()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def client(vm: Host) -> Iterator[docker.DockerClient]:
     client = docker.DockerClient(vm.url, timeout=120)
     client.images.load(busybox_archive().read_bytes())
