@@ -10,10 +10,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from datetime import timedelta
 from functools import lru_cache
 
 from msgspec.structs import replace
 
+from common.clock import pending_deadline
 from common.compose.runtime_policy import runtime_policy
 from common.ids import random_object_id
 from common.model import (
@@ -59,6 +61,7 @@ from manager.store.base import StoreView
 from manager.store.indices import TEMPLATE_KEY, base_slot_key
 
 NO_ELIGIBLE_NODE = frozenset(("",))  # matches no node: the volume is unavailable
+VOLUME_REPORT_PERIOD = timedelta(seconds=30)  # in which a connected node reports a new volume
 
 
 def pinned_volume_names(view: StoreView, service: Service, task: Task, spec: TaskSpec) -> list[str]:
@@ -305,7 +308,19 @@ def nodes_with_volume(view: StoreView, name: str, service_id: str) -> frozenset[
 
 def _pins_to_primary(view: StoreView, placement: VolumePlacement) -> bool:
     has_data = bool(placement.lineage or placement.chosen) and view.get(Node, placement.primary) is not None
-    return has_data or has_replica(view, placement) or _primary_has_volume(view, placement)
+    if has_data or has_replica(view, placement) or _primary_has_volume(view, placement):
+        return True
+    return _may_have_unreported_data(view, placement)
+
+
+def _may_have_unreported_data(view: StoreView, placement: VolumePlacement) -> bool:
+    """Return whether a task with the volume has just exited on the primary. Its status can overtake the volume's first report."""
+    if view.get(Node, placement.primary) is None:
+        return False
+    tasks = view.find(Task, "node", placement.primary)
+    exited = (task for task in tasks if task.status.state in (TaskState.FAILED, TaskState.COMPLETE))
+    recent = (task for task in exited if pending_deadline(task.status.timestamp, VOLUME_REPORT_PERIOD, view.now))
+    return any(task.status.up_since and task_mounts_volume(view, task, placement.spec.name) for task in recent)
 
 
 def find_volume_conflict(view: StoreView, name: str) -> str:
