@@ -22,6 +22,7 @@ from manager.state.policy import service_policy
 from manager.state.progress_lookup import is_marked_stable
 from manager.state.slots import desired_replicas, is_job, should_task_run
 from manager.state.specs import changes_target_port, force_new_version, is_version_outdated
+from manager.state.task_failure import slow_start_deadline
 from manager.store.base import StoreView
 from manager.store.indices import port_key
 
@@ -98,6 +99,8 @@ def describe_working_version(view: StoreView, service: Service) -> UpdateFallbac
     is_expected_to_run = bool(live) or service.stopped or state == "updating"
     if not is_expected_to_run or not (is_proven or any(_has_worked(view, task) for task in tasks)):
         return None
+    if is_proven:  # tasks that are still starting say nothing about its health
+        live = [task for task in live if not slow_start_deadline(view, service, task)]
     return _describe_tasks(view, service, live)
 
 

@@ -53,6 +53,14 @@ SEQUENCES = {
     "followed stack": f"edit uploads path; up; push; {NEXT}; push; edit fault web-crash; push; rollback; down; heal",
     "push during a build": f"push; {NEXT}; push-twice 1; {NEXT}; push-leader-kill 1",
     "slow release": "edit uploads web; up; edit fault web-slow; up",
+    "bad release while a slow site restarts": (
+        "edit replicas 3; edit uploads shared; up; down; drain 1; variable apply 17; interrupt KILL 1 up; edit release next; "
+        "variable apply 23; detach; variable apply 29; push; edit fault web-slow; up; variable apply 38; "
+        "interrupt KILL 0.2 up; drain 2; edit fault web-unhealthy; push-leader-kill 8"
+    ),
+    "power cut before a new volume is reported": (
+        "edit volume data2; up; drain 1; wait 35; edit volume data; interrupt INT 4 up; reboot 2 1"
+    ),
     "deploy during a drain's handover": "edit migrate none; up; "
     + "; ".join(f"{NEXT}; drain {node}; up" for node in range(3)),
     "drain of an old task and its replacement": f"up; {NEXT}; partial web deps; reboot 0 80; scale 3; interrupt INT 1 rollback; drain 1",
@@ -139,6 +147,16 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         (updater, "starts_replacement_first", lambda *_, **__: False),
     ),
     "slow task is killed": ("good-up-succeeds", "slow release", (rollout, "slow_start_deadline", lambda *_: None)),
+    "slow stable version counts as unhealthy": (
+        "site-stays-up",
+        "bad release while a slow site restarts",
+        ("manager.state.fallback.slow_start_deadline", lambda *_: None),
+    ),
+    "unreported volume counts as missing": (
+        "data-is-kept",
+        "power cut before a new volume is reported",
+        ("manager.state.volumes._may_have_unreported_data", lambda *_: False),
+    ),
     "stable version waits for a failed migration": (
         "site-stays-up",
         "start after a failed migration",
