@@ -127,19 +127,34 @@ class ManagerSession:
         while True:
             conn = await dialer.dial()
             try:
-                log.info("session established", manager=conn.address)
-                self.metrics.sessions += 1
-                self.metrics.connected = True
-                self.current.connection = conn
-                await self._run_session(conn, agent, processor, dialer)
-            except* SESSION_ERRORS as errors:
-                self._log_session_end(conn, errors.exceptions[0], node_id)
+                await self._serve_connection(conn, agent, processor, dialer, node_id)
+                _reraise_cancellation()
+                if self._pool.has_failed():
+                    await conn.report_pool_failure()
             finally:
-                self.metrics.connected = False
-                self.current.connection = None
-                self._drainer.end_session()
                 await conn.close()
             _reraise_cancellation()
+
+    async def _serve_connection(
+        self,
+        conn: ManagerConnection,
+        agent: TaskAgent,
+        processor: AssignmentProcessor,
+        dialer: ManagerDialer,
+        node_id: str,
+    ) -> None:
+        try:
+            log.info("session established", manager=conn.address)
+            self.metrics.sessions += 1
+            self.metrics.connected = True
+            self.current.connection = conn
+            await self._run_session(conn, agent, processor, dialer)
+        except* SESSION_ERRORS as errors:
+            self._log_session_end(conn, errors.exceptions[0], node_id)
+        finally:
+            self.metrics.connected = False
+            self.current.connection = None
+            self._drainer.end_session()
 
     def _log_session_end(self, conn: ManagerConnection, error: BaseException, node_id: str) -> None:
         """Log why a session ended. Lost connections are routine; errors such as a refusal are logged once as a warning."""
@@ -175,14 +190,13 @@ class ManagerSession:
         if self.membership.data_path_address() != self._data_path:
             self._data_path = self.membership.data_path_address()
             self.services.request_resync()
-        has_pool_failed = self._pool.has_failed()
+        self._pool.require_working()  # ends the session, so that the volumes fail over
         return replace(
             self._add_urgent_fields(describe_local_node(self.settings)),
             data_path=self._data_path,
             data_path_sources=[*self._networks.data_path_sources(self._data_path)],
             preserves_client_ip=self._networks.preserves_client_ip,
-            free_space=0 if has_pool_failed else self.volumes.free_space.smoothed_free_bytes(),
-            volume_pool_failed=has_pool_failed,
+            free_space=self.volumes.free_space.smoothed_free_bytes(),
         )
 
     def _add_urgent_fields(self, node: NodeDescription = _BLANK_NODE) -> NodeDescription:
@@ -201,8 +215,6 @@ class ManagerSession:
 
     def _on_description_sent(self, description: NodeDescription) -> None:
         self._networks.record_keys_sent(description.wireguard)
-        if description.volume_pool_failed:
-            self._pool.require_working()  # ends the session, so that the volumes fail over
 
     async def _run_session(
         self, conn: ManagerConnection, agent: TaskAgent, processor: AssignmentProcessor, dialer: ManagerDialer

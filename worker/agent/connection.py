@@ -10,10 +10,11 @@ import socket
 import ssl
 import struct
 from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from typing import Any
 
 import aiohttp
+from msgspec.structs import replace
 
 from common.aio.timeouts import wait_event
 from common.errors import Unavailable
@@ -23,6 +24,7 @@ from common.protocol import wire
 
 SESSION_PATH = "/shoal/v1/session"
 CLOSE_TIMEOUT = aiohttp.ClientWSTimeout(ws_close=0.2)  # seconds
+LAST_MESSAGE_GRACE_PERIOD = 10.0  # seconds
 DESCRIBE_INTERVAL = 5.0  # seconds between checks for changes in the node description
 POLLS_PER_SILENCE_TIMEOUT = 4
 SOLE_MANAGER_TIMEOUT_FACTOR = 5  # tolerate silence this many times longer if there is no other manager
@@ -51,7 +53,7 @@ class ManagerConnection:
         self.address = address
         self._heartbeat_interval, self._silence_timeout = welcome.heartbeat, welcome.silence_timeout
         self._heartbeat_now = asyncio.Event()
-        self._initial_description = hello.description
+        self._sent_description = hello.description
         self._socket = socket
         self._exit_stack = exit_stack
         self._silent_polls = 0  # polls since the last message from the manager
@@ -112,8 +114,9 @@ class ManagerConnection:
         description that was sent, starting with the one in the handshake.
         """
         loop = asyncio.get_running_loop()
-        sent, last_urgent, checked_at = self._initial_description, None, loop.time()
-        on_sent(sent)
+        last_urgent = None
+        checked_at = loop.time()
+        on_sent(self._sent_description)
         while True:
             await wait_event(self._heartbeat_interval, self._heartbeat_now)
             self._heartbeat_now.clear()
@@ -123,10 +126,17 @@ class ManagerConnection:
             ):
                 continue
             last_urgent, checked_at = urgent(), loop.time()
-            if (current := describe()) != sent:
-                sent = current
+            if (current := describe()) != self._sent_description:
+                self._sent_description = current
                 await self.send(wire.DescriptionUpdate(description=current))
                 on_sent(current)
+
+    async def report_pool_failure(self) -> None:
+        """Send the session's last message. The manager discards it if the connection closes before it is stored."""
+        description = replace(self._sent_description, free_space=0, volume_pool_failed=True)
+        with suppress(OSError, aiohttp.ClientError):
+            await self.send(wire.DescriptionUpdate(description=description))
+            await asyncio.sleep(LAST_MESSAGE_GRACE_PERIOD)
 
     async def monitor_liveness(self, has_fallback: Callable[[], bool]) -> None:
         """Raise Unavailable once the manager has been silent for too long. The limit is higher if there is no other manager.
