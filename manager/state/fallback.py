@@ -99,14 +99,14 @@ def describe_working_version(view: StoreView, service: Service) -> UpdateFallbac
     is_expected_to_run = bool(live) or service.stopped or state == "updating"
     if not is_expected_to_run or not (is_proven or any(_has_worked(view, task) for task in tasks)):
         return None
-    if is_proven:  # tasks that are still starting say nothing about its health
-        live = [task for task in live if not slow_start_deadline(view, service, task)]
-    return _describe_tasks(view, service, live)
+    return _describe_tasks(view, service, live, is_proven=is_proven)
 
 
-def _describe_tasks(view: StoreView, service: Service, live: list[Task]) -> UpdateFallback:
+def _describe_tasks(view: StoreView, service: Service, live: list[Task], *, is_proven: bool) -> UpdateFallback:
     version = service.spec_version.index
     running = [task for task in live if task.status.state is TaskState.RUNNING]
+    if is_proven:  # tasks that are still starting say nothing about its health
+        running = [task for task in running if not slow_start_deadline(view, service, task)]
     if not running:  # it is being restarted or moved, or a user has stopped it for this update
         return UpdateFallback(spec_version=version)
     is_healthy = any(not task.status.err for task in running)
