@@ -187,7 +187,10 @@ def _wait_for_tasks_to_stop(
 
 
 def _find_services_with_containers(client: DaemonClient, filters: dict[str, list[str]]) -> set[str]:
-    """Return their IDs. A node deletes a container only after its task, and until then its volumes and its image are in use."""
+    """Return the IDs of the services that have containers on the connected node.
+
+    A node deletes a container only after its task. Until then, the container's volumes and image are in use.
+    """
     try:
         containers = client.get("/containers/json", all=True, filters=filters)
     except ApiError:  # the user's role may not allow it, and the removal completes regardless

@@ -23,7 +23,7 @@ def report_pool_usage_in(directory: Path) -> None:
 
 
 def exclude_from_pool_usage(directory: Path) -> None:
-    """Leave a directory's future files out of those figures. Nothing can be renamed or linked into it from outside afterward."""
+    """Hide a directory's future files from `df` in volumes. Nothing can be renamed or linked into it from outside afterward."""
     _set_inherited_project(directory, UNCOUNTED_PROJECT)
 
 
