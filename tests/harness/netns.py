@@ -1,6 +1,6 @@
 """Simulates a host with a network namespace, for tests that run daemon components in the test process.
 
-    outside namespace (10.214.N.1, fd00:214:N::1) ── veth ── host's namespace (10.214.N.2, fd00:214:N::2)
+    outside namespace (10.214.1.1, fd00:214:1::1) ── veth ── host's namespace (10.214.1.2, fd00:214:1::2)
 
 The test's main thread is in the host's namespace while the context is open. `socket_in` creates sockets in any namespace, so
 servers and clients need no extra processes.
@@ -22,12 +22,14 @@ _TIMEOUT = 5.0
 class Host:
     """Holds the paths of the two namespaces and the addresses at both ends of the veth pair."""
 
+    address = "10.214.1.2"
+    address6 = "fd00:214:1::2"
+    outside_address = "10.214.1.1"
+    outside_address6 = "fd00:214:1::1"
+
     def __init__(self, name: str) -> None:
-        number = int(name, 16) % 250
         self.names = (f"shn-{name}", f"shn-{name}-out")
         self.inside, self.outside = (Path("/run/netns") / name for name in self.names)
-        self.address, self.outside_address = f"10.214.{number}.2", f"10.214.{number}.1"
-        self.address6, self.outside_address6 = f"fd00:214:{number}::2", f"fd00:214:{number}::1"
 
 
 @contextmanager
