@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import sys
+import time
 from pathlib import Path
 
 from worker.storage.replication.manifest import FileManifestEntry
@@ -18,6 +19,7 @@ from worker.volumes.pool.resizing import resize_pool_file
 POOL = VolumePoolLayout(Path("/var/lib/pool"))
 DATA = POOL.mount_point / "db/_data/base"
 TABLE_SIZE = 32 << 20
+GRACE_PERIOD = 1  # seconds; seven days by default
 
 
 def observe(directory: Path = DATA) -> dict[str, int]:
@@ -44,6 +46,16 @@ def allocate(file: Path, size: int) -> None:
     devices.allocate_range(file, 0, size)
 
 
+def exceed_outdated_limit(free: int) -> None:
+    """Write more than `free` bytes, and write again after the grace period, when XFS would enforce a soft limit."""
+    devices.run_tool("xfs_quota", "-x", "-c", f"timer -p -b {GRACE_PERIOD}", POOL.mount_point)
+    file = DATA / "beyond the limit"
+    allocate(file, free + TABLE_SIZE)
+    time.sleep(3 * GRACE_PERIOD)
+    allocate(file, free + 2 * TABLE_SIZE)
+    os.truncate(file, 0)
+
+
 def main() -> dict[str, object]:
     create_pool_without_quota()
     mount_volume_pool(POOL)
@@ -68,8 +80,7 @@ def main() -> dict[str, object]:
     filler.unlink()
     os.sync()
     resize_pool_file(POOL)
-    allocate(DATA / "beyond the outdated limit", steps["shrunk"]["free"] + TABLE_SIZE)
-    os.truncate(DATA / "beyond the outdated limit", 0)
+    exceed_outdated_limit(steps["shrunk"]["free"])
     steps["grown"] = observe()
     return {"data": TABLE_SIZE, "steps": steps}
 
