@@ -12,7 +12,7 @@ from itertools import filterfalse
 
 import msgspec
 
-from common.compose.names import STACK_LABEL
+from common.compose.names import SERVICE_ID_LABEL, STACK_LABEL
 from common.errors import InvalidArgument, Unsupported
 from common.limits import INT64
 from common.model import SECOND, ContainerSpec, NetworkAttachment, PortConfig, Task, TaskSpec
@@ -95,7 +95,7 @@ def task_labels(task: Task) -> dict[str, str]:
     return {
         **({STACK_LABEL: stack} if stack else {}),
         "com.docker.swarm.node.id": task.node_id,
-        "com.docker.swarm.service.id": task.service_id,
+        SERVICE_ID_LABEL: task.service_id,
         SERVICE_NAME_LABEL: service_name(task),
         "com.docker.swarm.task": "",
         TASK_LABEL: task.id,

@@ -13,6 +13,7 @@ from cli.flags.command import ShoalCommand
 from cli.names.arguments import name_argument
 from cli.names.containers import run_on_container_or_services
 from cli.session import CliSession
+from common.compose.names import SERVICE_ID_LABEL
 from common.text.addresses import join_host_port
 
 
@@ -43,7 +44,7 @@ def _port_bindings(client: DaemonClient, name: str) -> dict[str, list[dict[str, 
 
     def container_bindings(name: str) -> dict[str, list[dict[str, str]]]:
         target = client.get(object_path("containers", name, "json"))
-        if id := (target["Config"].get("Labels") or {}).get("com.docker.swarm.service.id"):
+        if id := (target["Config"].get("Labels") or {}).get(SERVICE_ID_LABEL):
             return service_port_bindings(client.get(object_path("services", id)))
         return target["NetworkSettings"].get("Ports") or {}
 

@@ -23,7 +23,7 @@ import structlog
 
 from common.aio.timeouts import wait_event
 from common.clock import file_age, is_in_future
-from common.compose.names import STACK_LABEL
+from common.compose.names import SERVICE_ID_LABEL, STACK_LABEL
 from common.fs.durable import write_file_atomically
 from common.one_off import ATTACHED, ONE_OFF_LABEL
 from common.settings import DaemonSettings
@@ -168,7 +168,7 @@ def _describe_task(record: ContainerRecord, size: int) -> ArchivedTask:
         id=labels[TASK_LABEL],
         name=labels.get("com.docker.swarm.task.name", ""),
         node_id=labels.get("com.docker.swarm.node.id", ""),
-        service_id=labels.get("com.docker.swarm.service.id", ""),
+        service_id=labels.get(SERVICE_ID_LABEL, ""),
         service_name=labels.get(SERVICE_NAME_LABEL, ""),
         stack=labels.get(STACK_LABEL, ""),
         created=record.created,
