@@ -22,7 +22,6 @@ from cli.show.listing import Columns, format_labels, print_list
 from cli.show.node_scope import print_single_node_hint
 from cli.show.ports import format_container_ports
 from cli.show.units import ellipsize, format_age, format_rfc3339, short_id
-from common.compose.names import SERVICE_ID_LABEL
 from common.text.sizes import format_size
 
 MINOR_CONTAINER_COLUMNS = ("Command", "RunningFor", "Image")
@@ -103,7 +102,7 @@ def _list_by_names(
         return [(False, "id", client.get(object_path("containers", name, "json"))["Id"])]
 
     def service_filters(matches: ServiceOrStackMatch) -> list[tuple[bool, str, str]]:
-        return [(True, "label", f"{SERVICE_ID_LABEL}={service['ID']}") for service in matches.services]
+        return [(True, "label", f"com.docker.swarm.service.id={service['ID']}") for service in matches.services]
 
     for name in names:
         for cluster, key, value in run_on_container_or_services(client, name, container_filters, service_filters):
