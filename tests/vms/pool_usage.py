@@ -52,7 +52,7 @@ def exceed_outdated_limit(free: int) -> None:
     file = DATA / "beyond the limit"
     allocate(file, free + TABLE_SIZE)
     time.sleep(3 * GRACE_PERIOD)
-    allocate(file, free + 2 * TABLE_SIZE)
+    devices.allocate_range(file, free + TABLE_SIZE, TABLE_SIZE)
     os.truncate(file, 0)
 
 
