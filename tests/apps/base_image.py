@@ -2,6 +2,7 @@
 
 import hashlib
 import shutil
+import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -15,6 +16,8 @@ _PACKAGES = (
     "apache2 gunicorn libapache2-mod-php mariadb-server nginx php-xml postgresql-15 python3-celery python3-django "
     "python3-flask python3-psycopg2 python3-redis python3-websockets rabbitmq-server redis-server wordpress"
 )
+# Overrides Debian 12's Celery, whose Kombu 5.2 can stop consuming after any restart of Redis.
+_CELERY_REQUIREMENT = "celery[redis]==5.5.3"
 _UNNEEDED_PATHS = (
     "var/cache/apt var/lib/apt var/lib/mysql/* var/lib/postgresql/* var/lib/rabbitmq/mnesia/* "
     "usr/share/doc usr/share/locale usr/share/man usr/lib/*/libLLVM* usr/lib/*/libz3*"
@@ -30,7 +33,19 @@ def base_image() -> bytes:
         CACHE.mkdir(exist_ok=True)
         with TemporaryDirectory(dir=CACHE) as directory:
             shutil.move(_build_layer(Path(directory)), cached)
-    return archive([cached.read_bytes()], [], {"Env": ["PATH=/usr/local/bin:/usr/sbin:/usr/bin", "LANG=C.UTF-8"]})
+    layers = [cached.read_bytes(), _build_celery_layer()]
+    return archive(layers, [], {"Env": ["PATH=/usr/local/bin:/usr/sbin:/usr/bin", "LANG=C.UTF-8"]})
+
+
+def _build_celery_layer() -> bytes:
+    with TemporaryDirectory() as directory:
+        target = Path(directory, "usr/local/lib/python3.11/dist-packages")
+        options = (f"--target={target}", "--python-version=3.11.2", "--only-binary=:all:")
+        run(sys.executable, "-m", "pip", "install", *options, _CELERY_REQUIREMENT, timeout=_TIMEOUT)
+
+        layer = Path(directory, "layer.tar")
+        run("tar", "--create", f"--file={layer}", f"--directory={directory}", "usr")
+        return layer.read_bytes()
 
 
 def _build_layer(directory: Path) -> Path:
