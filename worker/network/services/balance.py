@@ -158,13 +158,10 @@ def nft_frontend_update_script(
         old, new = before.get(frontend), after.get(frontend)
         if old != new:
             lines += _reject_set_commands(table, frontend, old, new)
-            lines += (
-                _write_chain_commands(table, frontend, new, fresh=not old)
-                if new
-                else _delete_chain_commands(table, frontend)
-                if old
-                else []
-            )
+            if new:
+                lines += _write_chain_commands(table, frontend, new, fresh=not old)
+            elif old:
+                lines += _delete_chain_commands(table, frontend)
     return "".join(line + "\n" for line in lines)
 
 
@@ -184,12 +181,20 @@ def backend_ips(backends: Iterable[str]) -> set[str]:
 def _write_chain_commands(
     table: str, frontend: LoadBalancerFrontend, backends: Backends, *, fresh: bool
 ) -> Iterator[str]:
+    """Yield the commands that replace the frontend's rules.
+
+    A packet that is in the chain during a commit still runs the old rules, but finds their round-robin map empty. The last rule
+    therefore names a backend without a lookup.
+    """
     yield f"add chain inet {table} {frontend.chain}"
     yield f"flush chain inet {table} {frontend.chain}"
     for version, family in ((4, "ip"), (6, "ip6")):
         targets = [b for b in backends if ip_address(b.split()[0]).version == version]
+        rule = f"add rule inet {table} {frontend.chain} {_protocol_match(frontend, version)}dnat {family} to"
+        if len(targets) > 1:
+            yield f"{rule} {_round_robin_target(targets)}"
         if targets:
-            yield f"add rule inet {table} {frontend.chain} {_protocol_match(frontend, version)}dnat {family} to {_dnat_target(targets)}"
+            yield f"{rule} {_fixed_target(targets[0])}"
     if fresh:
         yield f"add element inet {table} {frontend.map} {{ {frontend.key} : jump {frontend.chain} }}"
 
@@ -199,16 +204,18 @@ def _protocol_match(frontend: LoadBalancerFrontend, version: int) -> str:
     return "" if not frontend.protocol else f"meta nfproto ipv{version} meta l4proto {frontend.protocol} "
 
 
-def _dnat_target(backends: Sequence[str]) -> str:
-    if len(backends) == 1:
-        return backends[0].replace(" . ", ":") if "." in backends[0].split()[0] else _format_ipv6_target(backends[0])
+def _round_robin_target(backends: Sequence[str]) -> str:
     choices = ", ".join(f"{number} : {backend}" for number, backend in enumerate(backends))
     return f"numgen inc mod {len(backends)} map {{ {choices} }}"
 
 
-def _format_ipv6_target(backend: str) -> str:
+def _fixed_target(backend: str) -> str:
     address, _, port = backend.partition(" . ")
-    return f"[{address}]:{port}" if port else address
+    if not port:
+        return address
+    if _ip_version(address) == 6:
+        return f"[{address}]:{port}"
+    return f"{address}:{port}"
 
 
 def _delete_chain_commands(table: str, frontend: LoadBalancerFrontend) -> Iterator[str]:

@@ -147,6 +147,7 @@ def test_only_changed_frontends_are_reprogrammed() -> None:
         "flush chain inet t p_tcp_80",
         "add rule inet t p_tcp_80 meta nfproto ipv4 meta l4proto tcp "
         "dnat ip to numgen inc mod 2 map { 0 : 10.0.0.5 . 80, 1 : 10.0.0.7 . 80 }",
+        "add rule inet t p_tcp_80 meta nfproto ipv4 meta l4proto tcp dnat ip to 10.0.0.5:80",
     ]
     assert balance.removed_backend_addresses(before, {web: ("10.0.0.9 . 80",)}) == {"10.0.0.5", "10.0.0.6"}
 
