@@ -75,9 +75,8 @@ class NftRuleChecks:
         await self.publisher.flush_misrouted_flows()
 
     def _desired_host_table(self) -> NftTable:
-        return NftTable(
-            self.table, self.firewall.render_nft_script(self._bridge_rules(), self.publisher.active_forwards())
-        )
+        script = self.firewall.render_nft_script(self._bridge_rules(), self.publisher.active_forwards(), self.table)
+        return NftTable(self.table, script)
 
     def _bridge_rules(self) -> list[BridgeFirewallRules]:
         return [network.firewall_rules for network in self.catalog if network.mode == "bridge"]

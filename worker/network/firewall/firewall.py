@@ -16,6 +16,7 @@ and external hosts can therefore reach only a container's published ports, even 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
+from functools import partial
 from typing import NamedTuple
 
 import msgspec
@@ -44,10 +45,8 @@ class VxlanFilter(NamedTuple):
 
 
 def firewall_table_script(name: str) -> str:
-    """Return the script that creates the table with empty sets, replacing any existing table of that name."""
-    return f"""table inet {name}
-delete table inet {name}
-table inet {name} {{
+    """Return the script that creates the table with empty sets."""
+    return f"""table inet {name} {{
   set bridges {{ type ifname; }}
   set internal {{ type ifname; }}
   set masquerade4 {{ type ipv4_addr; flags interval; }}
@@ -191,7 +190,7 @@ def _element_command(verb: str, name: str, kind: str, elements: Sequence[str]) -
 
 
 class Firewall:
-    """Applies changes to the host's table. Each call is one transaction and takes well under a millisecond."""
+    """Applies changes to the host's table. Each incremental change is one transaction and takes well under a millisecond."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -204,18 +203,19 @@ class Firewall:
     def tunnel_ports(self) -> set[int]:
         return {port for _, port in self._data_paths}
 
-    def render_nft_script(self, networks: Iterable[BridgeFirewallRules], ports: Iterable[PortForward]) -> str:
-        elements = "".join(nft_network_commands(self._name, rules) for rules in networks)
-        elements += nft_blocked_host_commands(self._name, self._data_paths) + _element_command(
-            "add", self._name, "served", _port_strings(self.listening_ports or ())
-        )
-        elements += _tunnel_port_elements(self._name, self._data_paths)
-        elements += _vxlan_filter_commands(self._name, VxlanFilter(), self._vxlan_filter)
-        return firewall_table_script(self._name) + elements + nft_port_forward_commands(self._name, ports)
+    def render_nft_script(
+        self, networks: Iterable[BridgeFirewallRules], ports: Iterable[PortForward], table: str
+    ) -> str:
+        elements = "".join(nft_network_commands(table, rules) for rules in networks)
+        elements += nft_blocked_host_commands(table, self._data_paths)
+        elements += _element_command("add", table, "served", _port_strings(self.listening_ports or ()))
+        elements += _tunnel_port_elements(table, self._data_paths)
+        elements += _vxlan_filter_commands(table, VxlanFilter(), self._vxlan_filter)
+        return firewall_table_script(table) + elements + nft_port_forward_commands(table, ports)
 
-    def rebuild(self, networks: Iterable[BridgeFirewallRules], ports: Iterable[PortForward]) -> None:
-        """Atomically replace the table with one that has exactly these networks and ports."""
-        self._nft.apply(self.render_nft_script(networks, ports))
+    def rebuild(self, networks: Collection[BridgeFirewallRules], ports: Collection[PortForward]) -> None:
+        """Replace the table with one that has exactly these networks and ports."""
+        self._nft.replace_nat_table(self._name, partial(self.render_nft_script, networks, ports))
 
     def add_network(self, rules: BridgeFirewallRules) -> None:
         self._nft.apply(nft_network_commands(self._name, rules))

@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import ctypes
 import threading
+from collections.abc import Callable
 from ctypes import c_char_p, c_int, c_uint32, c_void_p
 from functools import cache, partial
 
 from common.errors import ShoalError
 from worker.network.kernel.low_fds import LowFdPool
 
+STANDBY_TABLE_SUFFIX = "_standby"
 _LIBRARY = "libnftables.so.1"
 _lock = threading.Lock()
 
@@ -43,6 +45,19 @@ class NftContext:
             raise NftError(error.decode(errors="replace").strip()[:2000])
         return str(output.decode(errors="replace"))
 
+    def replace_nat_table(self, name: str, render: Callable[[str], str]) -> None:
+        """Create or replace an inet table without missing a connection. `render` returns the script for a given table name.
+
+        One transaction is not enough: a packet can pass the new table just before the commit, and find the old table's maps empty
+        just after it. A temporary copy translates such packets. If a crash leaves that copy behind, the next call removes it.
+        """
+        standby = name + STANDBY_TABLE_SUFFIX
+        self.apply(_delete_table_script(standby) + render(standby))
+        try:
+            self.apply(_delete_table_script(name) + render(name))
+        finally:
+            self.apply(_delete_table_script(standby))
+
     def _drop_cache(self) -> None:
         """Free the library's ruleset cache, which takes half a megabyte per table and is outdated by the next change.
 
@@ -65,6 +80,11 @@ def apply_nft_script(script: str) -> str:
         return nft.apply(script)
     finally:
         nft.close()
+
+
+def _delete_table_script(name: str) -> str:
+    """Return the script that deletes an inet table if it exists."""
+    return f"table inet {name}\ndelete table inet {name}\n"
 
 
 def reserve_low_fds() -> None:

@@ -112,9 +112,7 @@ def nft_port_table_script(name: str) -> str:
     Hairpin and loopback traffic that stays on this host is masqueraded afterward, by the table in
     worker/network/firewall/firewall.py.
     """
-    return f"""table inet {name}
-flush table inet {name}
-table inet {name} {{
+    return f"""table inet {name} {{
   set open4 {{ type ipv4_addr; }}
   set open6 {{ type ipv6_addr; }}
   set closed {{ type inet_proto . inet_service; }}
@@ -138,15 +136,7 @@ table inet {name} {{
     fib daddr type local meta l4proto {{ tcp, udp, sctp }} meta l4proto . th dport vmap @ports
   }}
 }}
-flush map inet {name} ports
-flush set inet {name} closed
-flush set inet {name} open4
-flush set inet {name} open6
 """
-
-
-def nft_recreate_table_script(name: str, script: str) -> str:
-    return f"table inet {name}\ndelete table inet {name}\n{script}"
 
 
 def nft_frontend_update_script(

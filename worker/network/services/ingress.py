@@ -23,6 +23,12 @@ from worker.network.services.balance import Backends, IngressMesh, LoadBalancerF
 log = structlog.get_logger()
 
 
+def ingress_table_script(frontends: Mapping[LoadBalancerFrontend, Backends], mesh: IngressMesh, table: str) -> str:
+    snat_rules = balance.snat_update_script(table, IngressMesh(), mesh)
+    dnat_rules = balance.nft_frontend_update_script(table, {}, frontends)
+    return balance.nft_port_table_script(table) + snat_rules + dnat_rules
+
+
 class IngressPorts:
     def __init__(self, table: str, ports: HostPortReservations, threads: NetnsThreadPool) -> None:
         self._table = table
@@ -44,13 +50,13 @@ class IngressPorts:
         available = {front: backends for front, backends in desired.items() if front not in self._conflicting}
         desired = {front: backends for front, backends in available.items() if backends or front in self._reserved}
         before = self._applied or {}
-        script = balance.snat_update_script(self._table, self._mesh, mesh) + balance.nft_frontend_update_script(
-            self._table, before, desired
-        )
         if self._applied is None:
-            script = balance.nft_port_table_script(self._table) + script
-        if script:
-            self._nft.apply(script)
+            self._nft.replace_nat_table(self._table, partial(ingress_table_script, desired, mesh))
+        else:
+            script = balance.snat_update_script(self._table, self._mesh, mesh)
+            script += balance.nft_frontend_update_script(self._table, before, desired)
+            if script:
+                self._nft.apply(script)
         self._applied, self._mesh = desired, mesh
         fresh = {front: backends for front, backends in desired.items() if not before.get(front)}
         await self._flush_flows(balance.removed_backend_addresses(before, desired), fresh)
@@ -74,15 +80,12 @@ class IngressPorts:
         """Return the desired table of service ports, or None before the first `set_ports`."""
         if self._applied is None:
             return None
-        changes = balance.snat_update_script(
-            self._table, IngressMesh(), self._mesh
-        ) + balance.nft_frontend_update_script(self._table, {}, self._applied)
-        return NftTable(self._table, balance.nft_port_table_script(self._table) + changes)
+        return NftTable(self._table, ingress_table_script(self._applied, self._mesh, self._table))
 
     async def repair(self) -> None:
-        if (table := self.desired_table()) is not None:
-            self._nft.apply(balance.nft_recreate_table_script(self._table, table.script))
-            await self._flush_flows((), self._applied or {})
+        if self._applied is not None:
+            self._nft.replace_nat_table(self._table, partial(ingress_table_script, self._applied, self._mesh))
+            await self._flush_flows((), self._applied)
 
     def _reserve_ports(self, desired: Iterable[LoadBalancerFrontend], mesh: IngressMesh) -> None:
         kept = set(desired) if mesh.relays_ipv6 == self._mesh.relays_ipv6 else set()

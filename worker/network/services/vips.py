@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 
@@ -94,7 +94,7 @@ class VipBalancer:
         client = self._clients.get(container_id)
         if client is None or not client.applied or client.lock.locked() or self._is_stale(client):
             return None
-        return NftTable(TABLE, _full_script(client.applied), location)
+        return NftTable(TABLE, _full_script(client.applied, TABLE), location)
 
     async def repair(self, container_id: str) -> None:
         if client := self._clients.get(container_id):
@@ -151,29 +151,33 @@ class VipBalancer:
     async def _apply(self, client: _SandboxVips, desired: BackendsByFrontend) -> None:
         """Apply the difference. If that fails, for example because a privileged container changed its rules, rebuild the table."""
         before = client.applied or {}
-        rebuild = balance.nft_recreate_table_script(TABLE, _full_script(desired))
         if client.failed or client.applied is None:
-            change = rebuild
+            change = None
+        elif client.has_table:
+            change = balance.nft_frontend_update_script(TABLE, before, desired)
         else:
-            change = (
-                balance.nft_frontend_update_script(TABLE, before, desired)
-                if client.has_table
-                else _full_script(desired)
-            )
+            change = _full_script(desired, TABLE)
+
         removed = balance.removed_backend_addresses(before, desired)
+
+        def update_namespace() -> None:
+            _apply_or_rebuild(change, desired)
+            conntrack.delete_conntrack_flows(removed)
+
         with suppress(FileNotFoundError):  # the sandbox was closed in the meantime
-            await self._threads.run(
-                partial(namespaces.run_in_netns, client.path, partial(_apply_or_rebuild, change, rebuild, removed))
-            )
+            await self._threads.run(partial(namespaces.run_in_netns, client.path, update_namespace))
 
 
-def _full_script(frontends: BackendsByFrontend) -> str:
-    return balance.nft_vip_table_script(TABLE) + balance.nft_frontend_update_script(TABLE, {}, frontends)
+def _full_script(frontends: BackendsByFrontend, table: str) -> str:
+    return balance.nft_vip_table_script(table) + balance.nft_frontend_update_script(table, {}, frontends)
 
 
-def _apply_or_rebuild(change: str, rebuild: str, removed: set[str]) -> None:
-    try:
-        nft.apply_nft_script(change)
-    except NftError:
-        nft.apply_nft_script(rebuild)
-    conntrack.delete_conntrack_flows(removed)
+def _apply_or_rebuild(change: str | None, desired: BackendsByFrontend) -> None:
+    """Apply the script `change`. Rebuild the table if the script is None or fails."""
+    if change is not None:
+        with suppress(NftError):
+            nft.apply_nft_script(change)
+            return
+
+    with closing(nft.NftContext()) as context:
+        context.replace_nat_table(TABLE, partial(_full_script, desired))
