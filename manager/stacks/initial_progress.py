@@ -47,13 +47,13 @@ def _initial_record(before: Stack, service: Service, step: DeployPlanStep | None
     """Return a new record for a service that has something to prove, and otherwise its last one. `step` is None if it is left out."""
     version = service.spec_version.index
     latest = progress_in_revision(before.current_revision, service)
-    if latest is None:
-        return ServiceProgress(service_id=service.id, spec_version=version)
-
-    stable_version = latest.stable_version
-    if service.fallback:
+    stable_version = latest.stable_version if latest else 0
+    if service.fallback:  # a renamed service has one, although it has no earlier record
         stable_version = service.fallback.spec_version
     new = ServiceProgress(service_id=service.id, spec_version=version, stable_version=stable_version)
+    if latest is None:
+        return new
+
     running = progress_in_revision(find_running_revision(before, service), service)
     if running and running.spec_version == version:
         new = replace(new, has_completed=is_migration(running))

@@ -31,6 +31,9 @@ SEQUENCES = {
     "failed migration whose dependent is renamed": (
         "edit worker none; edit canary yes; up; interrupt KILL 2 up; edit web app; edit fault migrate-crash; detach"
     ),
+    "start right after a rename was rolled back": (
+        "up; edit web app; edit fault migrate-crash; interrupt INT 0.2 up; stop all; start all"
+    ),
     "killed migration after a rollback": f"up; {NEXT}; interrupt INT 1 up; crash migrate; rollback; up",
     "failed deploy during a return to the stable version": (
         f"edit db store; edit uploads shared; up; {NEXT}; edit db db; up; interrupt KILL 4 rollback; reboot 2 1; "
