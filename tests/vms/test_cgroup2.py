@@ -19,6 +19,7 @@ from tests.harness.wait import until
 
 pytestmark = pytest.mark.slow
 MB = 1 << 20
+NANOSECONDS_PER_TICK = 10_000_000
 SLEEP = ["sleep", "100000"]
 SCTP = 132  # IP protocol number
 
@@ -107,12 +108,15 @@ def test_stats_match_dockers_format(vm: Host, client: docker.DockerClient) -> No
     assert first["pids_stats"] == {"current": 1, "limit": 20}
     assert "percpu_usage" not in third["cpu_stats"]["cpu_usage"]
     assert third["precpu_stats"] == second["cpu_stats"]
-    # If the VM itself is starved of CPU, only the average matches the quota.
-    until(lambda: 0.2 < _cpu_share(first, next(samples)) < 0.8, "CPU usage matches the quota of half a CPU")
-    assert (
-        third["cpu_stats"]["throttling_data"]["throttled_periods"]
-        > first["cpu_stats"]["throttling_data"]["throttled_periods"]
-    )
+    until(lambda: next(samples)["cpu_stats"]["throttling_data"]["throttled_periods"], "the CPU quota takes effect")
+
+    used_before, system_before = _read_cpu_times(vm, container)
+    cpu = container.stats(stream=False)["cpu_stats"]
+    used_after, system_after = _read_cpu_times(vm, container)
+    assert used_before <= cpu["cpu_usage"]["total_usage"] <= used_after
+    assert system_before <= cpu["system_cpu_usage"] <= system_after
+    assert cpu["online_cpus"] == int(vm.run("nproc"))
+
     memory = third["memory_stats"]
     assert memory["limit"] == 64 * MB
     assert 0 < memory["usage"] < 64 * MB
@@ -125,12 +129,12 @@ def _has_io_stats(sample: dict[str, Any]) -> bool:
     return values.get("read", 0) > 4 * MB and values.get("write", 0) >= 4 * MB
 
 
-def _cpu_share(earlier: dict[str, Any], later: dict[str, Any]) -> float:
-    """Return CPU usage as `docker stats` computes it, where 1.0 is one CPU."""
-    now, before = later["cpu_stats"], earlier["cpu_stats"]
-    used = now["cpu_usage"]["total_usage"] - before["cpu_usage"]["total_usage"]
-    share: float = used / (now["system_cpu_usage"] - before["system_cpu_usage"]) * now["online_cpus"]
-    return share
+def _read_cpu_times(vm: Host, container: Container) -> tuple[int, int]:
+    """Return the kernel's CPU times of the container and of the whole VM, in nanoseconds. `docker stats` shows their ratio."""
+    (cpu_stat,) = read_cgroup_files(vm, container, "cpu.stat")
+    used_microseconds = int(cpu_stat.split()[1])
+    system_ticks = vm.run("head", "-1", "/proc/stat").split()[1:8]
+    return used_microseconds * 1000, sum(map(int, system_ticks)) * NANOSECONDS_PER_TICK
 
 
 def test_cli_shows_stats_and_processes(vm: Host, client: docker.DockerClient) -> None:
