@@ -42,6 +42,10 @@ def services(services: Services) -> Iterator[Services]:
     """Also remove the images and the build cache, which would count as leftovers."""
     yield services
     services.remove_all()
+    until(
+        lambda: not services.daemon.call_api("/containers/json", all="1", filters={"label": ["of=site"]}),
+        "no container of a removed stack holds its image",
+    )
     services.daemon.call_api("/images/prune", "POST", filters={"dangling": ["false"], "label": ["of=site"]})
     services.daemon.call_api("/build/prune", "POST", all="1")
 
