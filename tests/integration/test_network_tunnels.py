@@ -147,9 +147,8 @@ async def test_standalone_node_creates_no_tunnel() -> None:
         await eventually(lambda: node.leftovers() == [])
 
 
-async def test_encrypted_network_sends_only_through_wireguard(monkeypatch: pytest.MonkeyPatch) -> None:
-    # The automatic scan must not repair the drift before the test has seen it.
-    monkeypatch.setattr("worker.network.doctor.doctor.STARTUP_DELAY", 3600)
+@pytest.mark.usefixtures("no_automatic_network_repair")
+async def test_encrypted_network_sends_only_through_wireguard() -> None:
     async with network_testbed() as node:
         network, key = make_overlay(encrypted=""), keys.make_key_pair(bytes(32)).public
         device = f"wg-shoal{node.settings.instance_suffix}"
