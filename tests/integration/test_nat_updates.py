@@ -1,6 +1,6 @@
 """Tests that no connection is refused while NAT rules are replaced.
 
-The race lasts about a microsecond per commit, so each test commits thousands of times while a client connects in a loop.
+The race lasts about a microsecond per commit, so its tests commit thousands of times while a client connects in a loop.
 """
 
 import subprocess

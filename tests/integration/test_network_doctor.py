@@ -22,9 +22,8 @@ VIP = "10.50.0.200"
 
 
 @pytest.fixture(autouse=True)
-def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
+def _quick(monkeypatch: pytest.MonkeyPatch, no_automatic_network_repair: None) -> None:
     """Shorten the doctor's waits, and prevent automatic repairs before the test has examined the damage."""
-    monkeypatch.setattr(doctor, "STARTUP_DELAY", 3600.0)
     monkeypatch.setattr(doctor, "FLUSH_POLL_INTERVAL", 3600.0)
     monkeypatch.setattr(doctor, "RECHECK_DELAY", 0.01)
     monkeypatch.setattr(dns_checks, "QUERY_TIMEOUT", 0.05)

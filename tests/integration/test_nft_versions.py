@@ -28,6 +28,7 @@ from worker.network.model.records import NetworkEndpoint
 from worker.network.names import dns_sockets
 from worker.network.services import balance, return_path
 from worker.network.services.balance import IngressMesh, nft_port_frontend, nft_vip_frontend
+from worker.network.services.ingress import ingress_table_script
 from worker.network.wireguard import leak_guard
 
 OTHER_NFT_DIR = Path(__file__).resolve().parents[2] / ".venv/nft"  # fetched by packaging/nft
@@ -80,10 +81,7 @@ def service_port_table() -> str:
     mesh = IngressMesh(
         interface="br-3", host_addresses=("10.0.0.2", "fd00::2"), no_snat_tasks=frozenset({"10.0.0.5", "fd00::5"})
     )
-    changes = balance.snat_update_script(TABLE_NAME, IngressMesh(), mesh) + balance.nft_frontend_update_script(
-        TABLE_NAME, {}, frontends
-    )
-    return balance.nft_port_table_script(TABLE_NAME) + changes
+    return ingress_table_script(frontends, mesh, TABLE_NAME)
 
 
 def vip_table() -> str:
