@@ -108,7 +108,7 @@ def test_stats_match_dockers_format(vm: Host, client: docker.DockerClient) -> No
     assert first["pids_stats"] == {"current": 1, "limit": 20}
     assert "percpu_usage" not in third["cpu_stats"]["cpu_usage"]
     assert third["precpu_stats"] == second["cpu_stats"]
-    until(lambda: next(samples)["cpu_stats"]["throttling_data"]["throttled_periods"], "the CPU quota takes effect")
+    until(lambda: _throttled_periods(next(samples)) > _throttled_periods(first), "the CPU quota takes effect")
 
     used_before, system_before = _read_cpu_times(vm, container)
     cpu = container.stats(stream=False)["cpu_stats"]
@@ -127,6 +127,10 @@ def test_stats_match_dockers_format(vm: Host, client: docker.DockerClient) -> No
 def _has_io_stats(sample: dict[str, Any]) -> bool:
     values = {entry["op"]: entry["value"] for entry in sample["blkio_stats"]["io_service_bytes_recursive"] or []}
     return values.get("read", 0) > 4 * MB and values.get("write", 0) >= 4 * MB
+
+
+def _throttled_periods(sample: dict[str, Any]) -> int:
+    return sample["cpu_stats"]["throttling_data"]["throttled_periods"]
 
 
 def _read_cpu_times(vm: Host, container: Container) -> tuple[int, int]:
