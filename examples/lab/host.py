@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import json
+import os
 import signal
 import socket
 import subprocess
 import sys
 import time
+import uuid
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
+
+import msgspec
 
 from examples.lab import cgroups, clock
 from examples.lab.cgroups import LabCgroup
@@ -23,6 +27,7 @@ if TYPE_CHECKING:
 
 REPO = Path(__file__).resolve().parents[2]
 SOCKET = "/run/shoal/shoal.sock"
+_STAND_IN_DIRECTORY = "run/lab-bin"  # relative to a host's root; first in the daemon's PATH
 _EXIT_GRACE_PERIOD = 0.5  # seconds without a shoald process after which it counts as exited
 ProcessScope = Literal["all", "shoald", "manager"]
 State = Literal["off", "on", "running", "frozen"]
@@ -34,16 +39,28 @@ class Host:
     def __init__(self, lab: Lab, address: HostAddress) -> None:
         self.lab = lab
         self.address = address
-        self.name, self.ip, self.ip6 = address.name, address.ip, address.ip6
-        self.private_ip = address.private_ip
+        self.name = address.name
         self.is_manager = address.is_manager
         self.folder = lab.folder.host(address.name)
         self.log = self.folder / "shoald.log"
         self._nat_script = self.folder / "nat.sh"
+        self._disk_snapshot = self.folder / "disk-snapshot"
         self.group = LabCgroup(lab.folder.group, address.name)
 
     def __repr__(self) -> str:
         return f"<Host {self.name} {self.state()}>"
+
+    @property
+    def ip(self) -> str:
+        return self.address.ip
+
+    @property
+    def ip6(self) -> str:
+        return self.address.ip6
+
+    @property
+    def private_ip(self) -> str:
+        return self.address.private_ip
 
     @property
     def init(self) -> Process | None:
@@ -68,6 +85,16 @@ class Host:
     def root(self) -> Path:
         """The path of the host's root file system. Raises LabError if it is off."""
         return Path(f"/proc/{self._require_init().pid}/root")
+
+    @property
+    def disk(self) -> Path:
+        """The path of the host's disk, even while it is off. Its directory `shoal` is the host's /var/lib/shoal."""
+        return Path(f"/proc/{self.lab.rack.require_init().pid}/root{self.lab.folder.disk(self.name)}")
+
+    @property
+    def search_path(self) -> str:
+        """The daemon's PATH."""
+        return f"/{_STAND_IN_DIRECTORY}:{os.environ['PATH']}"
 
     @property
     def url(self) -> str:
@@ -131,6 +158,22 @@ class Host:
         self.lab.wires.reapply()
         if self._nat_script.exists():
             self.run("sh", stdin=self._nat_script.read_text())
+        if self.lab.blueprint.boot_ids:
+            (self.root / "run/boot-id").write_text(f"{uuid.uuid4()}\n")
+            self.run("mount", "--bind", "/run/boot-id", "/proc/sys/kernel/random/boot_id")
+
+    def change_address(self, last_byte: int) -> None:
+        """Cut the power, and give the host the address 10.77.0.`last_byte` from its next boot. Raises LabError."""
+        taken = {address.last for address in self.lab.addresses}
+        if last_byte in taken or not 1 < last_byte < 255:
+            raise LabError(f"cannot use {last_byte} as the last byte of an address: choose a free one from 2 to 254")
+        self.kill()
+
+        position = self.lab.addresses.index(self.address)
+        self.address = msgspec.structs.replace(self.address, last=last_byte)
+        self.lab.addresses[position] = self.address
+        self.lab.blueprint.changed_addresses[self.name] = last_byte
+        self.lab.folder.save(self.lab.blueprint)
 
     def put_behind_nat(self, kind: NatKind) -> None:
         """Move `ip` to a NAT router and give the host `private_ip`. This lasts until the lab is removed. Raises LabError."""
@@ -152,7 +195,7 @@ class Host:
         """Start this command line as the host's shoald, with its output appended to the host's log."""
         settings = [f"PYTHONPATH={REPO}", *([clock.install(self.root)] if self.lab.blueprint.clocks else [])]
         with open(self.log, "ab") as log:
-            command = self.command("setsid", "--fork", "env", *settings, *shoald)
+            command = self.command("setsid", "--fork", "env", f"PATH={self.search_path}", *settings, *shoald)
             subprocess.run(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, check=True)
 
     def wait(self, timeout: float = 60) -> None:
@@ -193,6 +236,15 @@ class Host:
                 f"shoald has exited on {self.name}",
                 timeout=timeout,
             )
+
+    def shut_down(self, timeout: float = 120) -> None:
+        """Shut the host down cleanly: stop shoald while `systemctl` reports a shutdown, then cut the power."""
+        systemctl = self.root / _STAND_IN_DIRECTORY / "systemctl"
+        systemctl.parent.mkdir(exist_ok=True)
+        systemctl.write_text('#!/bin/sh\n[ "$*" = is-system-running ] && echo stopping\nexit 1\n')
+        systemctl.chmod(0o755)
+        self.stop(timeout)
+        self.kill()
 
     def kill(self) -> None:
         """Simulate a power cut: all processes die immediately and only the disk remains. Idempotent."""
@@ -241,6 +293,30 @@ class Host:
     def set_clock(self, seconds: int) -> None:
         """Offset the daemons' wall clock by `seconds`, in a lab with `clocks`. A reboot resets it."""
         clock.set_offset(self.root, seconds)
+
+    def snapshot_disk(self) -> None:
+        """Copy the disk like a provider's snapshot, replacing the previous copy. A host that is on is frozen meanwhile."""
+        run("rm", "-rf", str(self._disk_snapshot))
+        must_freeze = self.state() in ("on", "running")
+        if must_freeze:
+            self.freeze()
+        try:
+            run("cp", "--archive", str(self.disk), str(self._disk_snapshot))
+        finally:
+            if must_freeze:
+                self.group.thaw()
+
+    def restore_disk(self) -> None:
+        """Cut the power, and reset the disk to its snapshot. Raises LabError if there is none."""
+        if not self._disk_snapshot.exists():
+            raise LabError(f"the disk of {self.name} has no snapshot")
+        self.erase_disk()
+        run("cp", "--archive", "--no-target-directory", str(self._disk_snapshot), str(self.disk))
+
+    def erase_disk(self) -> None:
+        """Cut the power and empty the disk, so that the host next boots as a new server."""
+        self.kill()
+        run("find", str(self.disk), "-xdev", "-mindepth", "1", "-delete")
 
     def used(self) -> tuple[int, int]:
         """Return the (used, free) bytes of the host's disk."""

@@ -42,6 +42,8 @@ class Blueprint(msgspec.Struct, frozen=True, kw_only=True):
     disks: str = ""  # a directory on a real disk, or "" to keep disks in memory
     flags: list[str] = []  # passed to every shoald
     clocks: bool = False  # whether each host has an adjustable clock
+    boot_ids: bool = False  # whether each boot has its own boot ID; user namespaces then cannot mount /proc
+    changed_addresses: dict[str, int] = {}  # the last byte by host name, after `Host.change_address`
     vms: VmConfig | None = None  # None for namespace hosts
 
     def hosts(self) -> list[HostAddress]:
@@ -50,7 +52,11 @@ class Blueprint(msgspec.Struct, frozen=True, kw_only=True):
             if not 0 <= count <= _MAX_HOSTS_PER_ROLE:
                 raise LabError(f"invalid number of {role} {count}: must be between 0 and {_MAX_HOSTS_PER_ROLE}")
         managers = [HostAddress(f"manager{n}", n, 10 + n) for n in range(1, self.managers + 1)]
-        return managers + [HostAddress(f"worker{n}", self.managers + n, 100 + n) for n in range(1, self.workers + 1)]
+        workers = [HostAddress(f"worker{n}", self.managers + n, 100 + n) for n in range(1, self.workers + 1)]
+        return [
+            msgspec.structs.replace(host, last=self.changed_addresses.get(host.name, host.last))
+            for host in managers + workers
+        ]
 
 
 class HostAddress(msgspec.Struct, frozen=True):

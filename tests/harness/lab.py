@@ -11,7 +11,7 @@
         cluster.until_ready()
 
 `cluster_lab` is an `examples.lab.hosts.Lab`, and `cluster` is an `examples.lab.cluster.Cluster`. The lab's hosts (`managers`,
-`workers`, `host("worker1")`) have `docker`, `shoal`, `run`, `kill`, `stop`, `start`, `freeze`, `thaw` and `fill`. The lab's `cut`,
+`workers`, `host("worker1")`) have `docker`, `shoal`, `run`, `kill`, `shut_down`, `start`, `freeze`, `thaw` and `fill`. The lab's `cut`,
 `drop`, `delay` and `heal` control the links. Every host has the busybox image. Failures raise LabError. On exit the lab is torn down,
 and any leaked resource fails the test.
 """
@@ -37,7 +37,9 @@ _TMPFS = Path("/dev/shm")
 class _WarmStartHost(Host):
     def launch(self, shoald: list[str]) -> None:
         """Start shoald from a preloaded interpreter, which includes the clock library if hosts have separate clocks."""
-        init, settings, library = self._require_init(), {}, ""
+        init = self._require_init()
+        settings = {"PATH": self.search_path}
+        library = ""
         if self.lab.blueprint.clocks:
             name, _, value = clock.install(self.root).partition("=")
             settings[name], library = value, self._clock()

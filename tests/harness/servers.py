@@ -204,6 +204,12 @@ class Servers:
             subprocess.run(self.lab.rack.command(*command), capture_output=True, text=True, check=False).stdout.split()
         )
 
+    def shut_down(self, host: Host) -> None:
+        """Shut a host down cleanly, through its service manager."""
+        (host.root / "run/shutting-down").touch()
+        host.run("/usr/local/sbin/systemctl", "stop", "shoald", timeout=_COMMAND_TIMEOUT)
+        host.kill()
+
     def boot(self, host: Host) -> None:
         """Power a host on, at first or after `host.kill()`. If Shoal is installed, it starts."""
         host.boot()

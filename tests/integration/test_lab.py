@@ -311,3 +311,23 @@ def test_a_second_lab_from_the_command_line(tmp_path: Path) -> None:
     assert not (tmp_path / "two").exists()
     assert not LabCgroup(Folder.named("two", tmp_path).group).pids()
     assert not list(Path("/sys/fs/cgroup").glob(f"*/{Folder.named('two', tmp_path).group}"))
+
+
+def test_host_boots_from_snapshot_at_new_address_after_clean_shutdown():
+    with make(1, 0, form=False, boot_ids=True) as cluster_lab:
+        host = cluster_lab.hosts[0]
+        first_boot = host.run("cat", "/proc/sys/kernel/random/boot_id")
+        host.docker("volume", "create", "early")
+        host.snapshot_disk()
+        host.docker("volume", "create", "late")
+
+        host.shut_down()
+        assert "host is shutting down" in host.log.read_text()
+
+        host.restore_disk()
+        host.change_address(200)
+        host.start()
+        assert host.docker("volume", "ls", "--quiet").split() == ["early"]
+        assert "10.77.0.200/24" in host.run("ip", "address")
+        assert host.run("cat", "/proc/sys/kernel/random/boot_id") != first_boot
+        assert cluster_lab.folder.load().hosts() == [host.address]
