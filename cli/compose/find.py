@@ -21,7 +21,7 @@ from common.compose.import_choice import ASK_ABOUT_IMPORT
 from common.compose.keys import require_compose_map
 from common.compose.service_names import cluster_service_name
 from common.compose.values import as_bool, as_str_list
-from common.compose.variables import stored_compose_files
+from common.compose.variables import StoredVariables, project_variables, stored_compose_files
 from common.composefile.interpolate import UnsetCallback, ignore_unset_variable
 from common.composefile.load import (
     MergedComposeFiles,
@@ -108,9 +108,9 @@ class ProjectLoader:
         self._shell = shell
         self._reader = ProjectFileReader()
         self._name = options.name
-        self._stored: Mapping[str, str] = {}
+        self._stored = StoredVariables()
 
-    def with_stored(self, stored: Mapping[str, str]) -> ProjectLoader:
+    def with_stored(self, stored: StoredVariables) -> ProjectLoader:
         """Return a loader that also uses the stack's stored variables. They cannot change the stack's name."""
         loader = copy(self)
         loader._name = self.find_name()
@@ -218,14 +218,14 @@ class ProjectLoader:
             return [*options.files], "--file"
 
         directory = os.path.abspath(options.directory)
-        env_files = options.env_files if "COMPOSE_FILE" in self._stored else ()
+        env_files = options.env_files if "COMPOSE_FILE" in project_variables(self._stored.values) else ()
         layers = read_project_variables(self._reader, directory, self._stored, self._shell, env_files).layers
         env = layers.merge()
         if not env.get("COMPOSE_FILE"):
             return _find_default_files(options.directory), ""
         source = layers.source_of("COMPOSE_FILE")
         if source == "cluster":
-            return _find_stored_files(directory, stored_compose_files(self._stored)), source
+            return _find_stored_files(directory, stored_compose_files(layers.stored)), source
         return env["COMPOSE_FILE"].split(env.get("COMPOSE_PATH_SEPARATOR") or os.pathsep), source
 
 

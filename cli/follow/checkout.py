@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
 from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
 from typing import TextIO
@@ -22,8 +21,8 @@ from cli.stack.plan_masking import mask_plan_values
 from cli.stack.prepare import build_images_and_deployment
 from cli.stack.request import send_deployment
 from cli.stack.target import confirm_project_origin
-from cli.stack.variables import stored_values_path
-from common.compose.variables import SELECTION_VARIABLES
+from cli.stack.variables import require_stored_variables
+from common.compose.variables import SELECTION_VARIABLES, StoredVariables, project_variables, split_variable_key
 from common.protocol.checkout_job import CheckoutJob
 
 DEFAULT_FILE = "compose.yaml"
@@ -42,8 +41,8 @@ def deploy_checkout(client: DaemonClient, job: CheckoutJob, out: TextIO) -> None
 def _deploy(client: DaemonClient, job: CheckoutJob, events: EventWriter) -> None:
     for registry, auth in job["credentials"].items():
         CredentialStore().save(registry, {"username": "", "password": "", **auth})
-    stored = client.get(stored_values_path(job["stack"]))
-    events.hide(value for name, value in stored.items() if name not in SELECTION_VARIABLES)
+    stored = require_stored_variables(client, job["stack"])
+    events.hide(value for key, value in stored.values.items() if split_variable_key(key)[1] not in SELECTION_VARIABLES)
 
     root = Path.cwd()
     project = _load_project(job, stored)
@@ -60,7 +59,7 @@ def _deploy(client: DaemonClient, job: CheckoutJob, events: EventWriter) -> None
     plan = send_deployment(node, project, body)
 
     print_plan_notes(plan)
-    print(*format_deploy_plan(mask_plan_values(plan, stored.values())), sep="\n")
+    print(*format_deploy_plan(mask_plan_values(plan, stored.values.values())), sep="\n")
 
 
 def _can_keep_checkout(project: ComposeProject) -> bool:
@@ -70,7 +69,7 @@ def _can_keep_checkout(project: ComposeProject) -> bool:
     return has_builds and not has_secrets
 
 
-def _load_project(job: CheckoutJob, stored: Mapping[str, str]) -> ComposeProject:
+def _load_project(job: CheckoutJob, stored: StoredVariables) -> ComposeProject:
     """Load the named file, or else the stored COMPOSE_FILE or compose.yaml. A development override is never added."""
     path = os.path.normpath(job["path"].lstrip("/"))
     is_directory = os.path.isdir(path)
@@ -84,4 +83,6 @@ def _load_project(job: CheckoutJob, stored: Mapping[str, str]) -> ComposeProject
     if is_named:
         return load(path)
     os.chdir(directory)
-    return load() if stored.get("COMPOSE_FILE") else load(DEFAULT_FILE)._replace(files_source="")
+    return (
+        load() if project_variables(stored.values).get("COMPOSE_FILE") else load(DEFAULT_FILE)._replace(files_source="")
+    )

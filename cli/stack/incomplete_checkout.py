@@ -10,6 +10,9 @@ from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.compose.find import COMPOSE_FILE_NAMES, OVERRIDE_FILE_NAMES, ComposeProject
+from cli.escape import escape_control_chars
+from cli.stack.differences import CheckoutDifference
+from cli.stack.local_values import find_local_value_differences
 from cli.stack.request import stack_api_path
 from common.compose.names import EXTENSION_KEY, Sections
 from common.composefile.env_files import find_env_files
@@ -21,13 +24,21 @@ from common.projectfiles.deployed import PATH_KEY, service_mounts
 _COMPOSE_FILE_ENDINGS = (".yaml", ".yml", ".json", "standard input")
 
 
-def describe_lost_settings(client: DaemonClient, project: ComposeProject, origin: Mapping[str, Any]) -> list[str]:
-    """Describe each loss with its fix. `origin` is the last deploy's ProjectOrigin. Raises ComposeError.
+def find_setting_differences(
+    client: DaemonClient, project: ComposeProject, origin: Mapping[str, Any] | None
+) -> list[CheckoutDifference]:
+    """Describe the lost settings and the local values. `origin` is the last deploy's ProjectOrigin. Raises ComposeError.
 
-    All services count, also in a partial deploy, because its origin replaces the one that later deploys are compared with.
+    The losses of all services count, also in a partial deploy, because its origin replaces the one that later deploys are compared with.
     """
+    if not origin:
+        return find_local_value_differences(project, lambda _: False)
     comparison = _CheckoutComparison(client, project, origin)
-    return [*comparison.describe_other_compose_files(), *comparison.describe_missing_env_files()]
+    differences = []
+    if losses := [*comparison.describe_other_compose_files(), *comparison.describe_missing_env_files()]:
+        lines = [f"Stack {project.name} was last deployed with other files.", *map(escape_control_chars, losses)]
+        differences.append(CheckoutDifference("\n".join(lines), stops_script=True))
+    return differences + find_local_value_differences(project, comparison.keeps_setting)
 
 
 class _CheckoutComparison:
@@ -123,6 +134,17 @@ class _CheckoutComparison:
     def _came_from(self, file: str, name: str) -> bool:
         return self._recorded_names is None or name in self._recorded_names.get(file, "").split()
 
+    def _is_ambiguous(self, file: str, name: str) -> bool:
+        """Return whether the stored value may be that of another file, because 0.3.0 imported all files into one list."""
+        return file != ".env" and any(
+            self._came_from(other, name) for other in self._recorded_names or () if other != file
+        )
+
+    def keeps_setting(self, path: Sequence[str]) -> bool:
+        """Return whether the setting is known to stay the same. Revisions do not show builds or the contents of secrets."""
+        deployed = _find_setting(self._deployed, path) if path[0] == "services" else None
+        return deployed is not None and deployed == _find_setting(self._new, path)
+
     def _changes_setting(self, path: Sequence[str]) -> bool:
         deployed = _find_setting(self._deployed, path)
         if deployed is None:  # revisions lack some settings, such as `build`
@@ -131,16 +153,16 @@ class _CheckoutComparison:
 
     def _find_lost_environment(self) -> Iterator[tuple[str, str]]:
         """Yield the file and the name of each variable that a service got from an `env_file` that is now missing."""
-        stored = self._compose.variables.layers.stored
         for service in self._compose["services"]:
             for env_file in find_env_files(service, self._compose):
                 file = self._project.files.relative_name(env_file.path)
                 was_read = self._is_other_directory if self._recorded_names is None else file in self._recorded_names
-                if os.path.exists(env_file.path) or not was_read:
+                if env_file.is_imported or os.path.exists(env_file.path) or not was_read:
                     continue
                 path = ("services", service, "environment")
                 for name, value in (_find_setting(self._deployed, path) or {}).items():
-                    is_missing = value and name not in stored and not name.startswith("COMPOSE_")
+                    is_supplied = name in env_file.stored and not self._is_ambiguous(file, name)
+                    is_missing = value and not is_supplied and not name.startswith("COMPOSE_")
                     if is_missing and self._came_from(file, name) and self._changes_setting((*path, name)):
                         yield file, name
 

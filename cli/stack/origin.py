@@ -15,8 +15,8 @@ def describe_origin(project: ComposeProject) -> dict[str, Any]:
     names = {relative_name(path): {*provided} for path, provided in compose.variables.files.items()}
     for service in compose["services"]:
         for file, values in read_env_files(service, compose):
-            if file.is_read:
-                names.setdefault(relative_name(file.path), set()).update(values)
+            if file.is_read or file.is_imported:
+                names.setdefault(relative_name(file.path), set()).update(file.stored if file.is_imported else values)
 
     return {
         **project.files.as_origin(),

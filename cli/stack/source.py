@@ -31,6 +31,16 @@ def read_checkout_source(directory: str) -> dict[str, Any] | None:
     return {"Commit": commit, "Subject": subject[:MAX_SUBJECT_LENGTH], "Uncommitted": bool(changes)}
 
 
+def is_committed_file(file: str) -> bool:
+    """Return whether Git tracks the file, and it has no uncommitted changes."""
+    path = Path(file).resolve()
+    try:
+        _run_git(path.parent, "ls-files", "--error-unmatch", "--", path.name)
+        return not _run_git(path.parent, "status", "--porcelain", "--", path.name)
+    except (OSError, subprocess.SubprocessError):
+        return False
+
+
 def _run_git(directory: Path, *arguments: str) -> str:
     command = ["git", "-C", str(directory), "--no-optional-locks", "-c", "core.fsmonitor=false", *arguments]
     result = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=_GIT_TIMEOUT, check=True)

@@ -12,15 +12,16 @@ from contextlib import redirect_stderr
 from typing import Any
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError, CliError
+from cli.api.errors import ApiError
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject, ProjectFiles, ProjectLoader
 from cli.escape import echo, escape_control_chars
 from cli.session import CliSession
-from cli.show.prompt import confirm, is_interactive
-from cli.stack.incomplete_checkout import describe_lost_settings
+from cli.show.prompt import is_interactive
+from cli.stack.differences import CheckoutDifference, confirm_differences
+from cli.stack.incomplete_checkout import find_setting_differences
 from cli.stack.request import stack_api_path
-from cli.stack.variables import warn_about_shadowed_variables, with_stored_variables
+from cli.stack.variables import warn_about_env_files, with_stored_variables
 
 
 def load_and_announce_project(session: CliSession, loader: ProjectLoader) -> ComposeProject:
@@ -33,7 +34,7 @@ def load_and_announce_project(session: CliSession, loader: ProjectLoader) -> Com
         announce_target(session, project.name, project.files)
     finally:
         sys.stderr.write(warnings.getvalue())
-    warn_about_shadowed_variables(project)
+    warn_about_env_files(project)
     return project
 
 
@@ -46,22 +47,13 @@ def announce_target(session: CliSession, stack: str, files: ProjectFiles | None)
 def confirm_project_origin(client: DaemonClient, project: ComposeProject, *, prompt: bool = True) -> None:
     """Act like `confirm_origin` before a deploy, but raise CliError in a script if the checkout would strip the stack."""
     deployed = _fetch_stack_summary(client, project.name)
-    losses = []
-    if origin := deployed.get("Origin"):
-        with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
-            losses = [*map(escape_control_chars, describe_lost_settings(client, project, origin))]
+    with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
+        differences = find_setting_differences(client, project, deployed.get("Origin"))
 
-    if not losses:
+    if not any(difference.stops_script for difference in differences):
         services = (project.only or project.compose["services"]) if project.keep_orphans else ()
-        _confirm_other_files(deployed, project.name, project.files, services, "replaces", prompt=prompt)
-        return
-    message = "\n".join([f"Stack {project.name} was last deployed with other files.", *losses])
-    if not prompt:
-        echo(f"WARNING: {message}", err=True)
-    elif is_interactive():
-        confirm(False, message, "Nothing was changed.")
-    else:
-        raise CliError(f"{message}\nNothing was changed. If this is intended, run `shoal up --yes`.")
+        differences += _find_other_files(deployed, project.name, project.files, services, "replaces", prompt=prompt)
+    confirm_differences(differences, prompt=prompt)
 
 
 def confirm_origin(
@@ -72,7 +64,8 @@ def confirm_origin(
     A terminal is also prompted if one of the `services`, which the command "replaces" or "removes" (`verb`), came from another
     directory of the same name. Scripts get a note about those from the manager.
     """
-    _confirm_other_files(_fetch_stack_summary(client, stack), stack, files, services, verb, prompt=prompt)
+    deployed = _fetch_stack_summary(client, stack)
+    confirm_differences(_find_other_files(deployed, stack, files, services, verb, prompt=prompt), prompt=prompt)
 
 
 def _fetch_stack_summary(client: DaemonClient, stack: str) -> dict[str, Any]:
@@ -84,17 +77,13 @@ def _fetch_stack_summary(client: DaemonClient, stack: str) -> dict[str, Any]:
         return {}  # the command reports any other cause than a new stack
 
 
-def _confirm_other_files(
+def _find_other_files(
     deployed: dict[str, Any], stack: str, files: ProjectFiles, services: Iterable[str], verb: str, *, prompt: bool
-) -> None:
-    change = _describe_origin_change(deployed, stack, files)
-    if not (prompt and is_interactive()):
-        if change:
-            echo(f"WARNING: {escape_control_chars(change)}", err=True)
-        return
-    takeover = _describe_takeover(deployed, stack, files.directory, services, verb)
-    if warnings := [escape_control_chars(text) for text in (takeover, change) if text]:
-        confirm(False, "\n".join(warnings), "Nothing was changed.")
+) -> list[CheckoutDifference]:
+    texts = [_describe_origin_change(deployed, stack, files)]
+    if prompt and is_interactive():
+        texts.insert(0, _describe_takeover(deployed, stack, files.directory, services, verb))
+    return [CheckoutDifference(escape_control_chars(text)) for text in texts if text]
 
 
 def _describe_origin_change(deployed: dict[str, Any], stack: str, files: ProjectFiles) -> str:

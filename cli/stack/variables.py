@@ -2,31 +2,40 @@
 
 from __future__ import annotations
 
+import os
+from collections.abc import Iterator, Mapping
+
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject, ComposeProjectOptions, ProjectLoader
-from cli.escape import echo
-from common.compose.variables import SELECTION_VARIABLES
-from common.composefile.env_files import find_env_files, read_env_files
+from cli.escape import echo, escape_control_chars
+from common.compose.variables import DOTENV, LOCAL_ONLY_VARIABLES, SELECTION_VARIABLES, StoredVariables
+from common.composefile.env_files import EnvFile, find_env_files, parse_env_file, read_env_files
+from common.composefile.load import MergedComposeFiles
 from common.composefile.variable_uses import find_variable_uses
+from common.errors import InvalidArgument
 
 # An invalid name, another user's stack, and an older release. A deploy reports those that matter.
 _STATUSES_WITHOUT_VARIABLES = (400, 403, 404)
 
 
 def stored_values_path(stack: str) -> str:
-    return "/shoal/v1/cluster" + object_path("stacks", stack, "variables/values")
+    return "/shoal/v1/cluster" + object_path("stacks", stack, "variables/values") + "?files=1"
 
 
-def fetch_stored_variables(client: DaemonClient, stack: str) -> dict[str, str]:
+def require_stored_variables(client: DaemonClient, stack: str) -> StoredVariables:
+    return StoredVariables.from_json(client.get(stored_values_path(stack)))
+
+
+def fetch_stored_variables(client: DaemonClient, stack: str) -> StoredVariables:
     """Raises ApiError if the managers are unavailable, because a deploy without the variables could strip production."""
     try:
-        return dict(client.get(stored_values_path(stack)))
+        return require_stored_variables(client, stack)
     except ApiError as error:
         if error.status in _STATUSES_WITHOUT_VARIABLES or error.is_not_a_manager:
-            return {}
+            return StoredVariables()
         raise
 
 
@@ -42,7 +51,7 @@ def find_variable_sources(project: ComposeProject) -> dict[str, str]:
     """Return the source of each variable that the project uses, or {} if its stack stores none."""
     compose = project.compose
     layers = compose.variables.layers
-    if not layers.stored:
+    if not compose.variables.stored.values:
         return {}
 
     names = {name for use in find_variable_uses(compose) for name in use.names}
@@ -51,25 +60,57 @@ def find_variable_sources(project: ComposeProject) -> dict[str, str]:
         sources["COMPOSE_FILE"] = "--file"
     if project.options.profiles:
         sources["COMPOSE_PROFILES"] = "--profile"
-    if any(file.adds_stored for name in compose["services"] for file in find_env_files(name, compose)):
-        sources = dict.fromkeys(layers.stored, "cluster") | sources
+    for service in compose["services"]:
+        for file in find_env_files(service, compose):
+            sources = dict.fromkeys(file.stored, "cluster") | sources
     return {name: source for name, source in sorted(sources.items()) if source}
 
 
-def warn_about_shadowed_variables(project: ComposeProject) -> None:
-    """Name the stored variables for which a service's `env_file` has another value. Raises CliError."""
+def warn_about_env_files(project: ComposeProject) -> None:
+    """Name the values in the checkout's env files that are cut short, or that differ from the stored ones. Raises CliError."""
     compose = project.compose
-    stored = compose.variables.layers.stored
-    if not stored:
-        return
-    with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
-        files = dict(entry for service in compose["services"] for entry in read_env_files(service, compose))
+    layers = compose.variables.layers
+    warnings = []
 
-    for file, values in files.items():
-        names = [name for name, value in values.items() if stored.get(name, value) != value]
-        if names and not file.adds_stored:
-            shown = project.files.relative_name(file.path)
-            echo(
-                f"WARNING: {shown} has other values than the cluster for {', '.join(names)}: remove the file to use the stored ones",
-                err=True,
-            )
+    def warn_unset(_name: str, location: str) -> None:  # the name is often the rest of a password
+        warnings.append(
+            f"{location}: the value refers to a variable that is not set: for a literal $, use single quotes"
+        )
+
+    with reporting_compose_errors(EXIT_INVALID_COMPOSE, compose):
+        files = [entry for service in compose["services"] for entry in read_env_files(service, compose, warn_unset)]
+    for file, values in files:
+        warnings.extend(_compare_env_file(file, values, compose))
+    is_compared = any(file.name == DOTENV and file.is_imported for file, _ in files)
+    if not is_compared and (names := _list_contradictions(layers.dotenv, layers.stored)):
+        warnings.append(f"{DOTENV} has other values than the cluster for {names}: the stored ones are used")
+
+    for warning in dict.fromkeys(warnings):
+        echo(f"WARNING: {escape_control_chars(warning)}", err=True)
+
+
+def _compare_env_file(file: EnvFile, values: Mapping[str, str], compose: MergedComposeFiles) -> Iterator[str]:
+    if file.is_imported:
+        if names := _list_ignored_values(file, compose):
+            yield f"{file.name} differs from the imported file in {names}: services get the imported one"
+    elif file.name != DOTENV:
+        remedy = f"store the file with `shoal env import --as {file.name} FILE`"
+        if file.stored:
+            yield f"{file.name} is missing, so the stored {', '.join(file.stored)} stand in for it: {remedy}"
+        elif names := _list_contradictions(values, compose.variables.layers.stored):
+            yield f"{file.name} has other values than the cluster for {names}: the file's are used"
+
+
+def _list_ignored_values(file: EnvFile, compose: MergedComposeFiles) -> str:
+    if not os.path.exists(file.path):
+        return ""
+    try:
+        values = parse_env_file(file, compose, {}, compose.env)
+    except (ValueError, InvalidArgument):
+        return "lines that cannot be read"
+    differing = (name for name, value in values.items() if file.stored.get(name) != value)
+    return ", ".join(name for name in differing if name not in LOCAL_ONLY_VARIABLES)
+
+
+def _list_contradictions(values: Mapping[str, str], stored: Mapping[str, str]) -> str:
+    return ", ".join(name for name, value in values.items() if stored.get(name, value) != value)

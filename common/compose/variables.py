@@ -1,11 +1,16 @@
-"""Ranks the sources of a project's variables, and validates the variables that the cluster stores for a stack."""
+"""Ranks the sources of a project's variables, and validates the variables that the cluster stores for a stack.
+
+A stored variable's key is FILE:NAME if it was imported from one of the project's env files, and otherwise NAME. The plain keys and those
+of `.env` are the project variables, which compose files can refer to. No name has a key of both kinds.
+"""
 
 from __future__ import annotations
 
+import hashlib
 import posixpath
 import re
-from collections.abc import Mapping
-from typing import NamedTuple
+from collections.abc import Collection, Mapping
+from typing import Any, NamedTuple
 
 from common.compose.ciphertext import has_ciphertext
 from common.errors import InvalidArgument
@@ -18,12 +23,16 @@ MAX_TOTAL_SIZE = 256 << 10  # bytes per stack
 LOCAL_ONLY_VARIABLES = ("COMPOSE_PROJECT_NAME", "COMPOSE_ENV_FILES", "COMPOSE_DISABLE_ENV_FILE")
 SELECTION_VARIABLES = ("COMPOSE_FILE", "COMPOSE_PROFILES")
 PROJECT_TEMPLATE = "project"  # the key of the VariableTemplate for uses outside any one object
+DOTENV = ".env"
+COMMIT_VARIABLE = "SHOAL_COMMIT"
+MAX_FILE_NAME_LENGTH = 255
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
 
 
 class VariableLayers(NamedTuple):
     """Holds a project's variables by source, from the lowest rank to the highest. `env_files` come from --env-file."""
 
+    git: Mapping[str, str] = {}
     dotenv: Mapping[str, str] = {}
     stored: Mapping[str, str] = {}
     env_files: Mapping[str, str] = {}
@@ -34,8 +43,97 @@ class VariableLayers(NamedTuple):
 
     def source_of(self, name: str) -> str:
         """Return the source of the variable's value, or "" if it is not set."""
-        sources = zip((".env", "cluster", "--env-file", "shell"), self, strict=True)
+        sources = zip(("git", ".env", "cluster", "--env-file", "shell"), self, strict=True)
         return next((source for source, layer in reversed([*sources]) if name in layer), "")
+
+
+class StoredVariables(NamedTuple):
+    """Holds the response of GET /shoal/v1/cluster/stacks/{name}/variables/values?files=1.
+
+    - `values`: the stored values by key.
+    - `inherited`: by service, the project variables that 0.3.0 supplied for a missing env file. It is None while a manager runs 0.3.0.
+    - `local_digests`: by key, the digests of the deployed values that came from a checkout or a shell.
+    """
+
+    values: Mapping[str, str] = {}
+    inherited: Mapping[str, Collection[str]] | None = {}
+    local_digests: Mapping[str, Collection[str]] = {}
+
+    @classmethod
+    def from_json(cls, body: Mapping[str, Any]) -> StoredVariables:
+        if not isinstance(body.get("Values"), dict):  # 0.3.0 returns only the values
+            return cls(body, inherited=None)
+        return cls(body["Values"], body["Inherited"], body["LocalDigests"])
+
+    def to_json(self) -> dict[str, Any]:
+        return {"Values": self.values, "Inherited": self.inherited, "LocalDigests": self.local_digests}
+
+    def inherited_by(self, service: str) -> Collection[str]:
+        return self.values if self.inherited is None else self.inherited.get(service, ())
+
+
+def variable_key(file: str, name: str) -> str:
+    return f"{file}:{name}" if file else name
+
+
+def split_variable_key(key: str) -> tuple[str, str]:
+    """Return the file, which can be "", and the name."""
+    file, _, name = key.rpartition(":")
+    return file, name
+
+
+def variables_of_file(stored: Mapping[str, str], file: str) -> dict[str, str]:
+    """Return the variables that were imported from `file`, by name."""
+    return {name: stored[variable_key(own, name)] for own, name in map(split_variable_key, stored) if own == file}
+
+
+def project_variables(stored: Mapping[str, str]) -> dict[str, str]:
+    return variables_of_file(stored, DOTENV) | variables_of_file(stored, "")
+
+
+def supply_env_file(stored: Mapping[str, str], file: str, inherited: Collection[str]) -> dict[str, str]:
+    """Return the stored variables that a service gets through one `env_file`. `inherited` is empty if the checkout has the file."""
+    if file == DOTENV:
+        return project_variables(stored)
+    if imported := variables_of_file(stored, file):
+        return imported
+    return {name: value for name, value in project_variables(stored).items() if name in inherited}
+
+
+def with_imported_file(stored: Mapping[str, str], file: str, values: Mapping[str, str]) -> dict[str, str]:
+    """Return `stored` with the values of an env file. If `file` is "", they are project variables that stand in for no file."""
+    updated = {**stored}
+    for name, value in values.items():
+        if file == DOTENV:
+            updated.pop(name, None)
+        updated[variable_key(file, name) if file else _project_key(stored, name)] = value
+    return updated
+
+
+def find_variable_keys(stored: Mapping[str, str], given: str) -> list[str]:
+    """Return the keys that a user means by NAME or FILE:NAME. They need not exist yet. Raises InvalidArgument."""
+    file, name = split_variable_key(given)
+    if file == DOTENV:
+        return [_project_key(stored, name)]
+    if file and not variables_of_file(stored, file):
+        raise InvalidArgument(f"the env file {file!r} is not stored: run `shoal env import` for it first")
+    if file:
+        return [given]
+
+    keys = sorted(key for key in stored if split_variable_key(key)[1] == name)
+    if len({stored[key] for key in keys}) > 1:
+        choices = (variable_key(DOTENV, name) if key == name else key for key in keys)
+        raise InvalidArgument(f"{name} has different values in several env files: write {' or '.join(choices)}")
+    return keys or [name]
+
+
+def _project_key(stored: Mapping[str, str], name: str) -> str:
+    imported = variable_key(DOTENV, name)
+    return imported if imported in stored else name
+
+
+def digest_value(stack: str, key: str, value: str) -> str:
+    return hashlib.sha256(f"{stack}\0{key}\0{value}".encode(errors="replace")).hexdigest()
 
 
 def stored_compose_files(stored: Mapping[str, str]) -> list[str]:
@@ -65,13 +163,16 @@ def check_stored_variables(stored: Mapping[str, str]) -> None:
     """Raise InvalidArgument unless a stack can store exactly these variables."""
     if len(stored) > MAX_VARIABLES:
         raise InvalidArgument(f"a stack can store at most {MAX_VARIABLES} variables: remove those that are unused")
-    for name, value in stored.items():
+    for key, value in stored.items():
+        file, name = split_variable_key(key)
+        if len(file) > MAX_FILE_NAME_LENGTH or not file.isprintable():
+            raise InvalidArgument(f"invalid env file {file[:MAX_FILE_NAME_LENGTH]!r}: use its path in the project")
         check_variable(name, value)
     if sum(len(value.encode()) for value in stored.values()) > MAX_TOTAL_SIZE:
         raise InvalidArgument(
             f"a stack's variables are limited to {MAX_TOTAL_SIZE >> 10} KiB in total: use secrets or configs for large values"
         )
-    for path in stored_compose_files(stored):
+    for path in stored_compose_files(project_variables(stored)):
         if posixpath.normpath(path).split("/")[0] in ("", ".", "..", "-") or re.search(r"[\\:;]", path):
             raise InvalidArgument(
                 "a stored COMPOSE_FILE must list relative paths inside the project, as in compose.yaml:deploy/production.yaml"

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 from common.compose.errors import ComposeError
 from common.compose.keys import check_compose_keys
 from common.compose.values import as_bool, as_key_value_map, as_labels, as_str, as_str_list
+from common.compose.variables import supply_env_file, variables_of_file
 from common.composefile.dotenv import parse_dotenv, read_dotenv
+from common.composefile.interpolate import UnsetCallback, ignore_unset_variable
 from common.composefile.load import MergedComposeFiles
+from common.composefile.project_variables import env_file_name
 from common.errors import InvalidArgument
 from common.notation.pairs import collect_environment, collect_labels
 
@@ -18,12 +21,14 @@ Entry = dict[str, Any]
 
 
 class EnvFile(NamedTuple):
-    """Describes an entry of `env_file`. With `adds_stored`, the stack's stored variables follow the file's, or stand in for them."""
+    """Describes an entry of `env_file`. The service gets the file's variables if it `is_read`, and then the `stored` ones."""
 
     path: str
+    name: str
     is_raw: bool
     is_read: bool
-    adds_stored: bool
+    is_imported: bool
+    stored: dict[str, str]
 
 
 def resolve_environment(name: str, compose: MergedComposeFiles) -> dict[str, str | None]:
@@ -36,9 +41,7 @@ def resolve_environment(name: str, compose: MergedComposeFiles) -> dict[str, str
     inline = as_key_value_map(compose["services"][name].get("environment"), f"{where}.environment")
     loaded: dict[str, str] = {}
     for file, values in read_env_files(name, compose):
-        loaded |= values
-        if file.adds_stored:
-            loaded |= compose.variables.layers.stored
+        loaded |= values | file.stored
         compose.budget.add_characters(sum(map(len, loaded.values())), f"{where}.env_file")
 
     pairs = [key if value is None else f"{key}={value}" for key, value in inline.items()]
@@ -49,28 +52,42 @@ def resolve_environment(name: str, compose: MergedComposeFiles) -> dict[str, str
     return {**loaded, **inline, **settings} if compose.compose_mode else {**inline, **loaded, **settings}
 
 
-def read_env_files(name: str, compose: MergedComposeFiles) -> Iterator[tuple[EnvFile, dict[str, str]]]:
-    """Yield each env file of the service with its own variables. Raises ComposeError."""
+def read_env_files(
+    name: str, compose: MergedComposeFiles, on_unset: UnsetCallback = ignore_unset_variable
+) -> Iterator[tuple[EnvFile, dict[str, str]]]:
+    """Yield each env file of the service with the variables that are read from it. Raises ComposeError."""
     where = f"services.{name}"
     inline = as_key_value_map(compose["services"][name].get("environment"), f"{where}.environment")
     scope = {**{key: value for key, value in inline.items() if value is not None}, **compose.env}
     earlier: dict[str, str] = {}
     for file in find_env_files(name, compose):
         try:
-            if not file.is_read:
-                values = {}
-            elif file.is_raw:
-                values = as_labels(collect_environment([file.path], (), compose.env), where)
-            else:
-                values = parse_dotenv(compose.reader.read_text(file.path), file.path, scope, earlier)
+            values = parse_env_file(file, compose, scope, earlier, on_unset) if file.is_read else {}
         except (ValueError, InvalidArgument) as error:
-            raise ComposeError(where, str(error), at=f"{where}.env_file") from None
-        earlier |= values
+            message = str(error)
+            if compose.variables.stored.values and not os.path.exists(file.path):
+                message += f": restore it, or store it with `shoal env import --as {file.name} FILE`"
+            raise ComposeError(where, message, at=f"{where}.env_file") from None
+        earlier |= values | file.stored
         yield file, values
+
+
+def parse_env_file(
+    file: EnvFile,
+    compose: MergedComposeFiles,
+    scope: Mapping[str, str],
+    earlier: Mapping[str, str],
+    on_unset: UnsetCallback = ignore_unset_variable,
+) -> dict[str, str]:
+    """Return the variables in the checkout's file. Raises ValueError, InvalidArgument."""
+    if file.is_raw:
+        return as_labels(collect_environment([file.path], (), compose.env), file.name)
+    return parse_dotenv(compose.reader.read_text(file.path), file.path, scope, earlier, on_unset)
 
 
 def find_env_files(name: str, compose: MergedComposeFiles) -> Iterator[EnvFile]:
     where = f"services.{name}.env_file"
+    stored = compose.variables.stored
     value = compose["services"][name].get("env_file") or []
     for item in value if isinstance(value, list) else [value]:
         entry = check_compose_keys(
@@ -81,11 +98,16 @@ def find_env_files(name: str, compose: MergedComposeFiles) -> Iterator[EnvFile]:
         path = compose.resolve_path(as_str(entry.get("path"), where))
         exists = os.path.exists(path)
         is_required = as_bool(entry.get("required", True), f"{where}.required")
+        file = env_file_name(path, compose.directory)
+        is_imported = bool(variables_of_file(stored.values, file))
+        supplied = supply_env_file(stored.values, file, () if exists else stored.inherited_by(name))
         yield EnvFile(
             path,
+            file,
             is_raw=bool(form) or not compose.compose_mode,
-            is_read=exists or (is_required and not compose.variables.layers.stored),
-            adds_stored=not exists or path == compose.resolve_path(".env"),
+            is_read=not is_imported if exists else is_required and not supplied,
+            is_imported=is_imported,
+            stored=supplied,
         )
 
 

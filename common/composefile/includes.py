@@ -11,7 +11,7 @@ from typing import Any
 
 from common.compose.build_contexts import is_local_build_context
 from common.compose.errors import ComposeError
-from common.compose.keys import check_compose_keys
+from common.compose.keys import check_compose_keys, require_compose_map
 from common.compose.names import SECTIONS
 from common.compose.values import as_key_value_map, as_list, as_str, as_str_list
 from common.composefile.budget import ComposeExpansionBudget
@@ -53,8 +53,10 @@ class IncludeResolver:
                 name: self._resolve_extends(name, service, services, cache) for name, service in services.items()
             }
             content = {**content, "services": resolved}
+        included: Content = {}
         for index, entry in enumerate(as_list(content.get("include"), "include")):
-            content = _merge_include(content, self._load_include(entry, f"include[{index}]"), f"include[{index}]")
+            included = _merge_include(included, self._load_include(entry, f"include[{index}]"), f"include[{index}]")
+        content = _override_included(content, included)
         return {key: value for key, value in content.items() if key != "include"}
 
     def _enter_file(self, path: str, where: str) -> tuple[str, tuple[str, ...]]:
@@ -132,7 +134,7 @@ class IncludeResolver:
 
 
 def _merge_include(content: Content, included: Content, where: str) -> Content:
-    """Add an included project. An object defined in both projects must have identical definitions."""
+    """Add an included project to the earlier ones. An object defined in two of them must have identical definitions."""
     merged = dict(content)
     for section in SECTIONS:
         existing, added = content.get(section) or {}, included.get(section) or {}
@@ -142,6 +144,20 @@ def _merge_include(content: Content, included: Content, where: str) -> Content:
             )
         if added:
             merged[section] = {**existing, **added}
+    return merged
+
+
+def _override_included(content: Content, included: Content) -> Content:
+    """Add the included objects to a document, whose own definitions are merged over them."""
+    merged = dict(content)
+    for section, added in included.items():
+        entries = {**require_compose_map(content.get(section), section)}
+        for name, base in added.items():
+            own = entries.setdefault(name, base)
+            if own != base:
+                del entries[name]  # it stays out after `!reset`
+                entries |= merge_compose_maps({section: {name: base}}, {section: {name: own}}).get(section, {})
+        merged[section] = entries
     return merged
 
 

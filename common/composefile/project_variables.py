@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import os
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from common.compose.values import as_bool
-from common.compose.variables import VariableLayers
+from common.compose.variables import StoredVariables, VariableLayers, project_variables, variables_of_file
 from common.composefile.dotenv import parse_dotenv
 from common.composefile.interpolate import UnsetCallback, ignore_unset_variable
 from common.composefile.reader import ProjectFileReader
+from common.fs.local_files import to_posix_path
 
 
 class ProjectVariables(NamedTuple):
@@ -18,28 +20,40 @@ class ProjectVariables(NamedTuple):
 
     layers: VariableLayers = VariableLayers()
     files: Mapping[str, Collection[str]] = {}
+    stored: StoredVariables = StoredVariables()
 
 
 def read_project_variables(
     reader: ProjectFileReader,
     directory: str,
-    stored: Mapping[str, str],
+    stored: StoredVariables,
     shell: Mapping[str, str],
     env_files: Sequence[str] = (),
     on_unset: UnsetCallback = ignore_unset_variable,
 ) -> ProjectVariables:
     """Combine the stored and shell variables with `env_files`, or else with the directory's .env. Raises InvalidArgument."""
-    outranking = shell if env_files else {**stored, **shell}
+    shared = project_variables(stored.values)
+    outranking = shell if env_files else {**shared, **shell}
     values: dict[str, str] = {}
     files = {}
     for path in env_files or default_env_files(directory, shell):
-        own = parse_dotenv(reader.read_text(path), path, outranking, {**stored, **values}, on_unset)
-        files[path] = [name for name, value in own.items() if value]
-        values |= own
+        imported = variables_of_file(stored.values, env_file_name(path, directory)) if env_files else {}
+        if not imported or os.path.exists(path):
+            own = parse_dotenv(reader.read_text(path), path, {**imported, **outranking}, {**shared, **values}, on_unset)
+            files[path] = [name for name, value in own.items() if value]
+            values |= own
+        values |= imported
 
     if env_files:
-        return ProjectVariables(VariableLayers(stored=stored, env_files=values, shell=shell), files)
-    return ProjectVariables(VariableLayers(dotenv=values, stored=stored, shell=shell), files)
+        return ProjectVariables(VariableLayers(stored=shared, env_files=values, shell=shell), files, stored)
+    return ProjectVariables(VariableLayers(dotenv=values, stored=shared, shell=shell), files, stored)
+
+
+def env_file_name(path: str, directory: str) -> str:
+    """Return the name under which an env file is stored, which is the same in every checkout."""
+    with suppress(ValueError):  # another drive on Windows
+        path = os.path.relpath(path, directory)
+    return to_posix_path(os.fsencode(path).decode(errors="replace"))
 
 
 def default_env_files(directory: str, shell: Mapping[str, str]) -> list[str]:

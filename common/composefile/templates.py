@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from common.compose.names import EXTENSION_KEY
-from common.compose.variables import PROJECT_TEMPLATE, SELECTION_VARIABLES
+from common.compose.variables import DOTENV, PROJECT_TEMPLATE, SELECTION_VARIABLES
 from common.composefile.dotenv import find_dotenv_references
-from common.composefile.env_files import read_env_files
+from common.composefile.env_files import EnvFile, read_env_files
 from common.composefile.load import MergedComposeFiles
 from common.composefile.variable_uses import VariableUse, find_variable_uses
 
@@ -34,7 +34,7 @@ def build_variable_templates(compose: MergedComposeFiles) -> dict[str, dict[str,
     templates = {key: _build_template(compose, uses[key]) for key in {*uses, *services}}
     for key, name in services.items():
         _add_env_files(templates[key], name, compose)
-    return {key: {field: value for field, value in templates[key].items() if value} for key in sorted(templates)}
+    return {key: {field: value for field, value in templates[key].items() if value != {}} for key in sorted(templates)}
 
 
 def _build_template(compose: MergedComposeFiles, uses: Sequence[VariableUse]) -> dict[str, Any]:
@@ -70,10 +70,35 @@ def _is_applied_by_managers(path: Sequence[str]) -> bool:
 
 
 def _add_env_files(template: dict[str, Any], service: str, compose: MergedComposeFiles) -> None:
-    files: list[dict[str, str] | None] = []
-    for file, values in read_env_files(service, compose):
-        files += [values, None] if file.adds_stored else [values]
-    if None in files:
-        template["EnvFiles"] = files
-        template["Stored"] = {**compose.variables.layers.stored}
+    stored = compose.variables.stored
+    files = [*read_env_files(service, compose)]
+    if files:
         template["Settings"]["environment"] = compose.uninterpolated.sections["services"][service].get("environment")
+    if stored.inherited is None:
+        _add_env_files_for_older_managers(template, files, stored.values)
+        return
+
+    template["Files"] = [
+        {
+            "Name": file.name,
+            "Imported": file.is_imported,
+            "Local": values if file.is_read else None,
+            "Stored": file.stored,
+        }
+        for file, values in files
+    ]
+    can_inherit = any(not file.is_imported and file.name != DOTENV for file, _ in files)
+    template["Inherited"] = sorted(stored.inherited_by(service)) if can_inherit else []
+
+
+def _add_env_files_for_older_managers(
+    template: dict[str, Any], files: Sequence[tuple[EnvFile, dict[str, str]]], stored: Mapping[str, str]
+) -> None:
+    contents: list[dict[str, str] | None] = []
+    for file, values in files:
+        contents.append(values)
+        if file.name == DOTENV or not file.is_read:
+            contents.append(None)
+    if None in contents:
+        template["EnvFiles"] = contents
+        template["Stored"] = {**stored}

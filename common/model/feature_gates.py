@@ -56,6 +56,7 @@ ROUTE_OPTIONS = (
 )
 DEPLOY_PROGRESS = "deploy progress"  # an older leader would not record it, and would wait for skipped migrations
 STACK_VARIABLES = "stack variables"  # an older manager cannot read them in the log
+ENV_FILES = "env files"  # an older manager would mix the variables of all imported files
 STACK_BUILDS = "stack builds"  # an older leader would ignore the user of a followed stack, and requests to poll
 SLOT_PINS = "slot pins"  # an older manager cannot read pins in the log
 CLUSTER_BACKUPS = "cluster backups"  # an older leader would not take the scheduled backups
@@ -108,6 +109,7 @@ SUPPORTED_FEATURES = [
     VOLUME_REVERT,
     DEPLOY_PROGRESS,
     STACK_VARIABLES,
+    ENV_FILES,
     STACK_BUILDS,
     SLOT_PINS,
     CLUSTER_BACKUPS,

@@ -58,6 +58,15 @@ class RevisionSource(Spec, omit_defaults=False, frozen=True, kw_only=True):
     uncommitted: bool = False
 
 
+class EnvFileTemplate(Spec, frozen=True, kw_only=True):
+    """Records what a service got through one `env_file`. `local` is None if no file was read, and `stored` outranks it."""
+
+    name: str
+    imported: bool = False
+    local: dict[str, str] | None = None
+    stored: dict[str, str] = {}
+
+
 class VariableTemplate(Spec, frozen=True, kw_only=True):
     """Records how one object of a project uses variables, so that other values can be applied without the project's files.
 
@@ -65,7 +74,8 @@ class VariableTemplate(Spec, frozen=True, kw_only=True):
     - `fixed`: the variables that only a client can apply, each with a place that uses it.
     - `values`: what each variable that it uses was at the time, or None if it was unset.
     - `defaults`, `stored`: what .env and the cluster had for them.
-    - `env_files`: the contents of a service's env files if they include the stored variables, for which None stands.
+    - `files`: a service's env files. `inherited` names the project variables that it keeps in place of a missing one.
+    - `env_files`: what 0.3.0 records instead of those two: the files' contents, in which None stands for all project variables.
     """
 
     settings: dict[str, Any] = {}
@@ -74,6 +84,8 @@ class VariableTemplate(Spec, frozen=True, kw_only=True):
     defaults: dict[str, str] = {}
     stored: dict[str, str] = {}
     env_files: list[dict[str, str] | None] = []
+    files: list[EnvFileTemplate] = []
+    inherited: list[str] | None = None
 
 
 class Deployment(Spec, frozen=True, kw_only=True):

@@ -11,24 +11,29 @@ from common.model.stack import StackSpec
 
 
 class StoredVariable(Spec, frozen=True, kw_only=True):
-    """Holds one value, encrypted by the Vault, with its last change."""
+    """Holds one value, encrypted by the Vault, with its last change. `file` is the env file that it was imported from, if any."""
 
     name: str
     sealed: bytes
     author: str = msgspec.field(name="By", default="")
     at: datetime = EPOCH
+    file: str = ""
 
 
 class StackVariables(Object, frozen=True, kw_only=True):
-    """Stores a stack's variables, sorted by name. Like volumes, they can exist before its first deploy and after its removal."""
+    """Stores a stack's variables, sorted by key. Like volumes, they can exist before its first deploy and after its removal."""
 
     spec: StackSpec
     variables: list[StoredVariable] = []
 
 
 class VariablesUpdate(Spec, frozen=True, kw_only=True):
-    """Holds the body of POST /shoal/v1/cluster/stacks/{name}/variables and …/variables/apply."""
+    """Holds the body of POST /shoal/v1/cluster/stacks/{name}/variables and …/variables/apply.
+
+    An import sets `file` to the env file that `values` stand in for, or to "". Otherwise, each key is NAME or FILE:NAME.
+    """
 
     values: dict[str, str] = msgspec.field(name="Set", default_factory=dict)
     unset: list[str] = []
+    file: str | None = None
     author: str = msgspec.field(name="By", default="")

@@ -10,11 +10,13 @@ from aiohttp import web
 from common.api import http
 from common.auth import caller
 from common.compose.names import check_stack_name
+from common.compose.variables import project_variables
 from common.errors import Unavailable
 from common.model.variables import VariablesUpdate
 from manager.api.base import Endpoints
 from manager.api.stacks import PATH as STACKS_PATH
 from manager.api.stacks import revision_author
+from manager.stacks.deployed_variables import describe_stored_variables
 from manager.stacks.variables import find_stack_variables, read_stored_variables, store_variables, update_variables
 from manager.store.base import Change, StoreView
 from manager.validation.confinement import check_stack_access
@@ -33,14 +35,18 @@ class StackVariablesApi(Endpoints):
     async def list_names(self, request: web.Request) -> web.Response:
         record = find_stack_variables(self._context.view, _accessible_stack(request))
         variables = record.variables if record else []
-        return http.json_response([{"Name": each.name, "By": each.author, "At": each.at} for each in variables])
+        return http.json_response(
+            [{"Name": each.name, "File": each.file, "By": each.author, "At": each.at} for each in variables]
+        )
 
     async def read_values(self, request: web.Request) -> web.Response:
-        """Return the values by name. Whoever deploys the stack needs them to load its compose files."""
+        """Return the project variables by name, or with `files=1` a StoredVariables. A deploy needs them to load its files."""
         stack = _accessible_stack(request)
         with suppress(Unavailable):  # the deploy that follows reports a lost quorum
             await self._context.store.barrier()
-        response = http.json_response(read_stored_variables(self._context.view, stack, self._context.vault))
+        stored = describe_stored_variables(self._context.view, stack, self._context.vault)
+        body = stored.to_json() if http.query_bool(request, "files") else project_variables(stored.values)
+        response = http.json_response(body)
         response.headers["Cache-Control"] = "no-store"
         return response
 

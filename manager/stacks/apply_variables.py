@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from common.compose.service_names import cluster_service_name
 from common.compose.spelling import with_current_key_names
+from common.compose.variables import DOTENV
 from common.composefile.budget import ComposeExpansionBudget
 from common.errors import Conflict
 from common.model import Deployment, Revision, Service, Stack
@@ -23,7 +24,7 @@ from manager.stacks.variable_templates import (
     TemplateChange,
     effective_values,
     find_differences,
-    uses_variable,
+    find_stored_values,
     with_stored_values,
 )
 from manager.stacks.variables import read_stored_variables, store_variables
@@ -45,7 +46,8 @@ def check_variables_unchanged(view: StoreView, name: str, deployment: Deployment
     """Raise Conflict if the client read other values than the stored ones. A slow build must not undo a password change."""
     stored = read_stored_variables(view, name, vault)
     for template in deployment.templates.values():
-        if stale := find_differences(template.stored, with_stored_values(template, stored).stored):
+        current = with_stored_values(template, stored)
+        if stale := find_differences(find_stored_values(template), find_stored_values(current)):
             raise Conflict(
                 f"stored variables of stack {name} changed after the project was read ({summarize_names(sorted(stale))}): "
                 "run the command again"
@@ -62,8 +64,8 @@ def plan_apply_variables(
         raise CheckoutRequired(f"stack {name} has no revision to apply variables to")
 
     deployment, names = _reevaluate(_running_deployment(view, stack, vault, author), values)
-    templates = deployment.templates.values()
-    unused = [each for each in sorted(values) if not any(uses_variable(template, each) for template in templates)]
+    used = {key for template in deployment.templates.values() for key in find_stored_values(template)}
+    unused = [key for key in sorted(values) if key.removeprefix(f"{DOTENV}:") not in used]
     notes = [f"The running services do not refer to {summarize_names(unused)}"] if unused else []
     if not deployment.only:
         plan = DeployPlan(name=name, revision=stack.current_revision.number, changed=False, notes=notes)
@@ -173,5 +175,9 @@ def _find_used_values(stack: Stack, revision: Revision, names: Collection[str], 
     used: dict[str, str | None] = {}
     for template in unseal_templates(stack, revision, vault).values():
         values = effective_values(template)
-        used |= {name: values.get(name) for name in names if uses_variable(template, name) and used.get(name) is None}
+        used |= {
+            name: values.get(name)
+            for name in names
+            if (name in values or template.env_files) and used.get(name) is None
+        }
     return used

@@ -5,18 +5,19 @@ A setting changes only if its template reproduces the deployed value from the ol
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from msgspec.structs import replace
 
 from common.compose.errors import ComposeError
 from common.compose.values import as_key_value_map, as_labels, as_str
+from common.compose.variables import DOTENV, project_variables, supply_env_file, variable_key, variables_of_file
 from common.composefile.budget import ComposeExpansionBudget
 from common.composefile.commands import normalize_command
 from common.composefile.interpolate import interpolate, referenced_variables
 from common.errors import Conflict
-from common.model.stack import VariableTemplate
+from common.model.stack import EnvFileTemplate, VariableTemplate
 
 _ABSENT = object()
 
@@ -30,8 +31,16 @@ def find_differences(old: Mapping[str, str | None], new: Mapping[str, str | None
     return {name for name in {*old, *new} if old.get(name) != new.get(name)}
 
 
-def uses_variable(template: VariableTemplate, name: str) -> bool:
-    return name in template.values or bool(template.env_files)
+def find_stored_values(template: VariableTemplate) -> dict[str, str]:
+    """Return the stored values that the object was deployed with. Project variables have plain keys."""
+    values = {**template.stored}
+    for file in template.files:
+        values |= {stored_value_key(file, name): value for name, value in file.stored.items()}
+    return values
+
+
+def stored_value_key(file: EnvFileTemplate, name: str) -> str:
+    return variable_key(file.name, name) if file.imported and file.name != DOTENV else name
 
 
 def effective_values(template: VariableTemplate) -> dict[str, str | None]:
@@ -40,14 +49,22 @@ def effective_values(template: VariableTemplate) -> dict[str, str | None]:
 
 def with_stored_values(template: VariableTemplate, stored: Mapping[str, str]) -> VariableTemplate:
     """Return the template with these stored variables. One that was set since the deploy also replaces a value from its shell."""
-    used = {name: value for name, value in stored.items() if uses_variable(template, name)}
+    shared = project_variables(stored)
+    used = {name: value for name, value in shared.items() if name in template.values or template.env_files}
     values = {**template.values}
     for name in find_differences(template.stored, used) & values.keys():
         if name in used:
             values[name] = used[name]
         elif values[name] == template.stored[name]:
             values[name] = template.defaults.get(name)
-    return replace(template, values=values, stored=used)
+    files = [_with_stored_file(file, stored, template.inherited or ()) for file in template.files]
+    return replace(template, values=values, stored=used, files=files)
+
+
+def _with_stored_file(file: EnvFileTemplate, stored: Mapping[str, str], inherited: Collection[str]) -> EnvFileTemplate:
+    is_imported = bool(variables_of_file(stored, file.name))
+    supplied = supply_env_file(stored, file.name, inherited if file.local is None else ())
+    return replace(file, local=None if is_imported else file.local, stored=supplied, imported=is_imported)
 
 
 class TemplateChange:
@@ -108,6 +125,8 @@ def _merge_env_files(template: VariableTemplate) -> dict[str, str]:
     merged: dict[str, str] = {}
     for values in template.env_files:
         merged |= template.stored if values is None else values
+    for file in template.files:
+        merged |= (file.local or {}) | file.stored
     return merged
 
 

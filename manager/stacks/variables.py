@@ -6,17 +6,27 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from common.compose.variables import check_stored_variables
+from common.compose.variables import (
+    DOTENV,
+    MAX_VARIABLES,
+    check_stored_variables,
+    check_variable,
+    find_variable_keys,
+    project_variables,
+    split_variable_key,
+    variable_key,
+    with_imported_file,
+)
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.ids import random_object_id
 from common.model import StackSpec, StackVariables
-from common.model.feature_gates import STACK_VARIABLES
+from common.model.feature_gates import ENV_FILES, STACK_VARIABLES
 from common.model.variables import StoredVariable, VariablesUpdate
 from common.text.suggest import did_you_mean
 from manager.stacks.revisions import find_stack
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support
+from manager.validation.version_skew import check_managers_support, find_outdated_manager
 
 
 def find_stack_variables(view: StoreView, stack: str) -> StackVariables | None:
@@ -31,22 +41,40 @@ def read_stored_variables(view: StoreView, stack: str, vault: Vault) -> dict[str
     record = find_stack_variables(view, stack)
     if record is None:
         return {}
-    return {variable.name: vault.unseal(record.id, variable.sealed).decode() for variable in record.variables}
+    return {
+        variable_key(each.file, each.name): vault.unseal(record.id, each.sealed).decode() for each in record.variables
+    }
 
 
 def update_variables(stack: str, stored: Mapping[str, str], update: VariablesUpdate) -> dict[str, str]:
     """Return the variables after the update. Raises InvalidArgument, NotFound."""
+    if max(len(update.values), len(update.unset)) > MAX_VARIABLES:
+        raise InvalidArgument(f"a request can change at most {MAX_VARIABLES} variables")
+    updated = {**stored}
     for name in update.unset:
         if name in update.values:
             raise InvalidArgument(f"variable {name!r} cannot be both set and unset")
-        if name not in stored:
-            raise NotFound(f"stack {stack} has no stored variable {name!r}{did_you_mean(name, stored)}")
-    kept = {name: value for name, value in stored.items() if name not in update.unset}
-    return kept | update.values
+        for key in find_variable_keys(stored, name):
+            if key not in stored:
+                raise NotFound(f"stack {stack} has no stored variable {name!r}{did_you_mean(name, stored)}")
+            updated.pop(key, None)
+
+    if update.file is not None:
+        for name, value in update.values.items():
+            check_variable(name, value)
+        return with_imported_file(updated, update.file, update.values)
+    for name, value in update.values.items():
+        updated |= dict.fromkeys(find_variable_keys(stored, name), value)
+    return updated
 
 
 def store_variables(view: StoreView, stack: str, values: Mapping[str, str], vault: Vault, author: str) -> list[Change]:
     """Return the changes after which the stack has exactly these variables. Raises InvalidArgument, Conflict."""
+    if any(split_variable_key(key)[0] not in ("", DOTENV) for key in values):
+        check_managers_support(view, ENV_FILES, "importing the env files of services")
+    elif find_outdated_manager(view, ENV_FILES):
+        values = project_variables(values)
+
     stored = read_stored_variables(view, stack, vault)
     if values == stored:
         return []
@@ -59,9 +87,10 @@ def store_variables(view: StoreView, stack: str, values: Mapping[str, str], vaul
     if not values:
         return [DeleteObject(record)]
 
-    variables = {variable.name: variable for variable in record.variables}
-    for name, value in values.items():
-        if value != stored.get(name):
+    variables = {variable_key(each.file, each.name): each for each in record.variables}
+    for key, value in values.items():
+        if value != stored.get(key):
+            file, name = split_variable_key(key)
             sealed = vault.seal(record.id, value.encode())
-            variables[name] = StoredVariable(name=name, sealed=sealed, author=author, at=view.now)
-    return [PutObject(replace(record, variables=[variables[name] for name in sorted(values)]))]
+            variables[key] = StoredVariable(name=name, file=file, sealed=sealed, author=author, at=view.now)
+    return [PutObject(replace(record, variables=[variables[key] for key in sorted(values)]))]

@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 
 from common.auth import caller
+from common.compose.variables import variable_key
 from common.model import (
     Node,
     RegistryTag,
@@ -139,7 +140,7 @@ def _changed_variables(before: StackVariables | None, change: Change) -> list[st
     assert isinstance(change.object, StackVariables)
     old = before.variables if before else []
     new = [] if isinstance(change, DeleteObject) else change.object.variables
-    return sorted({variable.name for variable in {*old} ^ {*new}})
+    return sorted({variable_key(variable.file, variable.name) for variable in {*old} ^ {*new}})
 
 
 def _newly_used_secrets(view: StoreView, change: Change) -> Iterator[AuditedObject]:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection
 from operator import attrgetter
 from typing import Any, NamedTuple
 
+from common.compose.variables import DOTENV
 from common.errors import Conflict
 from common.model import (
     BackupTarget,
@@ -29,6 +30,7 @@ from common.model.feature_gates import (
     CLUSTER_BACKUPS,
     CONTAINER_EXTENSIONS,
     DATA_PATH_ENCRYPTION,
+    ENV_FILES,
     INTERVAL_SCHEDULES,
     MANUAL_FAILOVER,
     OPERATIONS,
@@ -124,6 +126,7 @@ def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str
     if OPERATIONS not in features and (names := [restore.volume for restore in active_restores(view)]):
         parts.append(f"in-place restores ({summarize_names(names)})")
     parts += _describe_ignored_follow_users(view, features)
+    parts += _describe_ignored_env_files(view, features)
     if REBALANCING not in features and any(item.auto_rebalance or item.rebalancing_since for item in view.all(Cluster)):
         parts.append("rebalancing (swarm update --rebalance)")
     if DATA_PATH_ENCRYPTION not in features and any(item.data_path_encryption for item in view.all(Cluster)):
@@ -138,6 +141,14 @@ def _describe_ignored_follow_users(view: StoreView, features: Collection[str]) -
         return []
     names = [stack.spec.name for stack in view.all(Stack) if stack.follow and stack.follow.user]
     return [f"users of followed stacks ({summarize_names(names)})"] if names else []
+
+
+def _describe_ignored_env_files(view: StoreView, features: Collection[str]) -> list[str]:
+    if ENV_FILES in features:
+        return []
+    records = view.all(StackVariables)
+    names = [record.spec.name for record in records if any(each.file not in ("", DOTENV) for each in record.variables)]
+    return [f"imported env files ({summarize_names(names)})"] if names else []
 
 
 def deleted_last_gated_object(view: StoreView, event: CommitEvent) -> bool:

@@ -50,7 +50,7 @@ async def _parse_project(builder: LocalImageBuilder, manager: LocalManagerClient
     from worker.api.projects.compose_file import load_compose_text
 
     file = await http.read_json(request, ComposeTextRequest)
-    stored = await manager.get(f"/shoal/v1/cluster/stacks/{quote(file.name, safe='')}/variables/values", {})
+    stored = await manager.get(f"/shoal/v1/cluster/stacks/{quote(file.name, safe='')}/variables/values", {"files": "1"})
     async with http.interrupt_on_disconnect(request):
         deployment = await load_compose_text(builder, file.name, file.text, file.deployed, stored)
     return http.json_response({"deployment": replace(deployment, author=caller.current_caller().name)})

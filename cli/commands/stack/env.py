@@ -21,14 +21,23 @@ from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.status_area import StatusLines
 from cli.show.units import format_timestamp_age
+from cli.stack.import_target import find_import_target
 from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
 from cli.stack.plan_masking import MASK, mask_plan_values, show_values_option
 from cli.stack.request import deploying_user, stack_api_path
 from cli.stack.selection import select_stack
 from cli.stack.target import announce_target
-from cli.stack.variables import stored_values_path
+from cli.stack.variables import require_stored_variables
 from common.compose.names import STACK_LABEL
-from common.compose.variables import check_variable
+from common.compose.variables import (
+    DOTENV,
+    check_variable,
+    find_variable_keys,
+    project_variables,
+    split_variable_key,
+    variable_key,
+    variables_of_file,
+)
 from common.composefile.reader import ProjectFileReader
 
 _COLUMNS: Columns = {
@@ -36,6 +45,7 @@ _COLUMNS: Columns = {
     "Value": ("VALUE", lambda variable: variable["Value"]),
     "At": ("CHANGED", lambda variable: format_timestamp_age(variable["At"])),
     "By": ("BY", lambda variable: variable["By"]),
+    "File": ("FILE", lambda variable: variable["File"]),
 }
 _apply_option = click.option(
     "--apply", "applies", is_flag=True, help="Also update the running services, and wait for them"
@@ -54,8 +64,10 @@ _stack_option = click.option(
 def ls(session: CliSession, stack: str | None, form: str, quiet: bool, show_values: bool) -> None:
     stack = _require_stack(session, stack)
     listed = session.client.get(stack_api_path(stack, "variables"))
-    values = session.client.get(stored_values_path(stack)) if show_values else {}
-    variables = [{**variable, "Value": values.get(variable["Name"], MASK)} for variable in listed]
+    values = require_stored_variables(session.client, stack).values if show_values else {}
+    variables = [{"File": "", **variable} for variable in listed]
+    for variable in variables:
+        variable["Value"] = values.get(variable_key(variable["File"], variable["Name"]), MASK)
     print_list(
         variables,
         _COLUMNS,
@@ -77,7 +89,10 @@ def ls(session: CliSession, stack: str | None, form: str, quiet: bool, show_valu
 @click.argument("settings", nargs=-1, required=True, metavar="NAME[=VALUE]")
 @click.pass_obj
 def set_variables(session: CliSession, stack: str | None, applies: bool, settings: tuple[str, ...]) -> None:
-    """A single NAME takes its value from a prompt or from standard input, which keeps it out of the shell's history."""
+    """A single NAME takes its value from a prompt or from standard input, which keeps it out of the shell's history.
+
+    Write FILE:NAME for a variable of one imported env file.
+    """
     stack = _require_stack(session, stack)
     _update(session, stack, {"Set": _parse_settings(settings)}, applies=applies)
 
@@ -92,20 +107,37 @@ def unset(session: CliSession, stack: str | None, applies: bool, names: tuple[st
 
 
 @click.command(
-    cls=ShoalCommand, usage="FILE", examples=["shoal env import .env", "sops decrypt secrets.env | shoal env import -"]
+    cls=ShoalCommand,
+    usage="FILE",
+    examples=["shoal env import --as .env production.env", "sops decrypt secrets.env | shoal env import -"],
 )
 @_stack_option
 @_apply_option
+@click.option(
+    "--as",
+    "named",
+    default="",
+    metavar="PATH",
+    help="The project's env file that FILE stands in for (default: the one of the same name)",
+)
 @click.argument("file")
 @click.pass_obj
-def import_file(session: CliSession, stack: str | None, applies: bool, file: str) -> None:
-    """Reads FILE as Docker Compose reads .env. Stored variables that are not in the file are kept."""
+def import_file(session: CliSession, stack: str | None, applies: bool, named: str, file: str) -> None:
+    """Deploys then use the stored file instead of the checkout's. Stored variables that are not in FILE are kept."""
     stack = _require_stack(session, stack)
-    stored = session.client.get(stored_values_path(stack))
-    values = read_variables_to_import(file, stored)
-    if replaced := [name for name, value in values.items() if stored.get(name, value) != value]:
+    stored = require_stored_variables(session.client, stack)
+    shared = project_variables(stored.values)
+    target = find_import_target(session.client, stack, stored, file, named)
+    values = read_variables_to_import(file, shared, is_raw=target.is_raw)
+
+    before = shared if target.name in ("", DOTENV) else variables_of_file(stored.values, target.name)
+    if replaced := [name for name, value in values.items() if before.get(name, value) != value]:
         echo(f"The file replaces the stored values of {', '.join(replaced)}", err=True)
-    _update(session, stack, {"Set": values}, applies=applies)
+    if target.name:
+        echo(f"The values stand in for the project's {target.name}", err=True)
+    else:
+        echo("Compose files can refer to the values. To replace an env file with them, pass --as PATH.", err=True)
+    _update(session, stack, {"Set": values, "File": target.name}, applies=applies)
 
 
 @click.command(cls=ShoalCommand, examples=["shoal env apply --dry-run", "shoal env apply -p shop"])
@@ -136,7 +168,7 @@ def _parse_settings(settings: Sequence[str]) -> dict[str, str]:
         if not equals and len(settings) > 1:  # it is not quoted in the message, because it may be a password
             raise CliError(f"argument {position} has no =: write NAME=VALUE, and quote a value that has spaces")
         values[name] = value if equals else _read_value(name)
-        check_variable(name, values[name])
+        check_variable(split_variable_key(name)[1], values[name])
     return values
 
 
@@ -148,7 +180,9 @@ def _read_value(name: str) -> str:
 
 
 def _read_piped_value() -> str:
-    return ProjectFileReader().read_text("-").removesuffix("\n")
+    """Drop the newline after a single line. A value of several lines, such as an SSH key, needs its last one."""
+    text = ProjectFileReader().read_text("-")
+    return text.removesuffix("\n") if text.count("\n") == 1 else text
 
 
 def _update(session: CliSession, stack: str, update: Mapping[str, Any], *, applies: bool) -> None:
@@ -156,9 +190,14 @@ def _update(session: CliSession, stack: str, update: Mapping[str, Any], *, appli
         _wait_until_applied(session, _send_apply(session, stack, update))
         return
 
+    verb = "Set" if "Set" in update else "Unset"
+    keys = [*update[verb]]
+    if "File" not in update:
+        stored = require_stored_variables(session.client, stack).values
+        with reporting_compose_errors():
+            keys = [key for name in keys for key in find_variable_keys(stored, name)]
     session.client.post(stack_api_path(stack, "variables"), {**update, "By": deploying_user()})
-    for verb, names in update.items():
-        echo(f"{verb} {', '.join(names)} for stack {stack} on context {session.context_name}")
+    echo(f"{verb} {', '.join(keys)} for stack {stack} on context {session.context_name}")
     echo("The change takes effect with the next deploy, or with `shoal env apply`.", err=True)
 
 
@@ -166,7 +205,7 @@ def _send_apply(
     session: CliSession, stack: str, update: Mapping[str, Any], *, dry_run: bool = False, show_values: bool = False
 ) -> Plan:
     announce_target(session, stack, None)
-    values = [*session.client.get(stored_values_path(stack)).values(), *update.get("Set", {}).values()]
+    values = [*require_stored_variables(session.client, stack).values.values(), *update.get("Set", {}).values()]
     path = with_query(stack_api_path(stack, "variables/apply"), {"dry-run": dry_run or None})
     plan: Plan = session.client.post(path, {**update, "By": deploying_user()})
     print_plan_notes(plan)

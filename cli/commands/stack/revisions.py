@@ -112,7 +112,7 @@ def rollback(
     if not name:
         raise click.UsageError("Missing argument 'STACK', and there is no compose file in this directory")
     query = {"to": to, "by": deploying_user(), "dry-run": dry_run or None}
-    stored = fetch_stored_variables(session.client, name)
+    stored = fetch_stored_variables(session.client, name).values
     plan: Plan = session.client.post(with_query(stack_api_path(name, "rollback"), query))
     print_plan_notes(plan)
     print(*format_deploy_plan(plan if show_values else mask_plan_values(plan, stored.values())), sep="\n")

@@ -371,7 +371,7 @@ def _compute_plan(node: DeployTargetNode, project: ComposeProject, flags: BuildF
 
 def _print_plan(plan: Plan, project: ComposeProject, *, as_json: bool, show_values: bool) -> None:
     if not show_values:
-        plan = mask_plan_values(plan, project.compose.variables.layers.stored.values())
+        plan = mask_plan_values(plan, project.compose.variables.stored.values.values())
     if as_json:
         print(json.dumps(plan, indent=2, ensure_ascii=False))
         return

@@ -10,37 +10,40 @@ import { Loading } from "../ui/loading";
 import { RelativeTime } from "../ui/time";
 import { runWithToast, toast } from "../ui/toast";
 import { MASK } from "./masking";
-import { type Variable, fetchValues, updateVariables, variablesPath } from "./requests";
+import { type Variable, fetchValues, updateKey, updateVariables, variableKey, variablesPath } from "./requests";
 import { SetVariableDialog } from "./set-dialog";
 
 interface ItemProps {
   stack: string;
   variable: Variable;
+  keyToUnset: string;
   onEdit: () => void;
   onRemoved: () => void;
 }
 
-function VariableItem({ stack, variable: { Name, By, At }, onEdit, onRemoved }: ItemProps) {
+function VariableItem({ stack, variable, keyToUnset, onEdit, onRemoved }: ItemProps) {
+  const { By, At } = variable;
+  const label = variableKey(variable);
   const [value, setValue] = useState<string | null>(null);
   const toggleLabel = value === null ? "Show" : "Hide";
   const toggle = (): void => {
     if (value !== null) return setValue(null);
     fetchValues(stack).then(
-      (values) => setValue(values[Name] ?? null),
+      (values) => setValue(values[label] ?? null),
       (error: Error) => toast(error.message, true),
     );
   };
   const remove = async (): Promise<void> => {
     const text = "The stored value will be deleted. The services keep it until you apply the change or deploy.";
-    if (!(await askConfirmation({ title: `Remove ${Name}?`, text, action: "Remove", danger: true }))) return;
-    await runWithToast(() => updateVariables(stack, { Unset: [Name] }), `Removed ${Name}.`);
+    if (!(await askConfirmation({ title: `Remove ${label}?`, text, action: "Remove", danger: true }))) return;
+    await runWithToast(() => updateVariables(stack, { Unset: [keyToUnset] }), `Removed ${label}.`);
     onRemoved();
   };
   return (
     <li class="stacks-item">
       <div>
         <p class="stacks-item-heading">
-          <strong class="mono">{Name}</strong>
+          <strong class="mono">{label}</strong>
           <span class="hint">
             <RelativeTime at={Date.parse(At) / 1000} />
             {By && ` by ${By}`}
@@ -50,13 +53,13 @@ function VariableItem({ stack, variable: { Name, By, At }, onEdit, onRemoved }: 
       </div>
       {canManage(stack) && (
         <span class="actions">
-          <button class="small" aria-label={`${toggleLabel} ${Name}`} onClick={toggle}>
+          <button class="small" aria-label={`${toggleLabel} ${label}`} onClick={toggle}>
             {toggleLabel}
           </button>
-          <button class="small" aria-label={`Change ${Name}`} onClick={onEdit}>
+          <button class="small" aria-label={`Change ${label}`} onClick={onEdit}>
             Change
           </button>
-          <button class="small destructive" aria-label={`Remove ${Name}`} onClick={() => void remove()}>
+          <button class="small destructive" aria-label={`Remove ${label}`} onClick={() => void remove()}>
             Remove
           </button>
         </span>
@@ -89,16 +92,17 @@ export function StackVariables({ stack: { name, revision } }: { stack: Stack }) 
       </div>
       {!variables.length && (
         <EmptyState title="No stored variables">
-          Import a file with <code>shoal env import .env</code>.
+          Import a file with <code>shoal env import FILE</code>.
         </EmptyState>
       )}
       <ul aria-label="Variables">
         {variables.map((variable) => (
           <VariableItem
-            key={`${variable.Name} ${variable.At}`}
+            key={`${variableKey(variable)} ${variable.At}`}
             stack={name}
             variable={variable}
-            onEdit={() => setEdited(variable.Name)}
+            keyToUnset={updateKey(variable, variables)}
+            onEdit={() => setEdited(updateKey(variable, variables))}
             onRemoved={reload}
           />
         ))}

@@ -6,14 +6,27 @@ import { stackPath } from "../stacks/history";
 
 export interface Variable {
   Name: string;
+  /** The env file that it was imported from. Managers of version 0.3.0 omit it. */
+  File?: string;
   By: string;
   At: string;
 }
 
 export const variablesPath = (stack: string): string => `${stackPath(stack)}/variables`;
 
-export const fetchValues = (stack: string): Promise<Record<string, string>> =>
-  getJson(`${variablesPath(stack)}/values`);
+export const variableKey = ({ Name, File }: Variable): string => (File ? `${File}:${Name}` : Name);
+
+/** Returns the key with which an update changes only this variable, and none of the same name in another file. */
+export function updateKey(variable: Variable, all: Variable[]): string {
+  const isShared = all.some((other) => other !== variable && other.Name === variable.Name);
+  return isShared && !variable.File ? `.env:${variable.Name}` : variableKey(variable);
+}
+
+/** Returns the values by `variableKey`. Managers of version 0.3.0 respond with only those. */
+export async function fetchValues(stack: string): Promise<Record<string, string>> {
+  const body = await getJson<Record<string, unknown>>(`${variablesPath(stack)}/values?files=1`);
+  return (typeof body.Values === "object" ? body.Values : body) as Record<string, string>;
+}
 
 export const updateVariables = (stack: string, update: { Set?: Record<string, string>; Unset?: string[] }) =>
   sendJson("POST", variablesPath(stack), update);

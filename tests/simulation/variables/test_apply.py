@@ -6,6 +6,7 @@ from unittest.mock import patch
 
 import pytest
 
+from common.compose.variables import StoredVariables
 from tests.simulation.variables.checkout import STACK_PATH, Checkout
 
 WEB = "services: {web: {image: 'app:${TAG:-1}', environment: [KEY]}}"
@@ -21,7 +22,7 @@ def deploy(laptop: Checkout, text: str) -> None:
     ("setting", "rest"),
     [
         ("environment: [KEY, SAME=1, 'URL=pg://$KEY@${HOST:-db}/$$KEY']", ""),
-        ("env_file: [base.env, absent.env], environment: {A: inline}", ""),
+        ("env_file: [base.env, .env], environment: {A: inline}", ""),
         ("extends: {file: base.yaml, service: base}, environment: {B: $KEY}", ""),
         ("command: 'serve $KEY > log', labels: [a=$KEY], ports: ['800$KEY:80']", ""),
         ("deploy: {replicas: $KEY, labels: [a=$KEY]}, x-shoal: {web: 'http://v$KEY.example.com:80'}", ""),
@@ -122,7 +123,7 @@ def test_apply_starts_no_stopped_service_and_no_skipped_migration(laptop: Checko
 def test_deploy_with_outdated_values_is_rejected(laptop: Checkout) -> None:
     deploy(laptop, WEB)
     laptop.shoal("env set KEY=2 --apply")
-    with patch("cli.stack.variables.fetch_stored_variables", return_value={"KEY": "1"}):
+    with patch("cli.stack.variables.fetch_stored_variables", return_value=StoredVariables({"KEY": "1"})):
         assert "changed after the project was read (KEY)" in laptop.shoal("up -d", 1)
     assert laptop.environment() == {"KEY": "2"}
 

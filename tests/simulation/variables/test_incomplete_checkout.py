@@ -111,4 +111,4 @@ def test_unrelated_stored_variable_does_not_stand_in_for_an_env_file(laptop: Che
     deploy_and_clone(laptop, clone, tracked, {"app.env": "KEY=hunter2"})
     assert "cannot read" in clone.shoal("up -d", 15)
     clone.shoal("env set OTHER=1")
-    assert "lose their deployed values: KEY" in clone.shoal("up -d", 1)
+    assert "shoal env import --as app.env" in clone.shoal("up -d", 15)

@@ -50,7 +50,7 @@ def test_env_file_that_contradicts_a_stored_value_is_reported(laptop: Checkout) 
     laptop.write({"compose.yaml": "services: {web: {image: app, env_file: app.env}}", "app.env": "A=1\nB=1"})
     laptop.shoal("env set A=2 B=1")
     assert "app.env has other values than the cluster for A:" in laptop.shoal("plan", 2)
-    assert "replaces the stored values of A\n" in laptop.shoal("env import app.env")
+    assert "replaces the stored values of A\n" in laptop.shoal("env import --as .env app.env")
 
 
 def test_values_are_masked_until_revealed(laptop: Checkout) -> None:
@@ -69,7 +69,7 @@ def test_standard_input_provides_a_value_or_a_compose_file(laptop: Checkout) -> 
     pipe("two\n$lines\n", "env set -p shop KEY")
     pipe("", "env set -p shop KEY", 1)
     pipe("name: shop\nservices: {web: {image: app, environment: [A=$KEY]}}", "up -d -f -")
-    assert laptop.environment() == {"A": "two\n$lines"}
+    assert laptop.environment() == {"A": "two\n$lines\n"}
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

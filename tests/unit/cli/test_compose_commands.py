@@ -96,7 +96,7 @@ def test_up_does_not_import_the_model() -> None:
 def test_pull_skips_images_that_the_project_builds(line: str, daemon: FakeDaemon) -> None:
     assert run_command_line(line.split()) == 0
     assert daemon.lines == [
-        "GET /shoal/v1/cluster/stacks/shop/variables/values",
+        "GET /shoal/v1/cluster/stacks/shop/variables/values?files=1",
         "POST /images/create?fromImage=postgres&tag=16",
     ]
 

@@ -21,4 +21,4 @@ def test_unavailable_managers_are_an_error():
 
 @pytest.mark.parametrize(("status", "reason"), [(503, "This node is not a swarm manager."), (404, "page not found")])
 def test_node_that_cannot_store_variables_has_none(status, reason):
-    assert fetch_stored_variables(FailingClient(status, reason), "shop") == {}
+    assert fetch_stored_variables(FailingClient(status, reason), "shop").values == {}

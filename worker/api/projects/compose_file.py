@@ -25,7 +25,7 @@ _caller_locks = KeyedLocks()
 
 
 async def load_compose_text(
-    builder: LocalImageBuilder, stack: str, text: str, deployed: Sequence[str] = (), stored: Mapping[str, str] = {}
+    builder: LocalImageBuilder, stack: str, text: str, deployed: Sequence[str] = (), stored: Mapping[str, object] = {}
 ) -> Deployment:
     """Load a compose file from its text, with no other files available. Raises InvalidArgument listing all errors.
 
@@ -37,7 +37,7 @@ async def load_compose_text(
 
 
 async def load_compose_file(
-    directory: Path, path: str, stack: str, deployed: Sequence[str] = (), stored: Mapping[str, str] = {}
+    directory: Path, path: str, stack: str, deployed: Sequence[str] = (), stored: Mapping[str, object] = {}
 ) -> Deployment:
     """Load the compose file at `path` under `directory`.
 
@@ -51,7 +51,7 @@ async def load_compose_file(
 
 
 async def _load_in_child(
-    directory: Path, path: str, stack: str, deployed: Sequence[str], stored: Mapping[str, str]
+    directory: Path, path: str, stack: str, deployed: Sequence[str], stored: Mapping[str, object]
 ) -> Any:
     job: ReadComposeJob = {
         "folder": str(directory),

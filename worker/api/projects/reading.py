@@ -21,6 +21,7 @@ import msgspec
 from common.compose.errors import ComposeError
 from common.compose.names import is_external_resource
 from common.compose.project import translate_project
+from common.compose.variables import StoredVariables
 from common.composefile.bind_mounts import first_relative_bind_source
 from common.composefile.contents import SECTIONS, read_secrets_and_configs
 from common.composefile.load import MergedComposeFiles, load_compose
@@ -41,11 +42,11 @@ _PRELOADED_ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-
 
 
 def read_compose_project(
-    path: str, stack: str, deployed: Collection[str] = (), stored: Mapping[str, str] = {}
+    path: str, stack: str, deployed: Collection[str] = (), stored: Mapping[str, Any] = {}
 ) -> Deployment:
     """Return the deployment that `shoal up` would send, without image digests. Raises InvalidArgument with each error's location."""
     reader = ProjectFileReader()
-    variables = read_project_variables(reader, os.path.dirname(path), stored, shell={})
+    variables = read_project_variables(reader, os.path.dirname(path), StoredVariables.from_json(stored), shell={})
     compose = load_compose([path], variables, compose_mode=True, name=stack, reader=reader)
     try:
         compose, inactive = apply_profiles(compose, compose.env.get("COMPOSE_PROFILES", ""))
@@ -140,7 +141,7 @@ def _encode_error(message: str) -> bytes:
     return msgspec.json.encode({"error": InvalidArgument.code, "message": message})
 
 
-def _run_job(job: ReadComposeJob, deployed: Collection[str], stored: Mapping[str, str]) -> Deployment:
+def _run_job(job: ReadComposeJob, deployed: Collection[str], stored: Mapping[str, Any]) -> Deployment:
     path = job["path"].lstrip("/")
     if job.get("with_paths"):
         raise InvalidArgument("the leader's node is being upgraded: the commit is deployed once shoald has restarted")

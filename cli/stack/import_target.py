@@ -1,0 +1,73 @@
+"""Chooses the env file of a project that `shoal env import` stores values for."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+from contextlib import suppress
+from typing import NamedTuple
+
+from cli.api.client import DaemonClient
+from cli.api.errors import ApiError, CliError
+from cli.compose.find import ComposeProjectOptions, ProjectLoader
+from cli.stack.request import stack_api_path
+from common.compose.variables import DOTENV, StoredVariables, split_variable_key
+from common.composefile.env_files import EnvFile, find_env_files
+from common.errors import InvalidArgument
+from common.fs.local_files import to_posix_path
+
+
+class ImportTarget(NamedTuple):
+    """Names an env file relative to the project directory. With an empty name, the values stand in for no file."""
+
+    name: str = ""
+    is_raw: bool = False
+
+
+def find_import_target(
+    client: DaemonClient, stack: str, stored: StoredVariables, path: str, named: str
+) -> ImportTarget:
+    """Return the file that --as has `named`, or else the one at `path` or with its name. Raises CliError."""
+    if stored.inherited is None:
+        if named not in ("", DOTENV):
+            raise CliError("a manager runs an older release that does not support --as: upgrade it first")
+        return ImportTarget()
+
+    listed = _list_project_env_files(stack, stored)
+    name = next((file.name for file in listed if file.path == os.path.abspath(path)), "")
+    if named:
+        name = posixpath.normpath(to_posix_path(named))
+    elif not name:
+        known = {DOTENV, *(file.name for file in listed), *_list_deployed_env_files(client, stack)}
+        known.update(split_variable_key(key)[0] for key in stored.values)
+        name = _match_file_name(path, known)
+    return ImportTarget(name, is_raw=any(file.is_raw for file in listed if file.name == name))
+
+
+def _match_file_name(path: str, known: set[str]) -> str:
+    given = posixpath.normpath(to_posix_path(path))
+    if given in known:
+        return given
+    matches = sorted(name for name in known if posixpath.basename(name) == posixpath.basename(given))
+    if len(matches) > 1:
+        raise CliError(f"{path} could stand in for {' or '.join(matches)}: choose one with --as")
+    return matches[0] if matches else ""
+
+
+def _list_project_env_files(stack: str, stored: StoredVariables) -> list[EnvFile]:
+    """The project is not interpolated, because it may require the variables that are being imported."""
+    with suppress(CliError, InvalidArgument):  # the command also works outside a checkout
+        compose = ProjectLoader(ComposeProjectOptions(name=stack)).with_stored(stored).preview()
+        return [file for service in compose["services"] for file in find_env_files(service, compose)]
+    return []
+
+
+def _list_deployed_env_files(client: DaemonClient, stack: str) -> set[str]:
+    """Return the env files of the last deploy's services, without those that it read for interpolation."""
+    try:
+        origin = client.get(stack_api_path(stack), summary=1).get("Origin") or {}
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        return set()
+    return {*(origin.get("EnvFiles") or ())} - {*origin.get("Files", ())}
