@@ -549,7 +549,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `stop`: set while an ordered stop is in progress. With `pending_delete`, the service is deleted afterward.
     - `resumes_after_restore`: an in-place restore stopped the service, and starts it again. A user's stop clears it.
     - `canary_state`: the canary state, written only by manager/state/canary.py.
-    - `fallback`: set while `previous_spec` is the last version that worked (manager/state/fallback.py).
+    - `fallback`: set while `previous_spec` is the last version that worked (manager/state/stable_version.py).
     - `policy`: read it through `service_policy` (manager/state/policy.py).
     - `restored_ports`: the fallback's `open_ports`, which the tasks of a rollback must open again.
     - `slot_hostnames`: the default hostnames that new tasks inherit, by slot key (manager/loops/slot_hostnames.py).

@@ -12,7 +12,7 @@ from common.model import Service, ServiceSpec
 from manager.api.base import Endpoints
 from manager.api.services import admit_update_request
 from manager.stacks.capacity import add_capacity_errors_to_plan
-from manager.stacks.plan import DeployPlan
+from manager.stacks.plan import DeployPlan, DeployPlanStep
 from manager.stacks.planner import PlannedDeploy
 from manager.stacks.services import plan_service_update
 from manager.state.lookup import require_object
@@ -31,12 +31,18 @@ class ServicePlanApi(Endpoints):
 
         def build(view: StoreView) -> tuple[Sequence[Change], DeployPlan]:
             service = require_object(view, Service, request.match_info["id"])
-            changed, network = admit_update_request(view, service, body, request, service.version.index)
-            changes = [*network, PutObject(changed)]
+            changed, related = admit_update_request(view, service, body, request, service.version.index)
+            changes = [*related, PutObject(changed)]
             authorize_changes(view, changes, caller.current_caller())
             step = plan_service_update(view, service, changed)
             has_effect, notes = bool(step.fields or step.restarts), [*spec_warnings(view, changed.spec)]
-            plan = DeployPlan(name=service.spec.name, revision=0, changed=has_effect, steps=[step], notes=notes)
+            steps = [step, *_plan_other_services(view, related)]
+            plan = DeployPlan(name=service.spec.name, revision=0, changed=has_effect, steps=steps, notes=notes)
             return (), add_capacity_errors_to_plan(view, PlannedDeploy(plan, changes))
 
         return http.json_response(await self._context.transact(build, in_thread=await http.has_large_body(request)))
+
+
+def _plan_other_services(view: StoreView, changes: Sequence[Change]) -> list[DeployPlanStep]:
+    others = (change.object for change in changes if isinstance(change.object, Service))
+    return [plan_service_update(view, require_object(view, Service, other.id), other) for other in others]

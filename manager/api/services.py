@@ -24,6 +24,7 @@ from manager.api.ports import local_port_owners
 from manager.api.web import service_urls
 from manager.context import Context
 from manager.loops.reaper import service_removal_changes
+from manager.loops.rollback import roll_back_service
 from manager.scheduling.scheduler.balance import unmovable_reason
 from manager.state import cluster_credentials
 from manager.state.health import ServiceHealth, assess_health, describe_service_wait
@@ -31,7 +32,7 @@ from manager.state.lookup import require_object
 from manager.state.port_conflicts import describe_port_conflict, find_port_conflicts
 from manager.state.slots import desired_replicas, is_job, is_on_lost_node, service_mode_name
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.admission import admit_manual_rollback, admit_new_service, admit_service_update
+from manager.validation.admission import admit_new_service, admit_service_update
 from manager.validation.autoscale import check_manual_scaling
 from manager.validation.spec_warnings import spec_warnings
 from manager.validation.version_skew import find_outdated_manager
@@ -103,9 +104,12 @@ class ServicesApi(Endpoints):
             auth, old_auth = registry_auth.credentials_for_update(
                 self._context.vault, service, body, request, rollback=bool(rollback)
             )
-            updated, network = admit_update_request(view, service, body, request, version)
+            updated, related = admit_update_request(view, service, body, request, version)
             updated = replace(updated, credentials=auth, previous_credentials=old_auth)
-            return [*network, PutObject(updated)], [*spec_warnings(view, updated.spec)]
+            return [*related, PutObject(updated)], [
+                *spec_warnings(view, updated.spec),
+                *_shared_rollback_warnings(related),
+            ]
 
         warnings = await _request_warnings(self._context, request, body)
         warnings += await self._context.transact(build, in_thread=await http.has_large_body(request))
@@ -126,13 +130,19 @@ class ServicesApi(Endpoints):
 def admit_update_request(
     view: StoreView, service: Service, body: ServiceSpec, request: web.Request, version: int
 ) -> tuple[Service, list[Change]]:
-    """Return the service after an update or rollback, and any changes needed to create its default network."""
+    """Return the service after an update or rollback, and the changes to other objects, such as its default network."""
     if request.query.get("rollback"):
-        return admit_manual_rollback(view, service), []
+        rollback = roll_back_service(view, service)
+        return rollback.service, [change for change in rollback.changes if change.object is not rollback.service]
     spec = merge_client_spec(view, service.spec, body, request.headers.get("User-Agent", ""))
     check_manual_scaling(service, spec, version)
     view, spec, network = with_default_network(view, spec, service.spec)
     return admit_service_update(view, service, spec), network
+
+
+def _shared_rollback_warnings(related: Sequence[Change]) -> list[str]:
+    others = (change.object for change in related if isinstance(change.object, Service))
+    return [f"service {other.spec.name} is rolled back too, because it shares project files" for other in others]
 
 
 async def _request_warnings(context: Context, request: web.Request, spec: ServiceSpec) -> list[str]:

@@ -17,7 +17,7 @@ from common.errors import ShoalError
 from common.model import EPOCH, Service, Task
 from common.model.service import Dependency
 from manager.loops.base import Requeue
-from manager.loops.rollback import roll_back_update
+from manager.loops.rollback import UpdateFailure, roll_back_service
 from manager.state.dependencies import (
     first_unmet_dependency,
     has_failed_condition,
@@ -119,7 +119,7 @@ def _roll_back_with_dependency(view: StoreView, service: Service) -> list[Change
         if dependency.required and (outcome := _describe_dependency_failure(view, service, dependency)):
             message = f"update rolled back because its dependency {dependency.service} {outcome}"
             with suppress(ShoalError):  # the update then continues, and reports its own result
-                return roll_back_update(view, service, message)
+                return roll_back_service(view, service, UpdateFailure(message)).changes
     return []
 
 

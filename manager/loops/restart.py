@@ -24,7 +24,6 @@ from manager.loops.restart_backoff import is_task_start_held, next_restart_count
 from manager.state.canary import is_update_paused
 from manager.state.dependencies import is_update_in_progress
 from manager.state.disruption import is_running_healthy
-from manager.state.fallback import runs_fallback_version
 from manager.state.runs import active_job_runs
 from manager.state.slots import (
     EXITED_STATES,
@@ -45,6 +44,7 @@ from manager.state.slots import (
     task_lifecycle_changed,
     task_waits_for_down_node,
 )
+from manager.state.stable_version import runs_fallback_version
 from manager.state.task_failure import slow_start_deadline
 from manager.state.update_order import starts_replacement_first
 from manager.state.volumes import awaits_volume_move

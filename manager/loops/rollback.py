@@ -1,52 +1,145 @@
-"""Performs automatic rollbacks, for the updater and for updates whose dependencies have failed."""
+"""Rolls back a service. Failed updates, failed dependencies, rejected canaries, `service rollback` and the dashboard all take this path."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from common.auth import caller
+from common.auth.caller import DAEMON, DEPLOY, Caller
+from common.compose.names import STACK_LABEL
 from common.compose.service_names import compose_service_key
-from common.errors import ShoalError
-from common.model import Service, Stack, Task
+from common.errors import Conflict, InvalidArgument, ShoalError
+from common.model import Service, ServiceSpec, Stack, Task, UpdateStatus, User
 from common.model.stack import STABLE, FilesGeneration
 from common.specs.project_mounts import project_volume_images
 from manager.state.dependencies import is_awaited_to_complete
 from manager.state.path_files import find_mount_of_image, find_sharing_services, is_stable_image_of_update
 from manager.state.progress import with_progress, with_rollback
-from manager.state.progress_lookup import find_service_stack
+from manager.state.progress_lookup import find_service_stack, is_marked_stable
 from manager.state.slots import is_job, should_task_run
+from manager.state.stable_version import is_unproven, rollback_spec, with_restored_version
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.admission import admit_automatic_rollback
+from manager.validation.admission import admit_rollback
 
 
-def roll_back_update(view: StoreView, service: Service, message: str) -> list[Change]:
-    """Return the changes that restore the service's last stable version. Raises ShoalError if admission rejects it.
+class UpdateFailure(NamedTuple):
+    message: str
+    task_id: str = ""
+
+
+class ServiceRollback(NamedTuple):
+    """Holds the restored service, the services that share its project files, and their stack if its record changes."""
+
+    service: Service
+    others: list[Service]
+    stack: Stack | None
+
+    @property
+    def changes(self) -> list[Change]:
+        return [PutObject(each) for each in (self.service, *self.others, self.stack) if each]
+
+
+def roll_back_service(view: StoreView, service: Service, failure: UpdateFailure | None = None) -> ServiceRollback:
+    """Restore the service's stable or previous version, after a `failure` or at the caller's request. Raises ShoalError.
 
     The project files that the update changed are restored too, and so are the services that were updated with the same files.
     """
-    restored = {service.id: admit_automatic_rollback(view, service, message)}
-    stack = find_service_stack(view, service)
-    if stack is None:
-        return [PutObject(restored[service.id])]
+    return _RollbackPlanner(view, service, failure).plan()
 
-    files = dict(stack.files)
-    key = compose_service_key(service.spec.name, service.spec.labels)
-    shared_message = f"update rolled back because it shares project files with {key}"
-    pending = [service]
-    while pending:
-        failed = pending.pop()
-        for volume, image in _find_restored_images(view, stack, failed, restored[failed.id]):
-            files[volume] = FilesGeneration(image=image, is_rollback=True)
-            others = [other for other in find_sharing_services(view, stack, volume) if other.id not in restored]
-            restored |= _roll_back_to_image(view, others, volume, image, shared_message)
-            pending += [other for other in others if other.id in restored]
 
-    changes: list[Change] = [PutObject(each) for each in restored.values()]
-    if files != stack.files:
-        changes.append(PutObject(_without_stable_marks(replace(stack, files=files), restored)))
-    return changes
+class _RollbackPlanner:
+    def __init__(self, view: StoreView, service: Service, failure: UpdateFailure | None) -> None:
+        self._view = view
+        self._service = service
+        self._failure = failure
+        self._restored: dict[str, Service] = {}
+
+    def plan(self) -> ServiceRollback:
+        self._restore(self._service, self._failure or UpdateFailure("manually requested rollback"))
+        stack = find_service_stack(self._view, self._service)
+        updated = self._record_progress(self._restore_files(stack)) if stack else None
+        service, *others = self._restored.values()
+        return ServiceRollback(service, others, None if updated == stack else updated)
+
+    def _restore(self, service: Service, cause: UpdateFailure) -> None:
+        target = rollback_spec(service)
+        if target is None:
+            raise InvalidArgument(f"service {service.spec.name} does not have a previous spec", ("service", service.id))
+
+        # With more permissions than the update had, a deploy user could restore an admin's spec by making an update fail.
+        identity = _update_author(self._view, service) if self._failure else caller.current_caller()
+        restored = admit_rollback(self._view, service, target, identity)
+        if self._failure or service is not self._service:
+            restored = replace(restored, stopped=service.stopped)  # only a user starts a stopped service
+
+        status = UpdateStatus(state="rollback_started", started_at=self._view.now, message=cause.message)
+        restored = replace(restored, update_status=None if is_job(service) else status)
+        is_rejected = self._failure or self._service.canary_state or service.canary_state
+        self._restored[service.id] = with_restored_version(service, restored, can_be_undone=not is_rejected)
+
+    def _restore_files(self, stack: Stack) -> Stack:
+        files = dict(stack.files)
+        pending = [self._service]
+        while pending:
+            service = pending.pop()
+            for volume, image in _find_restored_images(self._view, stack, service, self._restored[service.id]):
+                files[volume] = FilesGeneration(image=image, is_rollback=True)
+                pending += self._restore_sharing_services(stack, volume, image)
+        return replace(stack, files=files)
+
+    def _restore_sharing_services(self, stack: Stack, volume: str, image: str) -> Iterator[Service]:
+        """Return the volume's other services to `image`, and yield them.
+
+        Ending an unfinished update is never refused: a service that cannot return keeps its version, and sees the restored files.
+        """
+        key = compose_service_key(self._service.spec.name, self._service.spec.labels)
+        cause = UpdateFailure(f"update rolled back because it shares project files with {key}")
+        for other in find_sharing_services(self._view, stack, volume):
+            if (
+                other.id in self._restored
+                or _mounted_image(other.spec, volume) == image
+                or not _is_server(self._view, other)
+            ):
+                continue
+            if _mounted_image(other.previous_spec, volume) == image:
+                with suppress(ShoalError):
+                    self._restore(other, cause)
+            if other.id in self._restored:
+                yield other
+            elif not self._failure and not is_unproven(self._service):
+                raise Conflict(
+                    f"service {self._service.spec.name} shares project files with {other.spec.name}, which cannot return to "
+                    f"the same files: roll back the whole stack with `shoal rollback {stack.spec.name}`"
+                )
+
+    def _record_progress(self, stack: Stack) -> Stack:
+        """Record the rollback of the services that had already reached the current revision."""
+        revision = stack.current_revision
+        progress = dict(revision.progress)
+        for key, each in revision.progress.items():
+            restored = self._restored.get(each.service_id)
+            if restored and each.state == STABLE and self._leaves_version(restored, each.spec_version):
+                progress[key] = with_rollback(restored, each)
+        if progress == revision.progress:
+            return stack
+        return replace(stack, revisions=[*stack.revisions[:-1], with_progress(stack, revision, progress)])
+
+    def _leaves_version(self, restored: Service, version: int) -> bool:
+        before = self._view.get(Service, restored.id)
+        return before is not None and before.spec_version.index == version != restored.spec_version.index
+
+
+def _update_author(view: StoreView, service: Service) -> Caller:
+    """Return the identity that made the last update. The user counts as a member of this stack even if since removed."""
+    if not service.updated_by:
+        return DAEMON
+    stacks = {stack for user in view.find(User, "name", service.updated_by) for stack in user.spec.stacks}
+    stacks.add(service.spec.labels.get(STACK_LABEL, ""))
+    return Caller(name=service.updated_by, role=DEPLOY, stacks=tuple(sorted(stacks)))
 
 
 def _find_restored_images(
@@ -65,32 +158,14 @@ def _find_restored_images(
         yield volume, previous if is_in_use or is_stable else stable
 
 
-def _roll_back_to_image(
-    view: StoreView, services: list[Service], volume: str, image: str, message: str
-) -> dict[str, Service]:
-    restored = {}
-    for service in services:
-        if _returns_to_image(view, service, volume, image):
-            with suppress(ShoalError):  # it keeps its version, and sees the restored files
-                restored[service.id] = admit_automatic_rollback(view, service, message)
-    return restored
+def _mounted_image(spec: ServiceSpec | None, volume: str) -> str | None:
+    return project_volume_images(spec.task_template).get(volume) if spec else None
 
 
-def _returns_to_image(view: StoreView, service: Service, volume: str, image: str) -> bool:
-    """Return whether rolling the service back gives it `image`. A migration is left alone, because it would run again."""
-    if service.previous_spec is None or is_job(service) or is_awaited_to_complete(view, service):
+def _is_server(view: StoreView, service: Service) -> bool:
+    """Return whether the service runs or was stopped while it ran. A migration is left alone, because it would run again."""
+    if is_job(service) or is_awaited_to_complete(view, service):
         return False
-    if not (service.fallback or any(map(should_task_run, view.find(Task, "service", service.id)))):
-        return False
-    current = project_volume_images(service.spec.task_template).get(volume)
-    return current != image and project_volume_images(service.previous_spec.task_template).get(volume) == image
-
-
-def _without_stable_marks(stack: Stack, restored: dict[str, Service]) -> Stack:
-    """Record the rollback of the services that had already finished their update."""
-    revision = stack.current_revision
-    progress = dict(revision.progress)
-    for key, each in revision.progress.items():
-        if each.state == STABLE and each.service_id in restored:
-            progress[key] = with_rollback(restored[each.service_id], each)
-    return replace(stack, revisions=[*stack.revisions[:-1], with_progress(stack, revision, progress)])
+    if service.fallback or (service.stopped and is_marked_stable(view, service)):
+        return True
+    return any(map(should_task_run, view.find(Task, "service", service.id)))

@@ -22,7 +22,6 @@ from manager.loops.restart_backoff import is_task_start_held
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.usage import NO_RESERVATION, task_reservation
 from manager.state.canary import keeps_approved_slot
-from manager.state.fallback import runs_fallback_version
 from manager.state.policy import is_exposed, service_policy
 from manager.state.slots import (
     EXITED_STATES,
@@ -35,6 +34,7 @@ from manager.state.slots import (
     timedelta_from_ns,
 )
 from manager.state.specs import is_version_outdated, route_ports
+from manager.state.stable_version import runs_fallback_version
 from manager.state.task_failure import is_exit_retried, is_unhealthy, slow_start_deadline
 from manager.state.volumes import is_volume_wait
 from manager.store.base import StoreView

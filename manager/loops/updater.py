@@ -24,7 +24,7 @@ from manager.loops.canary import advance_canary
 from manager.loops.handover import can_prepare_replacement
 from manager.loops.ordered import replaceable_slots, task_became_healthy
 from manager.loops.restart_backoff import delay_before_restart
-from manager.loops.rollback import roll_back_update
+from manager.loops.rollback import UpdateFailure, roll_back_service
 from manager.loops.rollout import MAX_OVERLAP_ATTEMPTS, Rollout, SlotUpdateProgress
 from manager.state.canary import (
     IN_PROGRESS_MESSAGE,
@@ -44,6 +44,7 @@ from manager.state.slots import (
     shut_down_task,
     timedelta_from_ns,
 )
+from manager.state.stable_version import with_finished_update
 from manager.state.update_order import starts_replacement_first
 from manager.state.volumes import awaits_volume_move
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
@@ -83,7 +84,8 @@ class RollingUpdateLoop(TaskCreatingLoop):
         if not is_update_in_progress(service) and not awaits_approval(service):
             if rollout.has_old_tasks:
                 return [_start_update(view, service)]
-            return [PutObject(replace(service, fallback=None))] if service.fallback and not service.canary_state else []
+            finished = with_finished_update(service)
+            return [] if finished.fallback == service.fallback else [PutObject(finished)]
         return [*self._advance(view, service, rollout)]
 
     def _advance(self, view: StoreView, service: Service, rollout: Rollout) -> Iterator[Change | Requeue]:
@@ -229,9 +231,7 @@ def _complete_or_wait(view: StoreView, service: Service, rollout: Rollout) -> Ch
     status = replace(
         service.update_status, state=state, message=message + rollout.failure_summary, completed_at=view.now
     )
-    # A service without tasks keeps its canary state, and so its stable version.
-    fallback = service.fallback if service.canary_state else None
-    return PutObject(replace(service, update_status=status, fallback=fallback))
+    return PutObject(with_finished_update(replace(service, update_status=status)))
 
 
 def _apply_failure_action(view: StoreView, service: Service, config: UpdatePolicy, task: Task) -> list[Change]:
@@ -244,7 +244,7 @@ def _apply_failure_action(view: StoreView, service: Service, config: UpdatePolic
     if config.failure_action == "rollback" and not rolling_back and service.previous_spec is not None:
         message = format_update_failure("update rolled back", task.id, error)
         try:
-            return roll_back_update(view, service, message)
+            return roll_back_service(view, service, UpdateFailure(message, task.id)).changes
         except ShoalError as rejection:  # pausing keeps the tasks that are still healthy
             error += f"; cannot roll back: {_describe_rejection(view, service, rejection)}"
     state, summary = ("rollback_paused", "rollback paused") if rolling_back else ("paused", "update paused")

@@ -42,11 +42,13 @@ from manager.stacks.rollback import find_migrations, find_skipped_migrations, re
 from manager.stacks.secrets_configs import plan_secret_or_config, secret_and_config_kinds
 from manager.stacks.services import DesiredService, MissingReference, plan_service
 from manager.stacks.translate import PreparedDeployment
+from manager.stacks.update_warnings import update_config_warnings
 from manager.stacks.volumes import plan_new_volumes
 from manager.state.dependencies import is_awaited_to_complete
 from manager.state.legacy_progress import convert_legacy_stack
 from manager.state.path_files import with_deployed_files
 from manager.state.progress import advance_stack
+from manager.state.stable_version import without_fallback
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement import PolicyViolation
@@ -106,6 +108,7 @@ def plan_deploy(
     notes = [*deployment.notes, *translated.notes, *volume_warnings.placement_warnings(view, prepared.services)]
     notes += volume_warnings.foreign_volume_warnings(view, name, prepared.services)
     notes += planner.warnings
+    notes += update_config_warnings(prepared)
     if outdated := find_outdated_manager(view, CONTAINER_EXTENSIONS[0]):
         notes = [
             *notes,
@@ -308,7 +311,7 @@ def _without_migration_fallback(planned: StoreView, change: Change) -> Change:
     if not isinstance(change, PutObject) or not isinstance(service, Service):
         return change
     if service.fallback and is_awaited_to_complete(planned, service):
-        return PutObject(replace(service, fallback=None))
+        return PutObject(without_fallback(service))
     return change
 
 

@@ -19,10 +19,10 @@ from common.specs.bind_mounts import writable_host_paths
 from common.web.service_routes import explicit_web_routes
 from manager.state import pull_credentials
 from manager.state.dependencies import is_awaited_to_complete
-from manager.state.fallback import describe_working_version, with_inherited_fallback
 from manager.state.policy import service_policy
 from manager.state.slot_pins import current_slot_pins
 from manager.state.slots import is_job
+from manager.state.stable_version import describe_working_version, with_inherited_fallback
 from manager.state.vault import Vault
 from manager.store.base import Change, PutObject, StoreView
 from manager.store.indices import claimed_ports, port_key

@@ -9,12 +9,10 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from common.model import Service, ServiceSpec, Task, TaskState, UpdateStatus
+from common.model import Service, Task, UpdateStatus
 from common.model.service import CanaryState
 from common.specs.project_mounts import project_volume_images
-from manager.state.policy import service_policy
-from manager.state.progress_lookup import is_marked_stable
-from manager.state.slots import awaits_dependencies, desired_replicas, group_by_slot, is_job, should_task_run
+from manager.state.slots import desired_replicas, group_by_slot, is_job, should_task_run
 from manager.state.specs import is_version_outdated
 from manager.store.base import StoreView
 
@@ -22,28 +20,18 @@ PAUSED_STATES = ("paused", "rollback_paused")
 IN_PROGRESS_MESSAGE = "update in progress"
 
 
-def with_canary_state(view: StoreView, before: Service, after: Service) -> Service:
-    """Return the updated service `after` with its canary state. The rollback target remains the spec from before the canary."""
-    if before.canary_state and before.previous_spec:
-        after = replace(after, previous_spec=before.previous_spec)
+def with_canary_state(view: StoreView, before: Service, after: Service, approved_version: int | None) -> Service:
+    """Return the updated service `after` with its canary state. The tasks outside a new canary keep `approved_version`."""
     if after.spec.canary is None:
         return replace(after, canary_state=None)
     if before.spec_version != after.spec_version:
-        return replace(after, canary_state=_start_canary(view, before, after))
+        return replace(after, canary_state=_start_canary(view, before, after, approved_version))
     status = before.update_status if is_canary_active(before) else after.update_status
     return replace(after, canary_state=before.canary_state, update_status=status)
 
 
-def rollback_spec(service: Service) -> ServiceSpec | None:
-    """Return the spec that a rollback restores. During a canary update, it keeps the current replica count."""
-    if service.canary_state is None or service.previous_spec is None:
-        return service.previous_spec
-    return replace(service.previous_spec, mode=service.spec.mode)
-
-
-def _start_canary(view: StoreView, before: Service, after: Service) -> CanaryState | None:
+def _start_canary(view: StoreView, before: Service, after: Service, old_version: int | None) -> CanaryState | None:
     """Create the canary state, or return None if no running task needs to be replaced."""
-    old_version = _find_approved_version(view, before)
     slots = group_by_slot(filter(should_task_run, view.find(Task, "service", before.id)))
     if (
         is_job(after)
@@ -62,25 +50,6 @@ def _start_canary(view: StoreView, before: Service, after: Service) -> CanarySta
         unapproved.update(before.canary_state.superseded_versions)
     live = {task.spec_version.index for tasks in slots.values() for task in tasks}
     return CanaryState(previous_spec_version=old_version, since=view.now, superseded_versions=sorted(unapproved & live))
-
-
-def _runs_current_version(view: StoreView, service: Service) -> bool:
-    running = (task for task in view.find(Task, "service", service.id) if task.status.state is TaskState.RUNNING)
-    return any(task.spec_version == service.spec_version for task in running)
-
-
-def _find_approved_version(view: StoreView, service: Service) -> int | None:
-    """Return the version for the tasks outside a new canary. With `shoal up`, it is never one that has yet to start."""
-    if service.canary_state:
-        return service.canary_state.previous_spec_version
-    was_promoted = service.spec.canary is not None and not awaits_dependencies(service)
-    if service.fallback and not (was_promoted and _runs_current_version(view, service)):
-        return service.fallback.spec_version
-    is_unproven = service_policy(service).tracks_stable_version and not is_marked_stable(view, service)
-    if is_unproven and awaits_dependencies(service):
-        released = service.unblocked_generation[0]
-        return released if released in service.past_templates else None
-    return service.spec_version.index
 
 
 def keeps_approved_slot(service: Service) -> bool:

@@ -83,7 +83,7 @@ def find_mount_of_image(view: StoreView, stack: Stack, volume: str, image: str) 
 
 
 def find_current_mount(view: StoreView, stack: Stack, volume: str) -> Mount | None:
-    """Return a mount with the volume's generation. `service rollback` and managers of version 0.2.0 can leave none."""
+    """Return a mount with the volume's generation. Direct updates and older managers can leave none."""
     generation = stack.files.get(volume)
     return find_mount_of_image(view, stack, volume, generation.image) if generation else None
 

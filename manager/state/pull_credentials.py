@@ -12,6 +12,7 @@ from common.api.parse import encode_base64_json_header, parse_base64_json_header
 from common.errors import InvalidArgument
 from common.model import ContainerSpec, Service, ServiceSpec, Stack
 from common.text.image_reference import parse_reference
+from manager.state.stable_version import is_unproven
 from manager.state.vault import Vault
 
 MAX_AUTH_HEADER_BYTES = 1 << 16
@@ -58,8 +59,7 @@ def credentials_after_update(
     current, plaintext = _load_credentials(vault, service.id, service.credentials, service.spec)
     previous, _ = _load_credentials(vault, service.id, service.previous_credentials, service.previous_spec)
     # a spec that has not proved itself is never a rollback target
-    is_unproven = service.canary_state is not None or service.fallback is not None
-    rollback = previous if is_unproven and not is_rollback else current
+    rollback = previous if is_unproven(service) and not is_rollback else current
     if header:
         return current if header == plaintext else seal_service_credentials(vault, service.id, header), rollback
     return previous if is_rollback else current, rollback

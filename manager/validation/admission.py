@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from common.auth import caller
 from common.auth.caller import DAEMON, DEPLOY, Caller
-from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
 from common.errors import Conflict, InvalidArgument, ShoalError, Unsupported
 from common.model import ContainerSpec, Node, Service, ServiceSpec, Task, UpdateStatus, User, Version
@@ -22,10 +21,7 @@ from manager.state.canary import (
     IN_PROGRESS_MESSAGE,
     awaits_approval,
     is_update_paused,
-    rollback_spec,
-    with_canary_state,
 )
-from manager.state.fallback import needs_new_tasks_to_verify, with_fallback
 from manager.state.policy import with_policy
 from manager.state.runs import reschedule_job, start_job_run
 from manager.state.scale import preserve_autoscaled_replicas, with_replica_count
@@ -40,6 +36,11 @@ from manager.state.slots import (
     without_dependency_wait,
 )
 from manager.state.specs import apply_service_spec, force_new_version, is_same_task_template, uses_ingress
+from manager.state.stable_version import (
+    needs_new_tasks_to_verify,
+    with_restart_fallback,
+    with_stable_version,
+)
 from manager.state.volumes import single_writer_volume
 from manager.store.base import StoreView
 from manager.validation.confinement import (
@@ -138,11 +139,11 @@ def admit_service_update(
     if updated.spec_version == service.spec_version and needs_new_tasks_to_verify(view, service, spec):
         updated = apply_service_spec(force_new_version(service), spec, in_place=in_place)
     updated = with_policy(updated)
-    updated = replace(advance_job_iteration(view, service, updated), previous_spec=service.spec, update_status=None)
+    updated = replace(advance_job_iteration(view, service, updated), update_status=None)
     if not service.canary_state or updated.spec_version != service.spec_version:  # scaling does not take over a canary
         updated = replace(updated, updated_by=identity.name if identity.role == DEPLOY else "")
-    updated = _with_released_generation(service, with_canary_state(view, service, updated))
-    return _wake_to_verify_update(view, service, with_fallback(view, service, updated))
+    updated = _with_released_generation(service, with_stable_version(view, service, updated))
+    return _wake_to_verify_update(view, service, updated)
 
 
 def _with_released_generation(before: Service, after: Service) -> Service:
@@ -156,11 +157,7 @@ def _with_released_generation(before: Service, after: Service) -> Service:
 
 def admit_forced_restart(view: StoreView, service: Service) -> Service:
     """Replace all tasks, because a dependency with `restart` was updated. The spec is unchanged, so it is not checked again."""
-    restarted = with_fallback(view, service, replace(force_new_version(service), update_status=None))
-    is_new_fallback = restarted.fallback is not None and service.fallback is None
-    if not is_new_fallback:
-        return restarted
-    return replace(restarted, previous_spec=service.spec, previous_credentials=service.credentials)
+    return with_restart_fallback(view, service, replace(force_new_version(service), update_status=None))
 
 
 def admit_replica_count(service: Service, count: int) -> Service:
@@ -173,21 +170,13 @@ def admit_replica_count(service: Service, count: int) -> Service:
     return replace(service, spec=preserve_autoscaled_replicas(spec, spec), scaled_at=service.version.index)
 
 
-def admit_manual_rollback(view: StoreView, service: Service) -> Service:
-    """Restore the previous spec. A second rollback undoes the first, unless that would restore an unapproved canary."""
-    restored = _restore_previous_spec(view, service, "manually requested rollback", caller.current_caller())
-    return replace(restored, previous_spec=None if service.canary_state else service.spec)
-
-
-def admit_automatic_rollback(view: StoreView, service: Service, message: str) -> Service:
-    """Restore the previous spec and its registry credentials after a failed update, and discard the failed spec.
-
-    The rollback has the permissions of the user who made the update. Otherwise, a deploy user could restore an admin's spec by
-    submitting an update that fails.
-    """
-    restored = _restore_previous_spec(view, service, message, _update_author(view, service))
-    restored = replace(restored, stopped=service.stopped)  # only a user starts a stopped service
-    return replace(restored, credentials=service.previous_credentials, previous_spec=None, previous_credentials=b"")
+def admit_rollback(view: StoreView, service: Service, target: ServiceSpec, identity: Caller) -> Service:
+    """Restore an earlier spec, without waiting for dependencies. This is one step of manager/loops/rollback.py."""
+    spec = _readmit_spec(view, target, service, identity)
+    check_image_restorable(view, spec, service.spec)
+    version = service.fallback.spec_version if service.fallback else None
+    restored = with_policy(apply_service_spec(service, spec, restored_version=version))
+    return without_dependency_wait(advance_job_iteration(view, service, restored))
 
 
 def admit_job_run(view: StoreView, service: Service, args: list[str] | None) -> Service:
@@ -245,38 +234,11 @@ def refresh_traefik_middlewares(view: StoreView, service: Service) -> Service:
     return replace(with_policy(apply_service_spec(service, spec)), stopped=service.stopped)
 
 
-def _update_author(view: StoreView, service: Service) -> Caller:
-    """Return the identity that made the last update. The user counts as a member of this stack even if since removed."""
-    if not service.updated_by:
-        return DAEMON
-    stacks = {stack for user in view.find(User, "name", service.updated_by) for stack in user.spec.stacks}
-    stacks.add(service.spec.labels.get(STACK_LABEL, ""))
-    return Caller(name=service.updated_by, role=DEPLOY, stacks=tuple(sorted(stacks)))
-
-
 def _readmit_spec(view: StoreView, stored: ServiceSpec, service: Service, identity: Caller) -> ServiceSpec:
     """Admit a stored spec again. Its labels may now claim hostnames that were not checked when it was stored."""
     spec = _admit_spec(view, stored, service, identity)
     check_added_hostnames_granted(view, stored, spec)
     return spec
-
-
-def _restore_previous_spec(view: StoreView, service: Service, message: str, identity: Caller) -> Service:
-    if (target := rollback_spec(service)) is None:
-        raise InvalidArgument(f"service {service.spec.name} does not have a previous spec", ("service", service.id))
-    spec = _readmit_spec(view, target, service, identity)
-    check_image_restorable(view, spec, service.spec)
-    version = service.fallback.spec_version if service.fallback else None
-    restored = advance_job_iteration(
-        view, service, with_policy(apply_service_spec(service, spec, restored_version=version))
-    )
-    status = UpdateStatus(state="rollback_started", started_at=view.now, message=message)
-    return replace(
-        without_dependency_wait(restored),
-        update_status=None if is_job(service) else status,
-        fallback=None,
-        restored_ports=service.fallback.open_ports if service.fallback else [],
-    )
 
 
 def _supports_in_place_update(view: StoreView, service: Service) -> bool:

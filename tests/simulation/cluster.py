@@ -33,9 +33,9 @@ from manager.loops.all import create_control_loops
 from manager.loops.invariants import find_invariant_violations, find_transition_violations
 from manager.loops.reaper import service_removal_changes
 from manager.loops.workqueue import ReconcileBatch, ReconcileQueue
-from manager.state.canary import with_canary_state
 from manager.state.health import ServiceHealth, assess_health
 from manager.state.specs import apply_service_spec
+from manager.state.stable_version import with_stable_version
 from manager.store.base import Change, CommitEvent, PutObject
 from manager.store.codec import decode_transaction, encode_transaction
 from manager.store.store import StoreStateMachine
@@ -206,8 +206,8 @@ class Simulation:
 
     def respecify(self, id: str, spec: ServiceSpec) -> None:
         service = self.service(id)
-        changed = replace(apply_service_spec(service, spec), previous_spec=service.spec, update_status=None)
-        self.commit(PutObject(with_canary_state(self.view, service, changed)))
+        changed = replace(apply_service_spec(service, spec), update_status=None)
+        self.commit(PutObject(with_stable_version(self.view, service, changed)))
 
     def remove(self, id: str) -> None:
         self.commit(*service_removal_changes(self.view, self.service(id)))

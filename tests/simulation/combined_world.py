@@ -40,6 +40,7 @@ from common.model.service import (
 )
 from common.protocol.wire import LoadReport
 from manager.controllers.autoscale.tracker import AutoscaleLoadTracker
+from manager.loops.rollback import roll_back_service
 from manager.stacks.rerun import start_service
 from manager.state.canary import awaits_approval, promote_canary
 from manager.state.runs import run_blocked_reason
@@ -238,7 +239,7 @@ class CombinedWorld(Simulation):
 
     def _roll_back(self, service: Service) -> None:
         with suppress(InvalidArgument):  # there is no previous spec
-            self.commit(PutObject(admission.admit_manual_rollback(self.view, service)))
+            self.commit(*roll_back_service(self.view, service).changes)
 
     def _stop(self, service: Service) -> None:
         self.commit(PutObject(replace(service, stopped=True)))

@@ -7,10 +7,10 @@ import pytest
 
 from common.model import SECOND, ServiceMode, ServiceSpec, Task, TaskState, UpdateConfig
 from common.model.service import Canary, Dependency, Global, Placement, Replicated, TaskRestartPolicy
+from manager.loops.rollback import roll_back_service
 from manager.state.canary import promote_canary
 from manager.state.health import assess_health
 from manager.store.base import PutObject
-from manager.validation.admission import admit_manual_rollback
 from tests.simulation.cluster import Simulation, template
 
 replace = msgspec.structs.replace
@@ -69,7 +69,7 @@ def approve(cluster: Simulation) -> None:
 
 
 def roll_back(cluster: Simulation) -> None:
-    cluster.commit(PutObject(admit_manual_rollback(cluster.view, cluster.service("web"))))
+    cluster.commit(*roll_back_service(cluster.view, cluster.service("web")).changes)
     cluster.advance(30)
 
 
@@ -395,7 +395,7 @@ def test_update_proceeds_if_a_slot_holds_two_older_versions(cluster: Simulation)
 
 def test_canary_does_not_spread_to_the_tasks_that_a_rollback_has_not_replaced_yet(cluster: Simulation) -> None:
     deploy_versions(cluster, spec("web:1"), spec("web:2", tasks=0))
-    cluster.commit(PutObject(admit_manual_rollback(cluster.view, cluster.service("web"))))
+    cluster.commit(*roll_back_service(cluster.view, cluster.service("web")).changes)
     cluster.update("web", spec("web:3"))
     cluster.advance(30)
     assert (running_images(cluster).count("web:3"), update_state(cluster)) == (1, "paused")

@@ -18,10 +18,10 @@ from common.model.service import (
 )
 from manager.loops import reaper, replicated, updater
 from manager.loops.reaper import service_removal_changes
+from manager.loops.rollback import roll_back_service
 from manager.state.canary import awaits_approval, promote_canary
 from manager.state.health import ServiceHealth, assess_health
 from manager.store.base import PutObject
-from manager.validation.admission import admit_manual_rollback
 from tests.simulation.cluster import Simulation, template
 
 replace = msgspec.structs.replace
@@ -110,7 +110,7 @@ class RandomHistory:
     def back(self) -> None:
         for service in list(self.cluster.view.all(Service))[:1]:
             if service.previous_spec:
-                self.cluster.commit(PutObject(admit_manual_rollback(self.cluster.view, service)))
+                self.cluster.commit(*roll_back_service(self.cluster.view, service).changes)
 
     def remove(self) -> None:
         if self.random.random() < 0.3:

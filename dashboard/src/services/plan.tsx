@@ -50,7 +50,9 @@ export function UpdatePreview({ plan, stack }: { plan: Plan | string | null; sta
       stack={stack}
       render={(shown) => (
         <ul class="plan">
-          <StepView step={shown.Steps[0]!} />
+          {shown.Steps.map((each) => (
+            <StepView key={each.Name} step={each} />
+          ))}
           {!step.Restarts && <li class="hint">No tasks will restart.</li>}
         </ul>
       )}

@@ -51,6 +51,7 @@ class Project:
     db: str = "db"
     replicas: str = "1"
     canary: str = "no"
+    rollout: str = "none"  # the site's `update_config` without a canary: only a "delay", or a "safe" one
     copies: str = "0"
     port: str = "none"
     route: str = "www"
@@ -173,6 +174,8 @@ class Project:
         service["deploy"] = {"replicas": int(self.replicas)}
         if self.port != "none":
             service["ports"] = [f"{self.ports[self.port]}:80"]
+        safe = {"failure_action": "rollback", "order": "start-first" if self.uploads == "none" else "stop-first"}
         if self.canary == "yes":
-            order = "start-first" if self.uploads == "none" else "stop-first"
-            service["deploy"]["update_config"] = {"canary": 1, "failure_action": "rollback", "order": order}
+            service["deploy"]["update_config"] = {"canary": 1, **safe}
+        elif self.rollout != "none":
+            service["deploy"]["update_config"] = {"delay": "2s", **(safe if self.rollout == "safe" else {})}

@@ -44,6 +44,7 @@ SEQUENCES = {
         "edit fault web-unhealthy; edit replicas 1; edit uploads shared; up; edit db db; edit fault web-crash; "
         "interrupt INT 4 up; reboot 0 80; edit replicas 2; edit fault db-slow; leader-kill 8"
     ),
+    "service rollback with shared files": f"edit uploads path; up; {NEXT}; up; service-rollback web; service-rollback web",
     "repeated up": "up; edit fault web-hang; interrupt INT 4 up; up",
     "good up after a stop": "up; edit fault web-crash; up; stop all; edit undo all; up",
     "rollback to a partial revision": (
@@ -153,7 +154,7 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     "slow stable version counts as unhealthy": (
         "site-stays-up",
         "bad release while a slow site restarts",
-        ("manager.state.fallback.slow_start_deadline", lambda *_: None),
+        ("manager.state.stable_version.slow_start_deadline", lambda *_: None),
     ),
     "unreported volume counts as missing": (
         "data-is-kept",

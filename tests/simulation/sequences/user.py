@@ -214,6 +214,10 @@ class StackUser:
             require(self._is_acceptable(result), "rollback-succeeds", result.output)
             self._check_deployed(self.checks.verified[number], "rollback-is-exact")
 
+    def do_service_rollback(self, role: str) -> None:
+        if service := self.deployed().get(role):
+            self.shoal("service", "rollback", service["Spec"]["Name"])
+
     def _migration_tasks(self) -> set[str]:
         return {task["ID"] for task in self.checks.objects("tasks") if role_of(task["Spec"]) == "migrate"}
 

@@ -27,10 +27,10 @@ from common.model import (
 )
 from common.model.feature_gates import SUPPORTED_FEATURES
 from manager.api import stacks
+from manager.loops.rollback import UpdateFailure, roll_back_service
 from manager.stacks.translate import PreparedDeployment, prepare_deployment
 from manager.state.scoped_view import SHARED_LABEL
 from manager.store.base import DeleteObject, PutObject
-from manager.validation.admission import admit_automatic_rollback
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.field_cases import (
     Json,
@@ -135,7 +135,7 @@ async def roll_back_automatically(manager: Api, user: Caller, before: Json, afte
     view = manager.store.view()
     (service,) = view.all(Service)
     try:
-        admit_automatic_rollback(view, replace(service, updated_by="" if user is ADMIN else user.name), "")
+        roll_back_service(view, replace(service, updated_by="" if user is ADMIN else user.name), UpdateFailure(""))
     except ShoalError as error:
         return error.status, error.message
     return 200, None

@@ -15,8 +15,9 @@ from common.model import RegistryManifest, Service, User, UserSpec, WebRoute
 from common.model.registry import repository_object_id
 from common.model.service import NetworkAttachmentConfig
 from manager.api.web import PATH as WEB
+from manager.loops.rollback import UpdateFailure, roll_back_service
 from manager.store.base import DeleteObject, PutObject
-from manager.validation.admission import admit_automatic_rollback, admit_job_run
+from manager.validation.admission import admit_job_run
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_services import make_service_spec
 from tests.unit.manager.api.test_stacks import PATH as STACKS
@@ -44,8 +45,7 @@ MODULES_WITHOUT_SERVICES = {"api/secrets_configs.py", "stacks/networks.py", "sta
 SPEC_WRITERS = {
     "validation/admission.py": "the pipeline",
     "state/specs.py": "apply_service_spec, for the pipeline",
-    "state/canary.py": "with_canary_state, for the pipeline",
-    "state/fallback.py": "with_fallback, for the pipeline",
+    "state/stable_version.py": "with_stable_version, for the pipeline",
     "stacks/planner.py": "changes a scratch view that is never committed",
     "validation/confinement.py": "builds a service to check, which is never committed",
     "validation/slot_pins.py": "builds a service to check, which is never committed",
@@ -59,7 +59,7 @@ def spec_writes(source: str) -> Iterator[int]:
     for call in (node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.Call)):
         function = ast.unparse(call.func).rpartition(".")[2]
         sets_spec = function == "replace" and any(word.arg in ("spec", "previous_spec") for word in call.keywords)
-        if function in ("Service", "apply_service_spec", "with_canary_state", "with_fallback") or (
+        if function in ("Service", "apply_service_spec", "with_canary_state", "with_stable_version") or (
             sets_spec and ast.unparse(call.args[0]) not in OTHER_KINDS
         ):
             yield call.lineno
@@ -69,6 +69,14 @@ def test_only_admission_writes_service_specs() -> None:
     sources = {path.relative_to(MANAGER).as_posix(): path.read_text() for path in MANAGER.rglob("*.py")}
     writers = {name for name, source in sources.items() if "Service" in source and any(spec_writes(source))}
     assert writers - MODULES_WITHOUT_SERVICES == SPEC_WRITERS.keys()
+
+
+def test_one_module_writes_the_stable_version_and_one_rolls_back() -> None:
+    sources = {path.relative_to(MANAGER).as_posix(): path.read_text() for path in MANAGER.rglob("*.py")}
+    writers = {name for name, source in sources.items() if " previous_spec=" in source or " fallback=" in source}
+    assert writers == {"state/stable_version.py"}
+    users = {name for name, source in sources.items() if "admit_rollback(" in source}
+    assert users == {"validation/admission.py", "loops/rollback.py"}
 
 
 def stored(manager: Api, id: str) -> Service:
@@ -188,7 +196,7 @@ async def test_rollback_requires_a_grant_for_labels_that_were_enabled_since(mana
     await update(manager, id, make_service_spec("shop_web", Labels={STACK_LABEL: "shop"}))
     assert await manager.call("POST", f"{WEB}/settings", {"Labels": "traefik"}) == (204, None)
     with pytest.raises(Forbidden, match=f"allowed to use the hostname {WWW}"):
-        admit_automatic_rollback(manager.store.view(), stored(manager, id), "update rolled back")
+        roll_back_service(manager.store.view(), stored(manager, id), UpdateFailure("update rolled back"))
 
 
 async def test_last_grant_of_a_hostname_in_use_cannot_be_revoked(manager: Api) -> None:

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from common.errors import Forbidden
 from common.model import Node, Service, ServiceSpec
 from common.model.feature_gates import SUPPORTED_FEATURES
+from manager.loops.rollback import UpdateFailure, roll_back_service
 from manager.store.base import PutObject
-from manager.validation.admission import admit_automatic_rollback
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_deploy_role import alice, stack_service_spec
 
@@ -74,7 +74,7 @@ async def test_automatic_rollback_has_the_permissions_of_the_updates_author(
 ) -> None:
     def roll_back() -> ServiceSpec:
         (service,) = manager.store.view().all(Service)
-        return admit_automatic_rollback(manager.store.view(), service, "update rolled back").spec
+        return roll_back_service(manager.store.view(), service, UpdateFailure("update rolled back")).service.spec
 
     await manager.post("/services/create", stack_service_spec(**BIND))
     assert await update(manager, stack_service_spec(), alice) == 200

@@ -1,8 +1,11 @@
-"""Keeps the stable version of a `shoal up` service available until an update has succeeded.
+"""Decides which version of a service is stable: the one that keeps serving during an update, and that a rollback restores.
 
-The stack's revision marks a version as stable (manager/state/progress.py). When an update replaces that version, admission sets
-`Service.fallback`. While it is set, `previous_spec` is the stable spec, however many deploys follow, so a rollback never restores a version
-that has failed. The updater clears the field when the update completes, and a rollback clears it too.
+A version of a `shoal up` service is stable once its revision has recorded that it worked (manager/state/progress.py). One that is replaced
+sooner is judged by its tasks. When an update replaces it, this module stores it in `Service.fallback` and `Service.previous_spec`, where it
+stays until an update completes or is rolled back, however many deploys follow. Any service keeps its approved version during a canary.
+Otherwise, `previous_spec` is the spec before the last update, as in Swarm.
+
+No other module writes these two fields.
 """
 
 from __future__ import annotations
@@ -16,11 +19,11 @@ from common.model import EPOCH, Node, Service, ServiceSpec, Task, TaskState, Upd
 from common.model.feature_gates import PREPARED_UPDATES
 from common.model.service import UpdateFallback
 from common.text.listening_ports import MAX_LISTED_PORTS
-from manager.state.canary import IN_PROGRESS_MESSAGE, is_update_paused
+from manager.state.canary import IN_PROGRESS_MESSAGE, is_update_paused, with_canary_state
 from manager.state.dependencies import is_awaited_to_complete
 from manager.state.policy import service_policy
 from manager.state.progress_lookup import is_marked_stable
-from manager.state.slots import desired_replicas, is_job, should_task_run
+from manager.state.slots import awaits_dependencies, desired_replicas, is_job, should_task_run
 from manager.state.specs import changes_target_port, force_new_version, is_version_outdated
 from manager.state.task_failure import slow_start_deadline
 from manager.store.base import StoreView
@@ -30,7 +33,75 @@ MIN_WORKING_UPTIME = timedelta(seconds=5)  # the default monitor period, which a
 PORT_REPORT_DELAY = timedelta(seconds=4)  # uptime after which a worker has reported a task's closed ports
 
 
-def with_fallback(view: StoreView, before: Service, after: Service) -> Service:
+def with_stable_version(view: StoreView, before: Service, after: Service) -> Service:
+    """Return the updated service `after` with its rollback target, and the version for tasks that the update has not reached."""
+    keeps_target = before.canary_state is not None and before.previous_spec is not None
+    after = replace(after, previous_spec=before.previous_spec if keeps_target else before.spec)
+    approved_version = _find_approved_version(view, before) if after.spec.canary else None
+    return _with_fallback(view, before, with_canary_state(view, before, after, approved_version))
+
+
+def with_restart_fallback(view: StoreView, before: Service, restarted: Service) -> Service:
+    """Return a service whose tasks are replaced with an unchanged spec, with the version that it falls back to."""
+    restarted = _with_fallback(view, before, restarted)
+    if restarted.fallback is None or before.fallback is not None:
+        return restarted
+    return replace(restarted, previous_spec=before.spec, previous_credentials=before.credentials)
+
+
+def without_fallback(service: Service) -> Service:
+    return replace(service, fallback=None)
+
+
+def with_finished_update(service: Service) -> Service:
+    """Return the service with its current version as the stable one, unless that is a canary, as in a service without tasks."""
+    return service if service.canary_state else without_fallback(service)
+
+
+def with_restored_version(before: Service, restored: Service, *, can_be_undone: bool) -> Service:
+    """Return a rolled back service. With `can_be_undone`, a second rollback returns to the spec of `before`."""
+    return replace(
+        restored,
+        fallback=None,
+        restored_ports=before.fallback.open_ports if before.fallback else [],
+        previous_spec=before.spec if can_be_undone else None,
+        credentials=before.previous_credentials,
+        previous_credentials=before.credentials if can_be_undone else b"",
+    )
+
+
+def is_unproven(service: Service) -> bool:
+    """Return whether an earlier version than the current one is the stable one."""
+    return service.fallback is not None or service.canary_state is not None
+
+
+def rollback_spec(service: Service) -> ServiceSpec | None:
+    """Return the spec that a rollback restores. During a canary update, it keeps the current replica count."""
+    if service.canary_state is None or service.previous_spec is None:
+        return service.previous_spec
+    return replace(service.previous_spec, mode=service.spec.mode)
+
+
+def _find_approved_version(view: StoreView, service: Service) -> int | None:
+    """Return the version for the tasks outside a new canary. With `shoal up`, it is never one that has yet to start."""
+    if service.canary_state:
+        return service.canary_state.previous_spec_version
+    was_promoted = service.spec.canary is not None and not awaits_dependencies(service)
+    if service.fallback and not (was_promoted and _runs_current_version(view, service)):
+        return service.fallback.spec_version
+    is_unmarked = service_policy(service).tracks_stable_version and not is_marked_stable(view, service)
+    if is_unmarked and awaits_dependencies(service):
+        released = service.unblocked_generation[0]
+        return released if released in service.past_templates else None
+    return service.spec_version.index
+
+
+def _runs_current_version(view: StoreView, service: Service) -> bool:
+    running = (task for task in view.find(Task, "service", service.id) if task.status.state is TaskState.RUNNING)
+    return any(task.spec_version == service.spec_version for task in running)
+
+
+def _with_fallback(view: StoreView, before: Service, after: Service) -> Service:
     """Return the updated service `after` with the version that it falls back to, if there is one that works."""
     if not service_policy(after).tracks_stable_version or is_job(after):
         return replace(after, fallback=None)
