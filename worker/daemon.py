@@ -26,6 +26,7 @@ from worker.agent.host import EngineTaskHost
 from worker.agent.metrics import SessionMetrics
 from worker.agent.naming import find_stopped_name_holder
 from worker.agent.service_networks import ServiceNetworkProgrammer
+from worker.agent.shutdown import HostShutdown
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.usage import UsageReporter
 from worker.agent.volume_removal import VolumeRemover
@@ -127,7 +128,6 @@ from worker.storage.recovery.recovery import ClusterRecovery
 from worker.storage.recovery.saving import ClusterBackupWriter
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.replicator import VolumeReplicator
-from worker.storage.shutdown import sync_volumes_on_host_shutdown
 from worker.volumes.local import LocalVolumeStore
 
 log = structlog.get_logger()
@@ -305,7 +305,6 @@ class WorkerDaemon:
         find_name_holder = partial(find_stopped_name_holder, self._containers)
         app.middlewares.append(RemoteContainerProxy(manager.get, membership, pool, find_name_holder).middleware)
         app.middlewares.append(DeployRoleAccessControl(self._containers, self._execs, manager.get).authorize)
-        stack.push_async_callback(self._containers.stop_on_host_shutdown)
         async with asyncio.TaskGroup() as group:
             if audit_queue:
                 group.create_task(audit_queue.run(), name="audit log")
@@ -341,10 +340,12 @@ class WorkerDaemon:
                 try:
                     await asyncio.Event().wait()
                 finally:
-                    conflicting_tasks = (engine_task, backup_task)
-                    await sync_volumes_on_host_shutdown(
-                        self._containers, self._quiescer, self._replicator, conflicting_tasks
-                    )
+                    await self._create_host_shutdown().run_if_host_is_stopping(engine_task, backup_task)
+
+    def _create_host_shutdown(self) -> HostShutdown:
+        drain_task = partial(self._host.drain_for_shutdown, self._session)
+        reporter = self._session.shutdown_reporter
+        return HostShutdown(self._containers, self._quiescer, self._replicator, reporter, drain_task)
 
     def _peer_routes(self, serve_tunnel: Handler) -> list[PeerRoute]:
         blobs = BlobServer(self._images.components.blobs, self._sharing.downloads, lambda: self._peer_server.grant_key)

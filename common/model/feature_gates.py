@@ -78,6 +78,7 @@ BACKUP_IDS = "backup IDs"  # an older node of a recovered cluster would expire t
 DATA_PATH_ENCRYPTION = "data path encryption"
 PEER_SOURCES = "peer sources"  # an older node would drop `Peer.sources`, and its assignment digest would differ
 PEER_LIVENESS = "peer liveness"  # likewise for `Peer.is_down` and `Peer.is_abandoned`
+PLANNED_SHUTDOWNS = "planned shutdowns"  # an older manager would neither act on `NodeStatus.shutdown` nor clear it
 CLUSTER_API = "cluster API"  # an older manager would not listen on the cluster's TCP port
 RETAINED_DATA = "retained data"  # an older node would ignore the label that retains a Swarm service's data
 SLOT_HOSTNAMES = "slot hostnames"  # an older node would drop `Task.inherited_hostname`, and its digest would differ
@@ -122,6 +123,7 @@ SUPPORTED_FEATURES = [
     PREPARED_UPDATES,
     LITERAL_BRACES,
     DOCKER_SOCKET,
+    PLANNED_SHUTDOWNS,
     CLUSTER_API,
     MOVE_REPORTS,
     DATA_PATH_ENCRYPTION,

@@ -136,12 +136,33 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     devices: list[str] | None = None
 
 
+class NodeShutdown(Spec, frozen=True, kw_only=True):
+    """Records a clean shutdown of a node's host, until its next daemon connects.
+
+    - `evacuating`: the node waits for its tasks and volumes to move.
+    - `final_syncs`: by volume name, the time of a snapshot that was taken after all writers had stopped.
+    """
+
+    evacuating: bool = False
+    final_syncs: dict[str, datetime] = {}
+
+
 class NodeStatus(Spec, frozen=True, kw_only=True):
     """Holds a node's status. `state` is unknown, down, ready or disconnected."""
 
     state: str = "unknown"
     message: str = ""
     addr: str = ""
+    shutdown: NodeShutdown | None = None
+
+    @property
+    def is_in_service(self) -> bool:
+        """Return whether the node is ready, and not shutting down."""
+        return self.state == "ready" and self.shutdown is None
+
+    @property
+    def is_shutting_down(self) -> bool:
+        return self.state == "ready" and self.shutdown is not None
 
 
 class ManagerStatus(Spec, frozen=True, kw_only=True):

@@ -144,6 +144,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `replicas`: the IDs of the nodes that should hold replicas.
     - `states`: each node's report, by node ID.
     - `move_target`: the ID of the replica node that is to become the primary.
+    - `moves_for_shutdown`: the move is canceled unless it completes before the primary shuts down. Nodes do not receive this.
     - `closed`: no task may use the volume until the move completes. `close_count` counts how often it has been closed.
     - `since`: when the move started, or when the volume was closed for it.
     - `abort_reason`: why the last move was aborted.
@@ -168,6 +169,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     unverified: bool = False
     replicas: list[str] = msgspec.field(name="Copies", default_factory=list)
     move_target: str = msgspec.field(name="Moving", default="")
+    moves_for_shutdown: bool = False
     closed: bool = False
     close_count: int = msgspec.field(name="Closing", default=0)
     since: datetime = EPOCH

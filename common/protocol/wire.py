@@ -336,6 +336,21 @@ class Drained(Message, frozen=True, kw_only=True):
     id: int
 
 
+class ShutdownReport(Message, frozen=True, kw_only=True):
+    """Reports that the host is shutting down. With `can_wait`, it asks the managers to move the node's tasks and volumes."""
+
+    id: int = 0
+    can_wait: bool = False
+    final_syncs: dict[str, datetime] = {}  # see NodeShutdown
+
+
+class ShutdownProgress(Message, frozen=True, kw_only=True):
+    """Confirms a ShutdownReport, and names the tasks and volumes that are still moving."""
+
+    id: int
+    pending: list[str] = []
+
+
 UsageSample = tuple[float, int, int]
 
 
@@ -491,6 +506,7 @@ FromWorker = (
     | BlobSourceRequest
     | EndpointsApplied
     | Drain
+    | ShutdownReport
     | Usage
     | LoadReport
     | VolumeStates
@@ -510,6 +526,7 @@ FromManager = (
     | BlobSourceReply
     | BlobInventoryRequest
     | Drained
+    | ShutdownProgress
     | Unknown
 )
 

@@ -154,6 +154,8 @@ def check_can_move(view: StoreView, placement: VolumePlacement, node: Node, *, n
         raise Conflict(f"volume {placement.spec.name} is anonymous, and moves only when its node is drained", subject)
     if not can_host_volumes(node):
         state = node.status.state if node.status.state != "ready" else node.spec.availability
+        if state == "active" and node.status.shutdown:
+            state = "shutting down"
         reason = (
             f"it is in state {state}" if state != "active" else "it runs an older release of Shoal and must be upgraded"
         )

@@ -18,10 +18,11 @@ import structlog
 
 from common.errors import NoSpace, Unavailable
 from common.model import SECOND, Cluster, Node, NodeDescription, NodeStatus
-from common.protocol.wire import Hello
+from common.protocol.wire import Hello, ShutdownReport
 from common.text.addresses import split_address
 from manager.dispatcher.group_commit import NodeUpdateBatcher
 from manager.dispatcher.heartbeat_acks import HeartbeatAcks
+from manager.dispatcher.node_shutdown import with_shutdown_report
 from manager.dispatcher.readiness import ManagerReadiness
 from manager.dispatcher.remote.managers import LeaderHeartbeatAck, RemoteManagers
 from manager.store.base import PutObject, Store, StoreView
@@ -132,6 +133,8 @@ class NodeLiveness:
 
         def mark_ready(node: Node) -> Node:
             status = NodeStatus(state="ready", addr=address or _manager_host(node) or node.status.addr)
+            if hello.instance == node.instance:  # the same daemon has only reconnected
+                status = replace(status, shutdown=node.status.shutdown)
             guests = [guest for guest in node.attached_containers if guest.container_id in hello.attached_containers]
             return replace(
                 node, description=hello.description, status=status, attached_containers=guests, instance=hello.instance
@@ -141,6 +144,9 @@ class NodeLiveness:
 
     async def update_description(self, node_id: str, description: NodeDescription) -> None:
         await self._node_updates.update(node_id, lambda node: replace(node, description=description))
+
+    async def record_shutdown(self, node_id: str, report: ShutdownReport) -> None:
+        await self._node_updates.update(node_id, lambda node: with_shutdown_report(self._store.view(), node, report))
 
     async def run(self) -> None:
         """Forward heartbeats to the leader and, as the leader, detect failed nodes."""
@@ -257,16 +263,24 @@ class NodeLiveness:
             since = max(seen_at or self._first_seen.setdefault(node.id, now), self._grace_start)
             if since <= now - grace:
                 if node.status.state != "down":
-                    reason = "volume pool failure" if node.description.volume_pool_failed else "heartbeat failure"
-                    changes[node.id] = replace(node.status, state="down", message=reason)
+                    changes[node.id] = replace(node.status, state="down", message=_describe_absence(node))
             elif node.status.state == "down" and seen_at > now - grace:
                 changes[node.id] = replace(node.status, state="ready", message="")
         return changes
 
 
+def _describe_absence(node: Node) -> str:
+    if node.description.volume_pool_failed:
+        return "volume pool failure"
+    return "shut down" if node.status.shutdown else "heartbeat failure"
+
+
 def _status_changes(view: StoreView, statuses: Mapping[str, NodeStatus]) -> list[PutObject]:
-    nodes = (view.get(Node, id) for id in statuses)
-    return [PutObject(replace(node, status=statuses[node.id])) for node in nodes if node]
+    """Return the updates. A node may have reported or ended a shutdown since the `statuses` were computed."""
+    nodes = filter(None, (view.get(Node, id) for id in statuses))
+    return [
+        PutObject(replace(node, status=replace(statuses[node.id], shutdown=node.status.shutdown))) for node in nodes
+    ]
 
 
 def _manager_host(node: Node) -> str:

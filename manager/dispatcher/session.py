@@ -30,7 +30,6 @@ from manager.dispatcher.p2p.tracker import BlobTracker
 from manager.dispatcher.rpc import (
     LOAD_QUERY_TIMEOUT,
     NETWORK_CHECK_TIMEOUT,
-    LogControlMessage,
     LogStreams,
     WorkerRpc,
 )
@@ -39,11 +38,13 @@ from manager.dispatcher.status import TaskStatusWriter
 from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.dispatcher.usage.recorder import UsageRecorder
 from manager.dispatcher.volume_states import VolumeStateWriter
+from manager.scheduling.scheduler.evacuation import is_evacuating, list_pending_evacuations
 from manager.store.base import Store
 
 RETRY_DELAY = 0.5  # seconds before a failed node registration is retried
 
 MAX_PENDING_REQUESTS = 100  # per worker
+MAX_LISTED_EVACUATIONS = 10  # the worker logs them
 
 EMPTY_HEARTBEAT = wire.encode(wire.Heartbeat())
 NO_ASSIGNMENTS = wire.Assignments()
@@ -92,9 +93,7 @@ class WorkerSession:
             hello.node_id, context.subscriptions, self._schedule_flush, self.close, hello.description.features
         )
         self.endpoint_acks = EndpointAcks(lambda: not self._sequence or self._assignments.has_dirty_endpoints)
-        self._control_queue: deque[
-            LogControlMessage | wire.BlobSourceReply | wire.BlobInventoryRequest | wire.Drained | wire.LoadRequest
-        ] = deque()
+        self._control_queue: deque[wire.FromManager] = deque()
         self._network_check_queue: deque[wire.NetworkRequest] = deque()
         self._request_tasks: set[asyncio.Task[None]] = set()
         self._has_volume_states = False
@@ -215,10 +214,10 @@ class WorkerSession:
             case wire.VolumeStates():
                 self._context.volumes.put(self.node_id, message.states, complete=not self._has_volume_states)
                 self._has_volume_states = True
-            case wire.BlobSourceRequest() | wire.Drain():
+            case wire.BlobSourceRequest() | wire.Drain() | wire.ShutdownReport():
                 self._handle_request(message)
 
-    def _handle_request(self, request: wire.BlobSourceRequest | wire.Drain) -> None:
+    def _handle_request(self, request: wire.BlobSourceRequest | wire.Drain | wire.ShutdownReport) -> None:
         """Handle a worker's request in its own task, because the response may depend on another manager and must not block the reader."""
         if len(self._request_tasks) >= MAX_PENDING_REQUESTS:
             raise InvalidArgument(f"too many pending requests (limit {MAX_PENDING_REQUESTS})")
@@ -226,6 +225,8 @@ class WorkerSession:
         async def respond() -> None:
             if isinstance(request, wire.BlobSourceRequest):
                 self._queue_control(await self._context.blob_tracker.find_source(self.node_id, request))
+            elif isinstance(request, wire.ShutdownReport):
+                await self._handle_shutdown_report(request)
             else:
                 await self._context.drain.wait_for_cluster()
                 self._queue_control(wire.Drained(id=request.id))
@@ -233,6 +234,21 @@ class WorkerSession:
         task = self._group.create_task(respond(), name=f"request from {self.node_id}")
         self._request_tasks.add(task)
         task.add_done_callback(self._request_tasks.discard)
+
+    async def _handle_shutdown_report(self, report: wire.ShutdownReport) -> None:
+        """Record the report and respond. The worker repeats a report that gets no response."""
+        if not self._registered:
+            return
+        try:
+            await self._context.store.barrier()  # without a quorum, nothing would move
+            await self._context.liveness.record_shutdown(self.node_id, report)
+        except (Unavailable, NoSpace) as error:
+            log.warning("failed to record a node's shutdown", node=self.node_id, reason=error.message)
+            return
+
+        view = self._context.store.view()
+        pending = list_pending_evacuations(view, self.node_id) if is_evacuating(view.get(Node, self.node_id)) else []
+        self._queue_control(wire.ShutdownProgress(id=report.id, pending=pending[:MAX_LISTED_EVACUATIONS]))
 
     # -- to the worker
 
@@ -246,10 +262,7 @@ class WorkerSession:
         self._changes_due = True
         self._wake_writer()
 
-    def _queue_control(
-        self,
-        message: LogControlMessage | wire.BlobSourceReply | wire.BlobInventoryRequest | wire.Drained | wire.LoadRequest,
-    ) -> None:
+    def _queue_control(self, message: wire.FromManager) -> None:
         self._control_queue.append(message)
         self._wake_writer()
 

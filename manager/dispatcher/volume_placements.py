@@ -29,6 +29,7 @@ def volume_placement_for_node(view: StoreView, id: str, node_id: str) -> VolumeP
         placement,
         states=replicas,
         addresses=addresses,
+        moves_for_shutdown=False,
         tracks_lineage=True,
         writer_images=[],
         version=Version(),

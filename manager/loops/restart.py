@@ -1,4 +1,4 @@
-"""Replaces a task that has exited, or whose node is lost or drained, with a successor in the same slot.
+"""Replaces a task that has exited, or whose node is lost, drained or shutting down, with a successor in the same slot.
 
 The successor has desired state READY, so that it can prepare. It starts once its predecessors have stopped and the restart delay
 (manager/loops/restart_backoff.py) has expired. If the predecessor failed during preparation, the successor is not even scheduled until
@@ -21,6 +21,7 @@ from manager.loops.handover import has_temporary_address
 from manager.loops.node_waits import find_node_wait_reason
 from manager.loops.ordered import can_evict, task_became_healthy
 from manager.loops.restart_backoff import is_task_start_held, next_restart_count, restart_due_at
+from manager.scheduling.scheduler.evacuation import must_evacuate_task
 from manager.state.canary import is_update_paused
 from manager.state.dependencies import is_update_in_progress
 from manager.state.disruption import is_running_healthy
@@ -223,17 +224,24 @@ def _is_new_unheld_task(change: ObjectChange) -> bool:
 
 
 def _needs_replacement(view: StoreView, service: Service, task: Task) -> bool:
+    if task.status.state is TaskState.SHUTDOWN and _awaits_registration(view.get(Node, task.node_id)):
+        return False
     if task.status.state.terminal:
         return not (is_job(service) and task.status.state == TaskState.COMPLETE)
     if not task.node_id or task_waits_for_down_node(view, service, task):
         return False
     if can_keep_tasks(view.get(Node, task.node_id)):
-        return False
+        return must_evacuate_task(view, service, task)
     if is_on_lost_node(view, task):
         return not find_node_wait_reason(view, service, task)
     if must_not_restart_elsewhere(service, task):
         return False  # it finishes on the drained node
     return not awaits_volume_move(view, service, task) and can_evict(view, service, task)
+
+
+def _awaits_registration(node: Node | None) -> bool:
+    """Return whether a rebooted node's statuses have overtaken its registration. A successor could not return to its data yet."""
+    return node is not None and node.status.is_shutting_down
 
 
 def _start_when_due(view: StoreView, service: Service, tasks: list[Task], task: Task) -> Iterator[Change | Requeue]:
@@ -290,4 +298,4 @@ def _availability_changed(change: ObjectChange) -> bool:
     before, after = change.before, change.after
     if not isinstance(before, Node) or not isinstance(after, Node):
         return True
-    return before.spec.availability != after.spec.availability or before.status.state != after.status.state
+    return before.spec.availability != after.spec.availability or before.status != after.status

@@ -35,6 +35,7 @@ from manager.loops.reprovision import release_volume_if_node_lost
 from manager.scheduling.scheduler.replicas import (
     can_host_volumes,
     failover_candidates,
+    has_current_replica,
     next_replica_check,
     rank_failover_nodes,
     select_replica_nodes,
@@ -291,6 +292,7 @@ def _relevant_node_fields(node: object) -> object:
     description = node.description
     return (
         node.status.state,
+        node.status.shutdown,
         node.spec,
         description.features,
         description.engine.labels,
@@ -349,15 +351,26 @@ def _backfill_placements(view: StoreView, service_id: str) -> Iterator[Change | 
 
 
 def _fail_over(view: StoreView, placement: VolumePlacement, node_id: str) -> VolumePlacement:
-    """Promote a node and record the loss. The old primary always gets an entry in `states`, so that it is notified."""
+    """Promote a node and record any loss. The old primary always gets an entry in `states`, so that it is notified."""
     cause = _describe_primary_failure(view, placement)
-    recorded = record_volume_loss(view, placement, cause, placement.states[node_id].taken_at)
+    recorded = placement
+    if not _has_final_sync(view, placement, node_id):
+        recorded = record_volume_loss(view, placement, cause, placement.states[node_id].taken_at)
     states = {placement.primary: VolumeState(epoch=placement.epoch), **placement.states}
     promoted = volume_moves.promote_replica(replace(recorded, states=states), node_id)
     if not placement.move_target:
         return promoted
     aborted = volume_moves.abort_volume_move(view, placement, f"{cause}, and the volume failed over")
     return replace(promoted, abort_reason=aborted.abort_reason)
+
+
+def _has_final_sync(view: StoreView, placement: VolumePlacement, node_id: str) -> bool:
+    """Return whether the node's replica has everything that the primary wrote before a clean shutdown."""
+    primary = view.get(Node, placement.primary)
+    if primary is None or primary.status.shutdown is None:
+        return False
+    final_sync = primary.status.shutdown.final_syncs.get(placement.spec.name)
+    return has_current_replica(placement, node_id) and placement.states[node_id].taken_at == final_sync
 
 
 def _describe_primary_failure(view: StoreView, placement: VolumePlacement) -> str:

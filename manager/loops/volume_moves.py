@@ -27,10 +27,13 @@ from msgspec.structs import replace
 from common.model import Node, Service, Task, VolumePlacement, VolumeState
 from common.model.feature_gates import MOVE_REPORTS, VOLUME_PLACEMENTS
 from common.model.volume_placement import MOVE_BLOCKED, MOVE_NEEDS_STOP, MOVE_READY, MOVE_SENDING
+from manager.scheduling.scheduler.evacuation import is_evacuating, select_evacuation_target
 from manager.scheduling.scheduler.replicas import (
+    MOVE_RETRY_DELAY,
     can_be_primary,
     can_host_volumes,
     has_current_replica,
+    recently_failed_targets,
     select_next_primary,
 )
 from manager.state.disruption import find_unhealthy_sibling_task
@@ -51,7 +54,6 @@ CATCH_UP_TIMEOUT = timedelta(minutes=10)  # then cut over even if the replica is
 CUTOVER_TIMEOUT = timedelta(minutes=5)  # for a final sync that keeps failing, or cannot start
 FINAL_SYNC_TIMEOUT = timedelta(hours=6)  # for one that is running; the primary detects a stalled transfer itself
 DISRUPTION_POLL_INTERVAL = timedelta(seconds=5)  # while waiting for the service's other tasks, or for a restore
-MOVE_RETRY_DELAY = timedelta(minutes=30)  # before an automatic move tries a failed target again
 TARGET_POLL_INTERVAL = timedelta(seconds=10)  # while a volume must move but no node can take it
 
 
@@ -59,10 +61,12 @@ def choose_volume_move_target(view: StoreView, group: Sequence[VolumePlacement])
     """Return the ID of the node to which a group of colocated volumes should move, or "" if they stay."""
     if any(is_reinstating(p) for p in group):
         return ""
-    failed = {id for p in group for id in _recently_failed_targets(view, p)}
+    failed = {id for p in group for id in recently_failed_targets(view, p)}
     target_id = next((p.move_target for p in group if p.move_target), "")
     if target_id and (can_host_volumes(view.get(Node, target_id)) or any(p.revert_to for p in group)):
         return "" if target_id in failed else target_id
+    if any(_is_primary_shutting_down(view, p) for p in group):
+        return select_evacuation_target(view, group)
     movable = [p for p in group if _primary_supports_moves(view, p)]
     is_split = len({p.primary for p in movable if is_primary_available(view, p)}) > 1
     must_move = is_split or any(must_evacuate_volume(view, p) for p in movable)
@@ -85,7 +89,7 @@ def find_volume_move_blockers(
     ]
     reasons = (
         (p for p in movers if p.closed and not _is_handed_over(p)),
-        (p for p in movers if _has_timed_out(view, p) or target_id in _recently_failed_targets(view, p)),
+        (p for p in movers if _has_timed_out(view, p) or target_id in recently_failed_targets(view, p)),
         (p for p in movers if not _can_cut_over(view, p)),
     )
     return [p for blocked in reasons for p in islice(blocked, 1)]
@@ -97,8 +101,11 @@ def advance_volume_move(
     """Return the placement after the next step of its move, if one is due. `target_id` is the result of `choose_volume_move_target`."""
     if is_reinstating(placement):
         return _finish_revert(placement)
+    if _has_missed_shutdown(view, placement, blockers):
+        return _start_move(view, placement, placement.primary)
     if _should_start_move(view, placement, target_id):
-        return _start_move(view, placement, target_id)
+        started = _start_move(view, placement, target_id)
+        return replace(started, moves_for_shutdown=is_evacuating(view.get(Node, placement.primary)))
     if not placement.move_target:
         return placement
 
@@ -116,6 +123,21 @@ def advance_volume_move(
     if reason := _find_move_failure(view, placement, blockers):
         return _fail_move(view, placement, reason)
     return _close_if_ready(view, placement, group)
+
+
+def _is_primary_shutting_down(view: StoreView, placement: VolumePlacement) -> bool:
+    node = view.get(Node, placement.primary)
+    return node is not None and node.status.is_shutting_down
+
+
+def _has_missed_shutdown(view: StoreView, placement: VolumePlacement, blockers: Sequence[VolumePlacement]) -> bool:
+    """Return whether a move can no longer complete before the shutdown. After the reboot, it would only cause another pause."""
+    if not placement.move_target or not placement.moves_for_shutdown:
+        return False
+    if not can_host_volumes(view.get(Node, placement.move_target)):
+        return True
+    is_complete = placement.closed and _is_group_handed_over([placement, *blockers])
+    return not is_complete and not is_evacuating(view.get(Node, placement.primary))
 
 
 def _finish_revert(placement: VolumePlacement) -> VolumePlacement:
@@ -150,7 +172,7 @@ def _find_move_failure(view: StoreView, placement: VolumePlacement, blockers: Se
     if _has_timed_out(view, placement):
         return _replication_error(placement) or "the final sync timed out"
     for blocker in blockers:
-        if _has_timed_out(view, blocker) or placement.move_target in _recently_failed_targets(view, blocker):
+        if _has_timed_out(view, blocker) or placement.move_target in recently_failed_targets(view, blocker):
             return f"colocated volume {blocker.spec.name} could not be moved"
     return ""
 
@@ -189,8 +211,9 @@ def _start_move(view: StoreView, placement: VolumePlacement, node_id: str, rever
     return replace(
         placement,
         move_target=node_id if node_id != placement.primary or revert_to else "",
+        moves_for_shutdown=False,
         revert_to=revert_to,
-        failed_targets=_recently_failed_targets(view, placement),
+        failed_targets=recently_failed_targets(view, placement),
         closed=False,
         since=view.now,
         abort_reason="",
@@ -203,6 +226,8 @@ def _complete_move(view: StoreView, placement: VolumePlacement) -> VolumePlaceme
     losses = [loss for loss in placement.losses if find_abandoned_data(view, placement, loss) != reinstated]
     if placement.revert_to:  # the set-aside data may be of another lineage
         placement = replace(placement, lineage="", chosen=True)
+    if placement.moves_for_shutdown:  # the node returns soon, so no other node needs a full copy
+        placement = replace(placement, replicas=[*placement.replicas, placement.primary], moves_for_shutdown=False)
     return replace(promote_replica(placement, placement.move_target), revert_to=placement.revert_to, losses=losses)
 
 
@@ -278,10 +303,6 @@ def _primary_supports_moves(view: StoreView, placement: VolumePlacement) -> bool
     """Return whether the primary is ready and its release supports moving volumes."""
     node = view.get(Node, placement.primary)
     return node is not None and node.status.state == "ready" and VOLUME_PLACEMENTS in node.description.features
-
-
-def _recently_failed_targets(view: StoreView, placement: VolumePlacement) -> list[str]:
-    return placement.failed_targets if view.now < placement.since + MOVE_RETRY_DELAY else []
 
 
 def _target_has_data(placement: VolumePlacement) -> bool:

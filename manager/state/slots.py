@@ -167,7 +167,7 @@ def task_waits_for_down_node(view: StoreView, service: Service, task: Task) -> b
 
 def accepts_tasks(node: Node) -> bool:
     """Return whether new tasks may be assigned to the node, now or once it is ready."""
-    return node.status.state != "down" and node.spec.availability == "active"
+    return node.status.state != "down" and node.status.shutdown is None and node.spec.availability == "active"
 
 
 def is_task_stopped(view: StoreView, task: Task) -> bool:

@@ -1,6 +1,5 @@
 """Tests that a replicated volume never has two writers, with real daemons that are partitioned and killed."""
 
-import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -25,22 +24,10 @@ volumes:
   data:
     x-shoal: {{copies: 1, after: {FAILOVER_AFTER}s}}
 """
-_SYSTEMCTL = "#!/bin/sh\n[ -e /run/shutting-down ] && echo stopping\n"
 
 
 @pytest.fixture
-def systemctl(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Stand in for systemd's report that a host is shutting down."""
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
-        program = Path(directory, "systemctl")
-        program.write_text(_SYSTEMCTL)
-        program.chmod(0o755)
-        monkeypatch.setenv("PATH", directory, prepend=":")
-        yield
-
-
-@pytest.fixture
-def lab_cluster(tmp_path: Path, systemctl: None) -> Iterator[ClusterLab]:
+def lab_cluster(tmp_path: Path) -> Iterator[ClusterLab]:
     """Create a lab for each test, because a failover cannot be undone."""
     with lab(managers=1, workers=2) as cluster:
         file = tmp_path / "compose.yaml"
@@ -140,14 +127,20 @@ def test_manual_failover_keeps_the_writes_of_the_unfenced_primary(lab_cluster: C
     cluster.until(lambda: late_write in written_lines(old, "shop_data.before-2"), "its data is set aside", timeout=120)
 
 
-def test_clean_shutdown_loses_no_write(lab_cluster: ClusterLab, tmp_path: Path) -> None:
-    old, new = redeploy(lab_cluster, tmp_path, "failover_after: never, every: 1h")
-    (old.root / "run/shutting-down").touch()
-    old.stop()
-    written = written_lines(old)
-    old.kill()
+def test_failover_after_a_clean_shutdown_loses_no_write(lab_cluster: ClusterLab, tmp_path: Path) -> None:
+    old, new = redeploy(lab_cluster, tmp_path, "failover_after: 15s, every: 1h")
+    cluster = lab_cluster.cluster
+    cluster.ask("node", "update", "--availability", "pause", new.name)  # the volume cannot move before the shutdown
+    old.shut_down()
+    log = "shoal/volumes/shop_data/_data/log"
+    written = (old.disk / log).read_text()
 
-    choose = ("volume", "choose", "shop_data", new.name)
-    lab_cluster.cluster.until(lambda: lab_cluster.managers[0].shoal(*choose), "the primary is marked down")
-    lab_cluster.cluster.until(lambda: len(written_lines(new)) > len(written), "the new primary writes", timeout=120)
-    assert written_lines(new)[: len(written)] == written
+    cluster.ask("node", "update", "--availability", "active", new.name)
+    cluster.until_running("shop_db", 1, without=[old], timeout=120)
+    assert (new.disk / log).read_text().startswith(written)
+    [volume] = call_host_api(lab_cluster.managers[0], "/shoal/v1/cluster/volumes")
+    assert not volume["Losses"]
+
+    old.start()
+    cluster.until(lambda: not (old.disk / log).exists(), "the former primary is demoted")
+    assert not [*old.disk.glob("shoal/volumes/shop_data.before-*")]

@@ -58,13 +58,11 @@ def test_new_servers_get_a_pool_and_lose_no_write_in_a_slow_reboot():
         checksum = laptop.shoal("exec", "db", "md5sum", "/data/file")
         (primary.root / "run/shutting-down").touch()
         primary.run("/usr/local/sbin/systemctl", "stop", "shoald")
-        assert "waiting for the last sync" in primary.run("cat", "/var/log/shoald.log")
+        assert "waiting for tasks and volumes to move" in primary.run("cat", "/var/log/shoald.log")
         primary.kill()
 
         others = [host for host in servers.hosts if host is not primary]
-        until(
-            lambda: any(service_containers(host, "shop_db") for host in others), "db fails over", timeout=300, every=1
-        )
+        until(lambda: any(service_containers(host, "shop_db") for host in others), "db has moved", timeout=300, every=1)
         servers.boot(primary)
         until(primary.answers, "the former primary has started", timeout=120)
         assert filesystem_of_volumes(primary) == "xfs"

@@ -40,6 +40,7 @@ class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     hostname: str = ""  # only if the container has persistent data
     exit_message: str = ""  # final output of a failed container
     fencing_reason: str = ""  # set if this node stopped the container to fence it
+    stopped_by_shutdown: bool = False  # of the host
     failure: str = ""  # fails the task, regardless of phase or exit code
 
 

@@ -32,6 +32,7 @@ from worker.agent.logs import TaskLogSender
 from worker.agent.metrics import SessionMetrics
 from worker.agent.outbox import TaskStatusOutbox
 from worker.agent.service_networks import ServiceNetworkProgrammer
+from worker.agent.shutdown_reporter import ShutdownReporter
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.usage import UsageReporter
 from worker.images.p2p.locator import BlobLocator
@@ -71,6 +72,7 @@ class ManagerSession:
         self._pool = VolumePoolLayout(self.settings.root)
         self._outbox = TaskStatusOutbox()
         self._drainer = ConnectionDrainer(self._wait_programmed, self._outbox.wait_sent)
+        self.shutdown_reporter = ShutdownReporter(self.current)
         self._last_error = ""  # why the last session ended
         self._data_path = ""
         self._agent: TaskAgent | None = None
@@ -281,6 +283,8 @@ class ManagerSession:
                 logs.cancel(message.id)
             case wire.Drained():
                 self._drainer.receive(message)
+            case wire.ShutdownProgress():
+                self.shutdown_reporter.receive(message)
 
     async def _ack_endpoints(self, conn: ManagerConnection, processor: AssignmentProcessor) -> None:
         """Acknowledge service endpoint updates to the manager as they are programmed."""

@@ -12,7 +12,7 @@ from functools import partial
 import msgspec
 
 from common.compose.runtime_policy import runtime_policy
-from common.errors import Conflict, NotFound
+from common.errors import Conflict, NotFound, ShoalError
 from common.model import PortConfig, Task
 from common.model.container import PortBinding
 from common.net.tcp_sockets import TcpSocket, process_net_dir, read_tcp_sockets
@@ -84,6 +84,7 @@ class EngineTaskHost:
         self._project_mounts = ProjectMountPreparer(self.images, self.volumes)
         self._container_ids: dict[str, str] = {}
         self._observed_at_ns = 0
+        self._is_host_stopping = False
 
     async def list_containers(self) -> Mapping[str, ObservedContainer]:
         self._observed_at_ns = time.time_ns()
@@ -225,6 +226,17 @@ class EngineTaskHost:
             container, report_state, partial(drainer.wait_for_requests, task_id, timeout)
         )
 
+    async def drain_for_shutdown(self, drainer: TaskDrainer, container: Container) -> None:
+        """Take a running task out of load balancing, wait for its requests and run its pre_stop hooks."""
+        self._is_host_stopping = True
+        task_id = container.labels.get(TASK_LABEL, "")
+        if self._container_ids.get(task_id) != container.id or not container.running:
+            return
+        with suppress(ShoalError):  # nothing can postpone the shutdown
+            await drainer.report_and_drain(task_id, self._inspect(container.id))
+            await drainer.wait_for_requests(task_id, None)
+            await self.hooks.run_pre_stop(container)
+
     def log(self, container_id: str) -> LogReader:
         return self.containers.logs(container_id)
 
@@ -258,7 +270,8 @@ class EngineTaskHost:
     def _inspect(self, id: str) -> ObservedContainer:
         container = self.containers.get(id)
         state, health = container.state, container.state.health.status if container.state.health is not None else ""
-        stopping = container.is_alive and container in self._manual_stops  # stopping makes health checks fail
+        # Stopping makes health checks fail.
+        stopping = container.is_alive and (self._is_host_stopping or container in self._manual_stops)
         if stopping or (health != "unhealthy" and self.hooks.is_post_start_pending(container)):
             health = "starting"
         return ObservedContainer(
@@ -276,6 +289,7 @@ class EngineTaskHost:
             web_port=default_web_port(container.config.exposed_ports, container.labels),
             stateless=not any(map(_can_hold_data, container.record.mounts)),
             hostname=container.config.hostname if has_persistent_data(container.record.mounts) else "",
+            stopped_by_shutdown=state.stopped_by_shutdown,
             failure=self.hooks.get_failure(container),
             fencing_reason=self.lease.fencing_reason(container),
         )

@@ -243,6 +243,8 @@ def _advance_exited(tracked: TrackedTask, now: datetime) -> TaskStatus:
         return _exit_failure_status(tracked, now, UNHEALTHY_ERROR)
     if tracked.should_stop:
         return build_task_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
+    if tracked.observed.stopped_by_shutdown:
+        return _host_shutdown_status(tracked, now)
     if tracked.observed.fencing_reason:  # fenced: SHUTDOWN gets the task replaced regardless of its restart policy
         return build_task_status(tracked, TaskState.SHUTDOWN, "shutdown", now, tracked.observed.fencing_reason)
     if tracked.observed.failure:
@@ -250,6 +252,13 @@ def _advance_exited(tracked: TrackedTask, now: datetime) -> TaskStatus:
     if tracked.observed.exit_code == 0:
         return build_task_status(tracked, TaskState.COMPLETE, "finished", now)
     return _exit_failure_status(tracked, now, describe_oom_kill(tracked.task) if tracked.observed.oom_killed else "")
+
+
+def _host_shutdown_status(tracked: TrackedTask, now: datetime) -> TaskStatus:
+    """Return a status that gets a service's task replaced, and leaves an interrupted job to its restart policy."""
+    if tracked.task is not None and tracked.task.job_iteration is not None:
+        return build_task_status(tracked, TaskState.FAILED, "failed", now, "interrupted by a shutdown of its node")
+    return build_task_status(tracked, TaskState.SHUTDOWN, "node was shut down", now)
 
 
 def _exit_failure_status(tracked: TrackedTask, now: datetime, reason: str) -> TaskStatus:

@@ -93,17 +93,12 @@ class ContainerManager:
     async def close(self) -> None:
         self._deps.background.close()
 
-    async def stop_on_host_shutdown(self) -> None:
-        """Stop all containers if the host is shutting down, but not if only the daemon is. Call after `run()` has ended."""
-        if await asyncio.to_thread(stopping.is_host_shutting_down):
-            await self.stop_for_shutdown(self.list())
-
     def block_starts(self) -> None:
         """Make `start` wait until the daemon exits."""
         self._starts_allowed.clear()
 
     async def stop_for_shutdown(self, containers: Sequence[Container]) -> None:
-        """Stop containers without recording it, so that they restart after the reboot. Call after `run()` is canceled."""
+        """Stop containers without recording their exits, so that they restart after the reboot. Call after `run()` is canceled."""
         await stopping.stop_all_for_shutdown(self._deps, containers)
 
     def get(self, ref: str) -> Container:

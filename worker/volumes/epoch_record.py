@@ -12,6 +12,7 @@ from typing import NamedTuple
 import msgspec
 
 from common.ids import random_hex_id
+from common.model import VolumePlacement
 
 EPOCH_FILE = "home.json"
 TRANSITION_DIR = "volume"  # holds a volume inside its replica's directory during promotion or demotion
@@ -25,11 +26,24 @@ class VolumeIdentity(NamedTuple):
 
 
 class VolumeHandover(msgspec.Struct, frozen=True):
-    """Records that node `to` received all data as of time `at`, and is to become the primary of `epoch`."""
+    """Records that node `to` received all data as of time `at`, and is to become the primary of `epoch`.
+
+    After the final sync of a shutdown, any of the `failover_nodes` may become that primary.
+    """
 
     to: str
     epoch: int = msgspec.field(name="number")
     at: datetime
+    failover_nodes: tuple[str, ...] = ()
+
+    def has_led_to(self, placement: VolumePlacement) -> bool:
+        """Return whether the placement's primary started with the data that was handed over."""
+        if placement.epoch != self.epoch:
+            return False
+        if not self.failover_nodes:
+            return placement.primary == self.to
+        has_lost_writes = any(loss.epoch == self.epoch - 1 for loss in placement.losses)
+        return placement.primary in self.failover_nodes and not has_lost_writes
 
 
 class VolumeEpochRecord(msgspec.Struct, frozen=True, kw_only=True):

@@ -91,7 +91,7 @@ def _node_affinity_reason(spec: ServiceSpec) -> str:
     """Return what ties the tasks to their nodes, or "" if nothing does."""
     container, ports = spec.task_template.container_spec, spec.endpoint_spec.ports if spec.endpoint_spec else ()
     networks = (*spec.task_template.networks, *spec.networks)
-    if any(map(_has_local_data, container.mounts if container else ())):
+    if any(map(has_local_data, container.mounts if container else ())):
         return "the service uses node-local storage"
     if any(port.publish_mode == "host" for port in ports):
         return "the service publishes host-mode ports"
@@ -100,7 +100,7 @@ def _node_affinity_reason(spec: ServiceSpec) -> str:
     return ""
 
 
-def _has_local_data(mount: Mount) -> bool:
+def has_local_data(mount: Mount) -> bool:
     return mount.type not in _STATELESS_MOUNT_TYPES and not is_shared_storage(mount)
 
 
@@ -175,14 +175,14 @@ def _plan_service_moves(
     view: StoreView, service: Service, simulation: SimulatedNodeLoads, moved: Collection[str], even_totals: bool
 ) -> Iterator[TaskMove]:
     movable = (task for task in view.find(Task, "service", service.id) if _is_movable(service, task))
-    tasks = {task.id: task for task in movable if task.id not in moved and not _is_pinned(view, service, task)}
+    tasks = {task.id: task for task in movable if task.id not in moved and not is_task_pinned(view, service, task)}
     while move := _best_move(service, simulation, tasks.values(), even_totals):
         simulation.move(move.task, simulation.loads[move.node_id], task_reservation(service.spec.task_template))
         del tasks[move.task.id]
         yield move
 
 
-def _is_pinned(view: StoreView, service: Service, task: Task) -> bool:
+def is_task_pinned(view: StoreView, service: Service, task: Task) -> bool:
     """Return whether the task has data that its spec does not show, or belongs to a socket group."""
     affinity = find_node_affinity(view, service, task.slot, service.spec.task_template)
     return affinity.required is not None or affinity.is_socket_group_node

@@ -43,7 +43,7 @@ class NodeFilter(Protocol):
 
 def is_schedulable(load: NodeLoad) -> bool:
     """Return whether the node accepts new tasks at all. This is checked once per pass."""
-    return load.node.status.state == "ready" and load.node.spec.availability == "active"
+    return load.node.status.is_in_service and load.node.spec.availability == "active"
 
 
 class ConstraintFilter:
@@ -324,6 +324,8 @@ class NodeFilterPipeline:
 def _unschedulable_reason(load: NodeLoad) -> str:
     if load.node.status.state != "ready":
         return load.node.status.state
+    if load.node.status.shutdown:
+        return "shutting down"
     return {"pause": "paused", "drain": "drained"}[load.node.spec.availability]
 
 

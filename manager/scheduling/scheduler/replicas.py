@@ -31,13 +31,15 @@ from manager.state.volumes import (
 from manager.store.base import StoreView
 
 DOWN_NODE_GRACE_PERIOD = timedelta(minutes=15)  # before a replica on a down node is replaced
+MOVE_RETRY_DELAY = timedelta(minutes=30)  # before an automatic move tries a failed target again
 
 
 def can_host_volumes(node: Node | None) -> bool:
     """Return whether the node is ready, active and new enough to receive volumes."""
     return (
         node is not None
-        and (node.status.state, node.spec.availability) == ("ready", "active")
+        and node.status.is_in_service
+        and node.spec.availability == "active"
         and VOLUME_PLACEMENTS in node.description.features
     )
 
@@ -86,7 +88,7 @@ def replica_shortage_reason(view: StoreView, placement: VolumePlacement) -> str:
 
 
 def _ineligibility_reason(view: StoreView, placement: VolumePlacement, node: Node) -> str:
-    if node.status.state != "ready":
+    if not node.status.is_in_service:
         return "not ready"
     if not can_host_volumes(node):
         return "paused or drained" if node.spec.availability != "active" else "older release"
@@ -145,6 +147,10 @@ def next_replica_check(view: StoreView, placement: VolumePlacement) -> datetime 
     deadlines = [node.updated_at + DOWN_NODE_GRACE_PERIOD for node in nodes if node.status.state != "ready"]
     deadlines += [view.now + DOWN_NODE_GRACE_PERIOD for node in nodes if node.description.free_space == 0]
     return min((due for due in deadlines if due > view.now), default=None)
+
+
+def recently_failed_targets(view: StoreView, placement: VolumePlacement) -> list[str]:
+    return placement.failed_targets if view.now < placement.since + MOVE_RETRY_DELAY else []
 
 
 def select_next_primary(view: StoreView, group: Sequence[VolumePlacement], excluded: Container[str]) -> str:

@@ -113,6 +113,7 @@ class ContainerState(msgspec.Struct, frozen=True, kw_only=True):
     finished_at: datetime | None = None
     restart_count: int = 0
     manually_stopped: bool = False
+    stopped_by_shutdown: bool = False
     health: ContainerHealth | None = None
 
     @property

@@ -140,7 +140,7 @@ def is_host_shutting_down() -> bool:
 async def stop_all_for_shutdown(deps: ContainerDeps, containers: Sequence[Container]) -> None:
     """Stop the containers for a host shutdown, each with its own stop signal and timeout.
 
-    Otherwise they would wait for init's final SIGKILL, which systemd sends after 90 seconds. Their saved state is left unchanged,
+    Otherwise they would wait for init's final SIGKILL, which systemd sends after 90 seconds. Their saved status stays running,
     so the next daemon detects the reboot and applies the restart policies. Background tasks have already stopped, so this daemon
     does not record the exits.
     """
@@ -155,6 +155,7 @@ async def _stop_for_shutdown(deps: ContainerDeps, container: Container) -> None:
     if not container.running or not pid:
         return
 
+    container.set_state(stopped_by_shutdown=True)
     grace = stop_grace_period(container)
     await signal_container(deps, container, stop_signal(container))
     if not await _poll_for_exit(pid, MAX_SHUTDOWN_GRACE if grace < 0 else min(grace, MAX_SHUTDOWN_GRACE)):

@@ -109,6 +109,9 @@ class VolumeQuiescer:
             user.running or (user.state.started_at is not None and user.state.started_at >= since) for user in users
         )
 
+    def has_standalone_writer(self, name: str) -> bool:
+        return any(TASK_LABEL not in writer.labels for writer in self.find_writers(name))
+
     def iter_writer_pids(self, name: str) -> Iterator[int]:
         """Return the processes of the volume's writers. Consume the result in a thread, because that reads their cgroups."""
         bundles = [OciBundleLayout(writer.id, writer.bundle) for writer in self.find_writers(name) if writer.is_alive]

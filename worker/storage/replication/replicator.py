@@ -308,16 +308,32 @@ class VolumeReplicator:
         self._runs_periodic_syncs = False
         self._reconcile_needed.set()
 
-    async def sync_stopped_volume(self, name: str) -> None:
-        """Sync a volume whose writers were stopped for a host shutdown. Raises ShoalError or OSError if no replica was updated."""
+    async def sync_stopped_volume(self, name: str) -> datetime | None:
+        """Sync a volume whose writers were stopped for a host shutdown. Raises ShoalError or OSError if no replica was updated.
+
+        Return the snapshot's time if it is final: nothing writes to the volume until the managers allow it.
+        """
         placement = self._own_placement(name)
         if placement is None or not placement.replicas or not await self.roles.prepare_for_sync(placement):
-            return
+            return None
         # A new replica's first sync must not delay the others.
         node_ids = [id for id in placement.replicas if id in placement.states] or placement.replicas
         # The writers' exits are not recorded, so they still appear to be running.
         spec = replace(placement.spec, pause=False, pre_copy=[], post_copy=[])
-        await self._sync_replicas(replace(placement, spec=spec), node_ids, blocks_services=True)
+        result = await self._sync_replicas(replace(placement, spec=spec), node_ids, blocks_services=True)
+        if self._quiescer.has_standalone_writer(name):  # its restart policy may start it at boot
+            return None
+
+        updated = tuple(id for id in node_ids if id not in result.failed)
+        handover = VolumeHandover(updated[0], placement.epoch + 1, result.taken_at, updated)
+        self._volumes.record_handover(name, placement.epoch, handover)
+        return result.taken_at
+
+    def _revoke_shutdown_handover(self, name: str) -> None:
+        """Forget the final sync of the last shutdown, because this node has remained the primary."""
+        record = self._volumes.epoch_records().get(name)
+        if record and record.handover and record.handover.failover_nodes:
+            self._volumes.record_epoch(name, record.epoch)
 
     async def _sync_replicas(
         self, placement: VolumePlacement, node_ids: Sequence[str], *, blocks_services: bool = False
@@ -577,6 +593,7 @@ class VolumeReplicator:
         state.deferred_replicas = set()
         is_moving = placement.move_target in node_ids
         try:
+            self._revoke_shutdown_handover(placement.spec.name)
             result = await self._sync_replicas(placement, node_ids)
         except Exception as error:  # noqa: BLE001 (one volume must not stop the others)
             if is_moving and placement.move_target not in state.deferred_replicas:

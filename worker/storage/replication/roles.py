@@ -178,7 +178,7 @@ class VolumeRoles:
             handover = record.handover
             if (
                 handover is None
-                or (handover.to, handover.epoch) != (placement.primary, placement.epoch)
+                or not handover.has_led_to(placement)
                 or placement.chosen
                 or self._quiescer.has_writer_since(name, handover.at)
             ):

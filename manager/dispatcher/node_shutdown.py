@@ -1,0 +1,27 @@
+"""Records a node's reports about the shutdown of its host. worker/agent/shutdown.py describes the steps."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from common.model import Node, VolumePlacement
+from common.model.feature_gates import PLANNED_SHUTDOWNS
+from common.model.node import NodeShutdown
+from common.protocol.wire import ShutdownReport
+from manager.scheduling.scheduler.evacuation import keeps_quorum_without
+from manager.store.base import StoreView
+from manager.validation.version_skew import find_outdated_manager
+
+
+def with_shutdown_report(view: StoreView, node: Node, report: ShutdownReport) -> Node:
+    """Return the node with its shutdown recorded. An evacuation that has ended never resumes."""
+    if find_outdated_manager(view, PLANNED_SHUTDOWNS):
+        return node
+
+    has_ended = node.status.shutdown is not None and not node.status.shutdown.evacuating
+    evacuating = report.can_wait and not has_ended and keeps_quorum_without(view, node.id)
+    own_volumes = {placement.spec.name for placement in view.find(VolumePlacement, "primary", node.id)}
+    final_syncs = {name: taken_at for name, taken_at in report.final_syncs.items() if name in own_volumes}
+
+    shutdown = NodeShutdown(evacuating=evacuating, final_syncs=final_syncs)
+    return replace(node, status=replace(node.status, shutdown=shutdown))

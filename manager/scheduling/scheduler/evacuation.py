@@ -1,0 +1,158 @@
+"""Selects the tasks and volumes that leave a node before its host shuts down.
+
+The restart and volume loops move them as in a drain. The node is expected to return, so anything that would need a full copy, change
+its address or fit nowhere else stays.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from common.model import EPOCH, Node, Service, Task, TaskState, VolumePlacement, VolumeState
+from common.model.volume_placement import MOVE_BLOCKED
+from manager.scheduling.scheduler.balance import has_local_data, is_task_pinned
+from manager.scheduling.scheduler.filters import DiskPressureFilter, is_schedulable, node_filters_for_task
+from manager.scheduling.scheduler.replicas import can_host_volumes, failover_candidates, recently_failed_targets
+from manager.scheduling.scheduler.usage import compute_node_load, task_reservation
+from manager.scheduling.scheduler.volume_topology import find_sole_manager
+from manager.state.colocation import colocated_volumes, has_socket_link
+from manager.state.disruption import find_unhealthy_sibling_task
+from manager.state.slot_pins import has_pinned_ports, is_pinnable
+from manager.state.slots import is_job, is_task_stopped, service_mode_name, should_task_run
+from manager.state.volume_restores import active_restores
+from manager.state.volumes import data_volume_names, is_primary_available, pinned_volume_names, task_mounts_volume
+from manager.store.base import StoreView
+from manager.store.indices import slot_key
+
+ServiceTask = tuple[Service, Task]
+
+
+def is_evacuating(node: Node | None) -> bool:
+    """Return whether the node is shutting down, and waits for its tasks and volumes to move."""
+    if node is None or node.status.shutdown is None:
+        return False
+    return node.status.shutdown.evacuating and node.status.state == "ready"
+
+
+def keeps_quorum_without(view: StoreView, node_id: str) -> bool:
+    managers = view.find(Node, "role", "manager")
+    remaining = [node for node in managers if node.id != node_id and node.status.is_in_service]
+    return 2 * len(remaining) > len(managers)
+
+
+def must_evacuate_task(view: StoreView, service: Service, task: Task) -> bool:
+    """Return whether the task is replaced before its node shuts down. A task with volumes moves only with them."""
+    if not is_evacuating(view.get(Node, task.node_id)):
+        return False
+    if service_mode_name(service) != "replicated" or service.spec.one_by_one or _needs_own_node(view, service, task):
+        return False
+    return any(_can_run_tasks(view, node, [(service, task)]) for node in view.all(Node))
+
+
+def _needs_own_node(view: StoreView, service: Service, task: Task) -> bool:
+    template = service.spec.task_template
+    if not is_pinnable(service.spec):
+        mounts = template.container_spec.mounts if template.container_spec else ()
+        return any(map(has_local_data, mounts))
+    if data_volume_names(view, task, template) or pinned_volume_names(view, service, task, template):
+        return True
+    return has_socket_link(view, service) or is_task_pinned(view, service, task)
+
+
+def _can_run_tasks(view: StoreView, node: Node, tasks: Sequence[ServiceTask]) -> bool:
+    load = compute_node_load(view, node)
+    for service, task in tasks:
+        template = service.spec.task_template
+        filters = (*node_filters_for_task(task, template, service), DiskPressureFilter())
+        if not all(each.accepts_node(load) for each in filters):
+            return False
+        load.add_task(task, task_reservation(template))
+    return is_schedulable(load)
+
+
+def select_evacuation_target(view: StoreView, group: Sequence[VolumePlacement]) -> str:
+    """Return the ID of the replica node to which these colocated volumes move, or "" if they stay."""
+    if len({placement.primary for placement in group}) > 1 or not all(_can_leave(view, each) for each in group):
+        return ""
+    users = [*_find_volume_users(view, group)]
+    if not all(_can_follow_volumes(view, service, task) for service, task in users):
+        return ""
+
+    first, *others = ([*_find_receivers(view, placement)] for placement in group)
+    for node in first:
+        if all(node in nodes for nodes in others) and _can_run_tasks(view, node, users):
+            return node.id
+    return ""
+
+
+def _can_leave(view: StoreView, placement: VolumePlacement) -> bool:
+    if not is_evacuating(view.get(Node, placement.primary)) or not is_primary_available(view, placement):
+        return False
+    if placement.revert_to or (placement.move_target and not placement.moves_for_shutdown):
+        return False
+    return not any(restore.volume == placement.spec.name for restore in active_restores(view))
+
+
+def _find_volume_users(view: StoreView, group: Sequence[VolumePlacement]) -> Iterator[ServiceTask]:
+    for task in view.find(Task, "node", group[0].primary):
+        service = view.get(Service, task.service_id)
+        is_live = should_task_run(task) and not task.status.state.terminal
+        if service and task.slot and is_live and any(task_mounts_volume(view, task, p.spec.name) for p in group):
+            yield service, task
+
+
+def _can_follow_volumes(view: StoreView, service: Service, task: Task) -> bool:
+    if is_job(service) or has_pinned_ports(service.spec) or has_socket_link(view, service):
+        return False
+    return find_unhealthy_sibling_task(view, service, task.slot) is None
+
+
+def _find_receivers(view: StoreView, placement: VolumePlacement) -> Iterator[Node]:
+    """Yield the replica nodes that can become the primary. A volume could not fail over from the only manager."""
+    failed = recently_failed_targets(view, placement)
+    for node in failover_candidates(view, placement, {}):
+        is_usable = node.id in placement.replicas and node.id not in failed and can_host_volumes(node)
+        if is_usable and node != find_sole_manager(view):
+            yield node
+
+
+def list_pending_evacuations(view: StoreView, node_id: str) -> list[str]:
+    """Name the volumes and tasks for which the node's shutdown has to wait."""
+    placements = view.find(VolumePlacement, "node", node_id)
+    volumes = [f"volume {each.spec.name}" for each in placements if _is_volume_leaving(view, each, node_id)]
+    tasks = [f"task {task.name}" for task in view.find(Task, "node", node_id) if _is_task_leaving(view, task)]
+    return [*volumes, *tasks]
+
+
+def _is_volume_leaving(view: StoreView, placement: VolumePlacement, node_id: str) -> bool:
+    if placement.primary != node_id:
+        state = placement.states.get(node_id)
+        awaits_demotion = state is not None and state.epoch > 0 and state.taken_at == EPOCH and not state.error
+        return awaits_demotion and node_id in placement.replicas
+    if placement.closed:
+        return True
+    group = colocated_volumes(view, placement)
+    return not any(map(_is_move_blocked, group)) and bool(select_evacuation_target(view, group))
+
+
+def _is_move_blocked(placement: VolumePlacement) -> bool:
+    report = placement.states.get(placement.primary, VolumeState()).move
+    return report is not None and report.applies_to(placement) and report.phase == MOVE_BLOCKED
+
+
+def _is_task_leaving(view: StoreView, task: Task) -> bool:
+    service = view.get(Service, task.service_id)
+    if service is None:
+        return False
+    slot_tasks = view.find(Task, "slot", slot_key(task))
+    successors = [other for other in slot_tasks if should_task_run(other) and other.node_id != task.node_id]
+
+    if is_task_stopped(view, task):  # this node may be the only source of the image
+        return any(map(_is_preparing, successors))
+    if not should_task_run(task) or any(other.replaces == task.id for other in successors):
+        return True
+    return must_evacuate_task(view, service, task)
+
+
+def _is_preparing(task: Task) -> bool:
+    return task.status.state.order < TaskState.READY.order and not task.status.err and not task.consecutive_restarts

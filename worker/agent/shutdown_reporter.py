@@ -1,0 +1,69 @@
+"""Reports the shutdown of this node's host to the managers, and waits a limited time for them to move its work."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from datetime import datetime
+
+import structlog
+from msgspec.structs import replace
+
+from common.aio.timeouts import wait_event
+from common.protocol import wire
+from worker.agent.connection import CurrentConnection
+
+EVACUATION_TIMEOUT = 90.0  # seconds
+RESPONSE_TIMEOUT = 10.0  # seconds; covers an election. Managers without a quorum, or of version 0.3.0, never respond
+_RESEND_INTERVAL = 1.0  # seconds
+_POLL_INTERVAL = 0.25  # seconds
+
+log = structlog.get_logger()
+
+
+class ShutdownReporter:
+    def __init__(self, current: CurrentConnection) -> None:
+        self._current = current
+        self._request_id = 0
+        self._pending: list[str] = []
+        self._responded = asyncio.Event()
+
+    def receive(self, progress: wire.ShutdownProgress) -> None:
+        if progress.id == self._request_id:
+            self._pending = progress.pending
+            self._responded.set()
+
+    async def wait_for_evacuation(self) -> None:
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + EVACUATION_TIMEOUT
+        logged: list[str] = []
+        while clock() < deadline:
+            if not await self._send(wire.ShutdownReport(can_wait=True)):
+                return
+            if not self._pending:
+                break
+            if self._pending != logged:
+                logged = self._pending
+                log.info("host is shutting down, waiting for tasks and volumes to move", pending=logged)
+            await asyncio.sleep(_POLL_INTERVAL)
+        else:
+            log.warning("timed out waiting for tasks and volumes to move, stopping them here", pending=self._pending)
+        await self._send(wire.ShutdownReport())
+
+    async def report_final_syncs(self, final_syncs: dict[str, datetime]) -> None:
+        await self._send(wire.ShutdownReport(final_syncs=final_syncs))
+
+    async def _send(self, report: wire.ShutdownReport) -> bool:
+        """Send the report, on a new session if necessary. Return whether a manager has responded."""
+        self._request_id += 1
+        self._responded.clear()
+        try:
+            async with asyncio.timeout(RESPONSE_TIMEOUT):
+                while not self._responded.is_set():
+                    if connection := self._current.connection:
+                        with suppress(ConnectionError):
+                            await connection.send(replace(report, id=self._request_id))
+                    await wait_event(_RESEND_INTERVAL, self._responded)
+        except TimeoutError:
+            log.warning("no manager confirmed the shutdown, continuing without them")
+        return self._responded.is_set()
