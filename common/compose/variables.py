@@ -23,6 +23,8 @@ MAX_TOTAL_SIZE = 256 << 10  # bytes per stack
 LOCAL_ONLY_VARIABLES = ("COMPOSE_PROJECT_NAME", "COMPOSE_ENV_FILES", "COMPOSE_DISABLE_ENV_FILE")
 SELECTION_VARIABLES = ("COMPOSE_FILE", "COMPOSE_PROFILES")
 PROJECT_TEMPLATE = "project"  # the key of the VariableTemplate for uses outside any one object
+ENV_FILE_USE = "an env file"  # places in that template
+UNTRACED_USE = "the compose files"
 DOTENV = ".env"
 COMMIT_VARIABLE = "SHOAL_COMMIT"
 MAX_FILE_NAME_LENGTH = 255
@@ -80,6 +82,11 @@ def split_variable_key(key: str) -> tuple[str, str]:
     """Return the file, which can be "", and the name."""
     file, _, name = key.rpartition(":")
     return file, name
+
+
+def plain_key(key: str) -> str:
+    """Return the key without its file if it is that of a project variable."""
+    return key.removeprefix(f"{DOTENV}:")
 
 
 def variables_of_file(stored: Mapping[str, str], file: str) -> dict[str, str]:

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from common.compose.names import EXTENSION_KEY
-from common.compose.variables import DOTENV, PROJECT_TEMPLATE, SELECTION_VARIABLES
+from common.compose.variables import DOTENV, ENV_FILE_USE, PROJECT_TEMPLATE, SELECTION_VARIABLES
 from common.composefile.dotenv import find_dotenv_references
 from common.composefile.env_files import EnvFile, read_env_files
 from common.composefile.load import MergedComposeFiles
@@ -26,7 +26,7 @@ def build_variable_templates(compose: MergedComposeFiles) -> dict[str, dict[str,
     uses[PROJECT_TEMPLATE].append(VariableUse(("the choice of files and profiles",), {*SELECTION_VARIABLES}))
     for path in compose.variables.files:
         references = find_dotenv_references(compose.reader.read_text(path))
-        uses[PROJECT_TEMPLATE].append(VariableUse(("an env file",), references))
+        uses[PROJECT_TEMPLATE].append(VariableUse((ENV_FILE_USE,), references))
     for use in find_variable_uses(compose):
         uses[".".join(use.path[:2]) if len(use.path) > 1 else PROJECT_TEMPLATE].append(use)
 

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 from common.compose.errors import ComposeError
 from common.compose.names import EXTENSION_KEY
 from common.compose.values import as_key_value_map
+from common.compose.variables import UNTRACED_USE
 from common.composefile.dotenv import find_dotenv_references
 from common.composefile.env_files import find_env_files
 from common.composefile.interpolate import referenced_variables
@@ -28,7 +29,7 @@ def find_variable_uses(compose: MergedComposeFiles) -> list[VariableUse]:
     source = compose.uninterpolated
     uses = [VariableUse((EXTENSION_KEY,), referenced_variables(source.extension))]
     if source.untraced_variables:
-        uses.append(VariableUse(("the compose files",), source.untraced_variables))
+        uses.append(VariableUse((UNTRACED_USE,), source.untraced_variables))
     for section, entries in compose.sections.items():
         for name in entries:
             for key, value in source.sections[section].get(name, {}).items():

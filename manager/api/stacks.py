@@ -25,7 +25,7 @@ from manager.api.base import Endpoints
 from manager.api.locate import node_location_fields
 from manager.api.ports import local_port_owners
 from manager.dispatcher.liveness import current_heartbeat_timing
-from manager.stacks.apply_variables import check_variables_unchanged, plan_apply_variables, with_restored_variables
+from manager.stacks.apply_variables import check_variables_unchanged, plan_apply_variables
 from manager.stacks.builds import describe_sync_failure
 from manager.stacks.capacity import add_capacity_errors_to_plan
 from manager.stacks.compose_import.planning import check_nothing_left_behind, plan_import, without_imported_ports
@@ -40,12 +40,12 @@ from manager.stacks.ports import check_port_conflicts
 from manager.stacks.project_paths import check_project_volumes_kept, describe_deployed_paths
 from manager.stacks.revisions import (
     default_rollback_revision,
-    deployment_from_revision,
     find_stack,
     get_stack_revision,
     untracked_services,
     with_kept_contents,
 )
+from manager.stacks.rollback_variables import RollbackVariables
 from manager.stacks.services import VolumeMismatch
 from manager.stacks.translate import prepare_deployment
 from manager.stacks.variables import read_stored_variables, update_variables
@@ -174,14 +174,14 @@ class StacksApi(Endpoints):
                 raise NotFound(_explain_missing_history(view, name), ("stack", name))
             number = default_rollback_revision(stack) if to is None else to
             revision = get_stack_revision(stack, number)
-            deployment = deployment_from_revision(stack, revision, self._context.vault, author)
-            prepared = prepare_deployment(name, deployment)._replace(spared=untracked_services(view, stack))
+            variables = RollbackVariables(view, stack, revision, self._context.vault, author)
+            prepared = prepare_deployment(name, variables.deployment)._replace(spared=untracked_services(view, stack))
             planned = plan_deploy(view, prepared, self._context.vault, note=f"rollback to {number}", restored=revision)
             for change in planned.changes:
                 if isinstance(change, PutObject) and isinstance(service := change.object, Service):
                     current = view.get(Service, service.id)
                     check_image_restorable(view, service.spec, current.spec if current else ServiceSpec())
-            return with_restored_variables(view, planned, stack, revision, self._context.vault, author)
+            return variables.complete(planned)
 
         return await self._plan_or_apply(request, build)
 

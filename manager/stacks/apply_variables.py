@@ -1,4 +1,4 @@
-"""Applies stored variables to what a stack runs, as a partial deploy with the same images and files, and undoes that in a rollback."""
+"""Applies stored variables to what a stack runs, as a partial deploy with the same images and files."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from msgspec.structs import replace
 
 from common.compose.service_names import cluster_service_name
 from common.compose.spelling import with_current_key_names
-from common.compose.variables import DOTENV
+from common.compose.variables import plain_key
 from common.composefile.budget import ComposeExpansionBudget
 from common.errors import Conflict
-from common.model import Deployment, Revision, Service, Stack
+from common.model import Deployment, Service, Stack
 from manager.stacks.no_start import without_starting_services
 from manager.stacks.partial_deploy import find_services_using, merge_with_running_services
 from manager.stacks.plan import DeployPlan
 from manager.stacks.planner import PlannedDeploy, plan_deploy
-from manager.stacks.revisions import find_stack, unseal_templates
+from manager.stacks.revisions import find_stack
 from manager.stacks.translate import prepare_deployment
 from manager.stacks.variable_templates import (
     CheckoutRequired,
@@ -65,7 +65,7 @@ def plan_apply_variables(
 
     deployment, names = _reevaluate(_running_deployment(view, stack, vault, author), values)
     used = {key for template in deployment.templates.values() for key in find_stored_values(template)}
-    unused = [key for key in sorted(values) if key.removeprefix(f"{DOTENV}:") not in used]
+    unused = [key for key in sorted(values) if plain_key(key) not in used]
     notes = [f"The running services do not refer to {summarize_names(unused)}"] if unused else []
     if not deployment.only:
         plan = DeployPlan(name=name, revision=stack.current_revision.number, changed=False, notes=notes)
@@ -77,7 +77,7 @@ def plan_apply_variables(
     prepared = prepare_deployment(name, replace(deployment, source=newest.source, notes=notes))
     planned = plan_deploy(view, prepared, vault, note=f"variables {summarize_names(names)}", keeps_release=True)
     planned = without_starting_services(view, planned, _is_stopped)
-    return PlannedDeploy(planned.plan, [*_record_variables(planned.changes, names), *storing])
+    return PlannedDeploy(planned.plan, [*record_variables(planned.changes, names), *storing])
 
 
 def _check_dependencies_started(view: StoreView, services: Collection[Service]) -> None:
@@ -131,7 +131,7 @@ def _is_stopped(view: StoreView, service_id: str) -> bool:
     return service is not None and service.stopped
 
 
-def _record_variables(changes: Collection[Change], names: list[str]) -> list[Change]:
+def record_variables(changes: Collection[Change], names: list[str]) -> list[Change]:
     recorded: list[Change] = []
     for change in changes:
         if isinstance(stack := change.object, Stack):
@@ -140,44 +140,3 @@ def _record_variables(changes: Collection[Change], names: list[str]) -> list[Cha
         else:
             recorded.append(change)
     return recorded
-
-
-def with_restored_variables(
-    view: StoreView, rollback: PlannedDeploy, stack: Stack, target: Revision, vault: Vault, author: str
-) -> PlannedDeploy:
-    """Also restore the variables that were applied after `target`, so that the next deploy does not undo the rollback.
-
-    A variable that was set again since it was applied keeps its value.
-    """
-    stored = read_stored_variables(view, stack.spec.name, vault)
-    applied: dict[str, str | None] = {}
-    for revision in stack.revisions:
-        if revision.number > target.number and revision.variables:
-            applied |= _find_used_values(stack, revision, revision.variables, vault)
-
-    undone = [name for name, value in applied.items() if stored.get(name) in (value, None)]
-    merged = {**stored, **_find_used_values(stack, target, undone, vault)}
-    restored = {name: value for name, value in merged.items() if value is not None}
-    notes = [*rollback.plan.notes]
-    changes = rollback.changes
-    if names := sorted(find_differences(stored, restored)):
-        notes.append(f"Stored variables return to their values in revision {target.number}: {', '.join(names)}")
-        changes = [*_record_variables(changes, names), *store_variables(view, stack.spec.name, restored, vault, author)]
-
-    used = _find_used_values(stack, target, restored, vault)
-    if newer := [name for name, value in used.items() if value != restored[name]]:
-        notes.append(f"The next deploy uses other stored values than this revision: {', '.join(newer)}")
-    return PlannedDeploy(replace(rollback.plan, notes=notes), changes)
-
-
-def _find_used_values(stack: Stack, revision: Revision, names: Collection[str], vault: Vault) -> dict[str, str | None]:
-    """Return the values that the revision was deployed with, for those of `names` that it uses."""
-    used: dict[str, str | None] = {}
-    for template in unseal_templates(stack, revision, vault).values():
-        values = effective_values(template)
-        used |= {
-            name: values.get(name)
-            for name in names
-            if (name in values or template.env_files) and used.get(name) is None
-        }
-    return used

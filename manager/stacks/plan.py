@@ -47,6 +47,7 @@ class DeployPlan(Spec, frozen=True, kw_only=True, omit_defaults=False):
     steps: list[DeployPlanStep] = []
     notes: list[str] = []
     no_start: bool = False
+    restored_variables: list[str] | msgspec.UnsetType = msgspec.UNSET  # stored values that a rollback changes
     compose_import: ComposeImport | msgspec.UnsetType = msgspec.field(name="Import", default=msgspec.UNSET)
 
 

@@ -12,7 +12,14 @@ from msgspec.structs import replace
 
 from common.compose.errors import ComposeError
 from common.compose.values import as_key_value_map, as_labels, as_str
-from common.compose.variables import DOTENV, project_variables, supply_env_file, variable_key, variables_of_file
+from common.compose.variables import (
+    DOTENV,
+    plain_key,
+    project_variables,
+    supply_env_file,
+    variable_key,
+    variables_of_file,
+)
 from common.composefile.budget import ComposeExpansionBudget
 from common.composefile.commands import normalize_command
 from common.composefile.interpolate import interpolate, referenced_variables
@@ -35,11 +42,20 @@ def find_stored_values(template: VariableTemplate) -> dict[str, str]:
     """Return the stored values that the object was deployed with. Project variables have plain keys."""
     values = {**template.stored}
     for file in template.files:
-        values |= {stored_value_key(file, name): value for name, value in file.stored.items()}
+        values |= {_stored_value_key(file, name): value for name, value in file.stored.items()}
     return values
 
 
-def stored_value_key(file: EnvFileTemplate, name: str) -> str:
+def find_used_values(template: VariableTemplate) -> dict[str, str]:
+    """Like find_stored_values(), but with the values from a checkout or a shell."""
+    values = {name: value for file in template.env_files for name, value in (file or {}).items()}
+    for file in template.files:
+        values |= {plain_key(variable_key(file.name, name)): value for name, value in (file.local or {}).items()}
+    interpolated = {name: value for name, value in template.values.items() if value is not None}
+    return values | find_stored_values(template) | interpolated
+
+
+def _stored_value_key(file: EnvFileTemplate, name: str) -> str:
     return variable_key(file.name, name) if file.imported and file.name != DOTENV else name
 
 

@@ -17,6 +17,7 @@ from cli.flags.shared import list_format_option, no_trunc_option
 from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
+from cli.show.prompt import confirm, is_interactive
 from cli.show.revision_source import abbreviate_source
 from cli.show.status_area import StatusLines
 from cli.show.style import colorize, should_use_color
@@ -106,19 +107,30 @@ def rollback(
 ) -> None:
     """Without STACK, rolls back the project in the current directory.
 
-    Also restores the revision's images, secrets and configs, but never the data in volumes. The rollback is recorded as a new revision.
+    Also restores the revision's images, secrets and configs, but never the data in volumes. Stored variables keep their values, unless
+    nothing else has changed. The rollback is recorded as a new revision.
     """
     name = select_stack(session, name, given)
     if not name:
         raise click.UsageError("Missing argument 'STACK', and there is no compose file in this directory")
     query = {"to": to, "by": deploying_user(), "dry-run": dry_run or None}
     stored = fetch_stored_variables(session.client, name).values
+    if stored and to is None and not dry_run and is_interactive():
+        _confirm_restored_variables(session, name)
     plan: Plan = session.client.post(with_query(stack_api_path(name, "rollback"), query))
     print_plan_notes(plan)
     print(*format_deploy_plan(plan if show_values else mask_plan_values(plan, stored.values())), sep="\n")
     if not dry_run and not detach:
         steps = [step for step in plan["Steps"] if step["Kind"] == "service" and step["Action"] != "remove"]
         wait_for_stack(session.client, plan, StatusLines(step["Key"].partition(".")[2] for step in steps))
+
+
+def _confirm_restored_variables(session: CliSession, stack: str) -> None:
+    """The user may not know that the last revision rotated a password, and mean the release before it."""
+    preview = session.client.post(with_query(stack_api_path(stack, "rollback"), {"dry-run": True}))
+    if names := preview.get("RestoredVariables"):
+        warning = f"This restores the earlier values of {', '.join(names)}. To roll back code instead, pass --to."
+        confirm(False, escape_control_chars(warning), "Nothing was changed.")
 
 
 @click.command(

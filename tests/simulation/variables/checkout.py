@@ -1,6 +1,7 @@
 """Runs commands from several checkouts of the stack `shop` against a simulated cluster."""
 
 import shlex
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +12,12 @@ from tests.simulation.sequences.virtual import VirtualCluster
 from tests.simulation.sequences.world import World
 
 STACK_PATH = "/shoal/v1/cluster/stacks/shop"
+
+
+def decline(question: str) -> str:
+    """Stand in for input()."""
+    sys.stdout.write(question)
+    return "n"
 
 
 class AnyProjectWorld(World):

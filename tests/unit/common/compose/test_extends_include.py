@@ -75,7 +75,7 @@ def test_an_error_in_an_included_file_names_its_line(tmp_path: Path) -> None:
         ("services: {a: {extends: {file: more.yaml, service: c}}}", "service 'c' is not defined in more.yaml"),
         ("include: [compose.yaml]\nservices: {a: {image: x}}", "circular reference to"),
         (
-            "include: [more.yaml]\nservices: {m: {image: y}}",
+            "include: [more.yaml, other.yaml]",
             "services.m conflicts with a different definition in the included file",
         ),
         ("include: [{env_file: x}]\nservices: {a: {image: x}}", "include[0]: path is required"),
@@ -84,5 +84,11 @@ def test_an_error_in_an_included_file_names_its_line(tmp_path: Path) -> None:
 )
 def test_invalid_extends_or_include_is_rejected(tmp_path: Path, compose: str, message: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
-        load_services(tmp_path, compose=compose, more="services: {m: {image: x}}")
+        load_services(tmp_path, compose=compose, more="services: {m: {image: x}}", other="services: {m: {image: y}}")
     assert message in str(caught.value)
+
+
+def test_file_adds_settings_to_a_service_that_it_includes(tmp_path: Path) -> None:
+    compose = "include: [more.yaml]\nservices: {db: {user: own, ports: !reset []}}"
+    services = load_services(tmp_path, compose=compose, more="services: {db: {image: x, user: base, ports: [80]}}")
+    assert services == {"db": {"image": "x", "user": "own"}}

@@ -1,0 +1,141 @@
+"""Tests that each service gets only its own variables, from whichever checkout it is deployed."""
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from unittest.mock import patch
+
+import pytest
+
+from tests.harness.git_repository import GitRepository
+from tests.simulation.variables.checkout import Checkout, decline
+
+TWO_FILES = {"compose.yaml": "services: {web: {image: app, env_file: web.env}, pay: {image: app, env_file: pay.env}}"}
+LOCAL_VALUES = "local values would change it"
+
+
+@contextmanager
+def older_manager() -> Iterator[None]:
+    """Have the client store variables and record templates in the formats of 0.3.0."""
+    with patch("manager.stacks.deployed_variables.find_outdated_manager", return_value="old"):
+        yield
+
+
+def import_two_files(laptop: Checkout, clone: Checkout) -> None:
+    laptop.write(TWO_FILES | {"web.env": "DB=shop", "pay.env": "DB=billing\nKEY=hunter2"})
+    clone.write(TWO_FILES)
+    for command in ("env import web.env", "env import pay.env", "up --wait"):
+        laptop.shoal(command)
+
+
+def test_imported_files_stay_separate(laptop: Checkout, clone: Checkout) -> None:
+    import_two_files(laptop, clone)
+    clone.shoal("up --wait")
+    assert clone.revision() == 1
+    assert clone.stored() == {}  # what a client of 0.3.0 would give to every service
+
+    assert "pay.env:DB or web.env:DB" in clone.shoal("env set DB=other", 1)
+    assert "is not stored" in clone.shoal("env set typo.env:DB=other", 1)
+    clone.shoal("env set web.env:DB=other KEY=hunter3 --apply")
+    assert (clone.environment(), clone.environment("pay")) == ({"DB": "other"}, {"DB": "billing", "KEY": "hunter3"})
+    output = laptop.shoal("plan")
+    assert "pay.env differs from the imported file in KEY" in output
+    assert "hunter" not in output
+    clone.shoal("rollback")
+    assert "differs" not in laptop.shoal("plan")
+
+
+@pytest.mark.parametrize("file", [".env", "app.env"])
+def test_local_copy_of_an_imported_file_is_only_compared(laptop: Checkout, file: str) -> None:
+    laptop.write({"compose.yaml": f"services: {{web: {{image: app, env_file: {file}}}}}"})
+    laptop.write({"production.env": "KEY=production", file: "KEY=development\nSKIP_LOGIN=1"})
+    laptop.shoal(f"env import --as {file} production.env")
+    assert "differs from the imported file in KEY, SKIP_LOGIN" in laptop.shoal("up -d")
+    assert laptop.environment() == {"KEY": "production"}
+
+
+def test_optional_file_gets_no_stored_variable(laptop: Checkout) -> None:
+    web = "{image: app, env_file: [{path: local.env, required: false}]}"
+    laptop.write({"compose.yaml": f"services: {{web: {web}, pay: {{image: app, environment: [KEY]}}}}"})
+    for command in ("env set KEY=1", "up --wait", "env set KEY=2 --apply", "up --wait"):
+        laptop.shoal(command)
+    assert (laptop.environment(), laptop.environment("pay")) == ({}, {"KEY": "2"})
+
+
+def test_raw_file_is_imported_literally(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": "services: {web: {image: app, env_file: [{path: a.env, format: raw}]}}"})
+    laptop.write({"a.env": "# note\nKEY='pa$$' #1\n"})
+    laptop.shoal("up --wait")
+    laptop.shoal("env import a.env")
+    laptop.shoal("plan")
+
+
+def test_value_that_is_cut_at_a_dollar_sign_is_reported(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": "services: {web: {image: app, env_file: a.env}}", "a.env": "KEY=Xk3$vT9q"})
+    output = laptop.shoal("up -d")
+    assert "a.env, line 1: the value refers to a variable that is not set" in output
+    assert "vT9q" not in output
+
+
+@pytest.mark.parametrize("had_file", [True, False])
+def test_service_of_an_older_release_keeps_its_values_and_gets_no_others(
+    laptop: Checkout, clone: Checkout, had_file: bool
+) -> None:
+    tracked = {"compose.yaml": "services: {web: {image: app, env_file: app.env}}"}
+    laptop.write(tracked | {"app.env": "KEY=1"})
+    clone.write(tracked)
+    with older_manager():
+        laptop.shoal("env import app.env")
+        (laptop if had_file else clone).shoal("up --wait")
+
+    clone.shoal("env set PAYMENT_KEY=2")
+    for checkout in (clone, laptop, clone):
+        checkout.shoal("up --wait")
+    assert clone.revision() == 1
+    clone.shoal("env set KEY=3 --apply")
+    assert clone.environment() == {"KEY": "3"}
+
+
+def test_files_that_an_older_release_mixed_stop_a_clone(laptop: Checkout, clone: Checkout) -> None:
+    with older_manager():
+        import_two_files(laptop, clone)
+    assert "Without web.env, these variables would lose their deployed values: DB" in clone.shoal("up -d", 1)
+
+
+@pytest.mark.parametrize("setting", ["environment: [MODE]", "env_file: .env", "secrets: [mode]"])
+def test_local_value_is_named_in_a_script_and_confirmed_on_a_terminal(
+    laptop: Checkout, monkeypatch: pytest.MonkeyPatch, setting: str
+) -> None:
+    secrets = "secrets: {mode: {environment: MODE}}" if "secrets" in setting else ""
+    laptop.write({"compose.yaml": f"services: {{web: {{image: app, user: $KEY, {setting}}}}}\n{secrets}"})
+    laptop.write({".env": "MODE=hunter2"})
+    laptop.shoal("env set KEY=stored")
+    assert "  .env: MODE\n" in laptop.shoal("up --wait")
+    assert LOCAL_VALUES not in laptop.shoal("up --wait")
+
+    monkeypatch.setattr("cli.stack.differences.is_interactive", lambda: True)
+    monkeypatch.setattr("builtins.input", decline)
+    laptop.write({".env": "MODE=hunter3"})
+    with patch.dict(os.environ, KEY="hunter4"):
+        output = laptop.shoal("up -d", 1)
+    assert "  shell: KEY\n  .env: MODE\n" in output
+    assert "hunter" not in output
+    assert laptop.revision() == 1
+
+
+def test_value_that_only_the_last_deploy_had_is_named(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": "services: {web: {image: 'app:${TAG:-latest}'}}"})
+    laptop.shoal("env set KEY=1")
+    with patch.dict(os.environ, TAG="2"):
+        laptop.shoal("up -d")
+    assert "TAG (not set here)" in laptop.shoal("plan", 2)
+
+
+def test_committed_env_file_is_not_a_local_value(laptop: Checkout) -> None:
+    repository = GitRepository(laptop.directory / "shop")
+    laptop.directory = repository.directory
+    repository.commit({"compose.yaml": "services: {web: {image: app, env_file: a.env}}", "a.env": "MODE=1"})
+    laptop.shoal("env set KEY=1")
+    assert LOCAL_VALUES not in laptop.shoal("up -d")
+    laptop.write({"a.env": "MODE=2"})
+    assert LOCAL_VALUES in laptop.shoal("up -d")

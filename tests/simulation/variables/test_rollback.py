@@ -1,0 +1,90 @@
+"""Tests that rolling back code keeps the stored values that were rotated since."""
+
+import json
+
+import pytest
+
+from tests.simulation.variables.checkout import Checkout, decline
+
+USES = [
+    "environment: [KEY]",
+    "environment: ['URL=pg://postgres:$KEY@db/RELEASE']",
+    "command: serve --key=$KEY RELEASE",
+    "env_file: .env",
+    "env_file: reference.env",
+    "environment: [DERIVED]",
+    "secrets: [key]",
+]
+
+
+def release(laptop: Checkout, number: int, setting: str = USES[0], code: int = 0) -> None:
+    web = f"{{image: 'app:{number}', {setting.replace('RELEASE', f'v{number}')}}}"
+    secrets = "secrets: {key: {environment: KEY}}" if "secrets" in setting else ""
+    laptop.write({"compose.yaml": f"services: {{web: {web}}}\n{secrets}"})
+    laptop.shoal("up --wait", code)
+
+
+@pytest.mark.parametrize("setting", USES)
+@pytest.mark.parametrize("command", ["rollback"])
+def test_rollback_keeps_a_value_that_was_deployed_with_the_code(laptop: Checkout, setting: str, command: str) -> None:
+    laptop.write({"reference.env": "URL=pg://postgres:$KEY@db", ".env": "DERIVED=pg://postgres:$KEY@db"})
+    laptop.shoal("env set -p shop KEY=postgres")
+    release(laptop, 1, setting)
+    laptop.shoal("env set KEY=rotated")
+    release(laptop, 2, setting)
+    expected = json.dumps(laptop.container()).replace("app:2", "app:1").replace("v2", "v1")
+
+    laptop.shoal(command)
+    assert json.dumps(laptop.container()).replace("v2", "v1") == expected
+    assert 'v2"' not in json.dumps([laptop.environment(), laptop.container().get("Args")])
+    assert laptop.stored() == {"KEY": "rotated"}
+
+
+def test_repeated_rollback_keeps_the_applied_value_and_leaves_a_waiting_one(laptop: Checkout) -> None:
+    laptop.shoal("env set -p shop KEY=revoked")
+    release(laptop, 1)
+    release(laptop, 2)
+    laptop.shoal("env set KEY=rotated --apply")
+    laptop.shoal("env set KEY=waiting")
+    for _ in range(2):
+        assert "keep their current values: KEY" in laptop.shoal("rollback --to 1")
+        assert (laptop.container()["Image"], laptop.environment()) == ("app:1", {"KEY": "rotated"})
+    laptop.shoal("env apply")
+    assert laptop.environment() == {"KEY": "waiting"}
+
+
+def test_rollback_keeps_the_values_of_a_file_that_was_imported_later(laptop: Checkout) -> None:
+    laptop.write({"app.env": "KEY=revoked"})
+    release(laptop, 1, "env_file: app.env")
+    release(laptop, 2, "env_file: app.env")
+    laptop.shoal("env import app.env")
+    laptop.shoal("env set KEY=rotated --apply")
+    laptop.shoal("rollback --to 1")
+    assert laptop.environment() == {"KEY": "rotated"}
+
+
+def test_rollback_restores_a_stored_image_tag_and_a_removed_variable(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": "services: {web: {image: 'app:$TAG', environment: [TAG, KEY, OLD]}}"})
+    for command in ("env set TAG=1 KEY=a OLD=x", "up --wait", "env set TAG=2 KEY=b", "env unset OLD", "up --wait"):
+        laptop.shoal(command)
+    assert "other stored values than this revision: TAG" in laptop.shoal("rollback")
+    assert (laptop.container()["Image"], laptop.environment()) == ("app:1", {"TAG": "1", "KEY": "b", "OLD": "x"})
+
+
+def test_rollback_undoes_a_deploy_that_changed_only_a_variable(laptop: Checkout) -> None:
+    laptop.shoal("env set -p shop KEY=good")
+    release(laptop, 1)
+    laptop.shoal("env set KEY=crash")
+    release(laptop, 1, code=1)
+    laptop.shoal("rollback")
+    assert laptop.environment() == laptop.stored() == {"KEY": "good"}
+
+
+def test_terminal_confirms_before_a_rotation_is_undone(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> None:
+    laptop.shoal("env set -p shop KEY=revoked")
+    release(laptop, 1)
+    laptop.shoal("env set KEY=rotated --apply")
+    monkeypatch.setattr("cli.commands.stack.revisions.is_interactive", lambda: True)
+    monkeypatch.setattr("builtins.input", decline)
+    assert "restores the earlier values of KEY" in laptop.shoal("rollback", 1)
+    assert laptop.environment() == {"KEY": "rotated"}
