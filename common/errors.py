@@ -22,20 +22,25 @@ from collections.abc import Iterator
 from typing import ClassVar
 
 from common.masking import mask_credentials
+from common.older_messages import infer_error_code
 
 
 class ShoalError(Exception):
-    """Serves as the base of all user-facing errors. `objects` identifies the affected objects, such as ("container", "web")."""
+    """Serves as the base of all user-facing errors. `objects` identifies the affected objects, such as ("container", "web").
 
-    code: ClassVar[str] = "internal"
+    Pass an `ErrorCode` if clients must distinguish the error from others of its class.
+    """
+
+    code: str = "internal"
     status: ClassVar[int] = 500
 
-    def __init__(self, message: str, *objects: tuple[str, str]) -> None:
+    def __init__(self, message: str, *objects: tuple[str, str], code: str = "") -> None:
         if "://" in message:
             message = mask_credentials(message)
         self.message = message
         super().__init__(self.message)
         self.objects = objects
+        self.code = code or self.code
 
 
 class InvalidArgument(ShoalError):
@@ -87,9 +92,9 @@ _BY_STATUS = {kind.status: kind for kind in (
 )}  # fmt: skip
 
 
-def error_from_status(status: int, message: str) -> ShoalError:
+def error_from_status(status: int, message: str, code: str = "") -> ShoalError:
     """Rebuild the error that another Shoal component returned with this HTTP status."""
-    return _BY_STATUS.get(status, ShoalError)(message)
+    return _BY_STATUS.get(status, ShoalError)(message, code=code or infer_error_code(message))
 
 
 def leaf_exceptions(error: BaseException) -> Iterator[BaseException]:

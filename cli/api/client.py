@@ -22,6 +22,7 @@ from cli.api.exchange import Body, HttpExchange
 from cli.api.response import DaemonResponse
 from cli.api.ssh import resolve_ssh_hostname
 from cli.api.urls import with_query
+from common.reasons import ErrorCode
 
 Transport = Callable[[Endpoint, float | None], DaemonConnection]
 
@@ -174,6 +175,6 @@ def _check_status(response: DaemonResponse, path: str) -> None:
     try:
         response.raise_for_status()
     except ApiError as error:
-        if error.reason == "page not found" and path.startswith("/shoal/"):
-            raise ApiError(error.status, UNKNOWN_ENDPOINT_MESSAGE) from None
+        if error.code == ErrorCode.UNKNOWN_ENDPOINT and path.startswith("/shoal/"):
+            raise ApiError(error.status, UNKNOWN_ENDPOINT_MESSAGE, code=error.code) from None
         raise

@@ -11,6 +11,9 @@ executed or found, 130 for Ctrl-C, and otherwise 1. Incorrect usage raises click
 
 from __future__ import annotations
 
+from common.older_messages import infer_error_code
+from common.reasons import ErrorCode
+
 EXIT_DAEMON = 125
 EXIT_NOT_EXECUTABLE = 126
 EXIT_NOT_FOUND = 127
@@ -35,18 +38,22 @@ class ApiError(CliError):
     """The daemon rejected a request.
 
     `reason` is the daemon's message, `status` the HTTP status, and `response_body` the decoded body if it is JSON.
+    Decisions read `code`, such as an `ErrorCode`.
     """
 
-    def __init__(self, status: int, reason: str, exit_code: int = 1, response_body: object = None) -> None:
+    def __init__(
+        self, status: int, reason: str, exit_code: int = 1, response_body: object = None, *, code: str = ""
+    ) -> None:
         super().__init__(f"Error response from daemon: {reason}", exit_code)
         self.status = status
         self.reason = reason
+        self.code = code or infer_error_code(reason)
         self.response_body = response_body
 
     @property
     def is_not_a_manager(self) -> bool:
         """Whether the node is a worker or in no cluster. Docker's API gives this the same status as an outage."""
-        return "not a swarm manager" in self.reason
+        return self.code == ErrorCode.NOT_A_MANAGER
 
 
 class ConnectError(CliError):

@@ -11,6 +11,7 @@ from typing import Any
 
 from cli.api.connection import READ_SIZE, DaemonConnection
 from cli.api.errors import ApiError, ConnectError
+from common.reasons import ERROR_CODE_HEADER
 
 
 class DaemonResponse:
@@ -71,7 +72,8 @@ class DaemonResponse:
         data = self.read()
         try:
             body = json.loads(data)
-            return ApiError(self.status, str(body["message"]), response_body=body)
+            code = self.headers.get(ERROR_CODE_HEADER.lower(), "")
+            return ApiError(self.status, str(body["message"]), response_body=body, code=code)
         except (ValueError, KeyError, TypeError):
             return ApiError(self.status, data.decode(errors="replace").strip() or f"{self.status} {self.reason}")
 

@@ -21,6 +21,7 @@ from cli.names.arguments import name_argument
 from cli.names.containers import resolve_container_id
 from cli.session import CliSession
 from cli.terminal.pump import AttachStreamPump
+from common.reasons import ErrorCode
 from common.text.addresses import bracket_ipv6
 
 MAX_PORT = 65535
@@ -98,7 +99,7 @@ class PortForwarder:
         try:
             self._open(0).close()
         except ApiError as error:
-            if error.reason == "page not found":
+            if error.code == ErrorCode.UNKNOWN_ENDPOINT:
                 raise CliError(f"the node that runs {self._name} does not support port-forward: upgrade it") from None
             if error.status != 400:
                 raise

@@ -11,12 +11,17 @@ from cli.names.containers import running_tasks, task_container_id
 from cli.names.dependencies import sort_by_dependencies
 from cli.names.older_managers import is_older_manager_error, start_one_by_one, stop_one_by_one
 from cli.names.services import Service, service_stack_name
-from cli.service.health import ServiceHealth, fetch_service_health
+from cli.service.health import (
+    ServiceHealth,
+    fetch_service_health,
+    read_task_reason,
+)
 from cli.service.progress import LIVE_STATES, current_tasks
 from cli.show.status_area import StatusLines
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name
 from common.one_off import ONE_OFF_LABEL
+from common.reasons import UNHEALTHY_REASONS, Reason
 
 POLL_INTERVAL = 0.3  # seconds
 MAX_IDS_PER_QUERY = 32
@@ -193,14 +198,13 @@ def _wait_until_healthy(client: DaemonClient, service: Service, container: str) 
 
 def _wait_for_route_ports(client: DaemonClient, service: Service, task_id: str) -> None:
     """Wait until a restarted task is back in load balancing, which requires the ports of its routes to be open."""
-    from common.model.task import RESTARTING_MESSAGE, UNHEALTHY_ERROR  # the model is slow to import
-
     while True:
         task = client.get(object_path("tasks", task_id))
-        if task["DesiredState"] != "running" or task["Status"].get("Message") != RESTARTING_MESSAGE:
+        if task["DesiredState"] != "running" or read_task_reason(task["Status"]) != Reason.RESTARTING:
             break
         client.clock.sleep(POLL_INTERVAL)
-    if UNHEALTHY_ERROR in (error := task["Status"].get("Err", "")):
+    if read_task_reason(task["Status"]) in UNHEALTHY_REASONS:
+        error = task["Status"]["Err"]
         raise CliError(
             f"a task of service {service['Spec']['Name']} failed after restarting: {error}; the remaining tasks were not restarted"
         )

@@ -6,20 +6,21 @@ import math
 from collections.abc import Iterable
 from contextlib import suppress
 
-from cli.api.client import UNKNOWN_ENDPOINT_MESSAGE, DaemonClient
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import CLUSTER_PATH, object_path
 from cli.names.containers import running_tasks, task_container_id
 from cli.names.dependencies import sort_by_dependencies
 from cli.names.services import Service
 from cli.service.health import fetch_service_health
+from common.reasons import ErrorCode
 
 POLL_INTERVAL = 0.3  # seconds
 
 
 def is_older_manager_error(error: ApiError) -> bool:
     """Return whether the managers lack an endpoint. For a deploy user, an unknown endpoint is forbidden."""
-    return error.status in (403, 405) or error.reason == UNKNOWN_ENDPOINT_MESSAGE or "older release" in error.reason
+    return error.status in (403, 405) or error.code in (ErrorCode.UNKNOWN_ENDPOINT, ErrorCode.OUTDATED_MANAGER)
 
 
 def stop_one_by_one(client: DaemonClient, services: Iterable[Service], timeout: int | None) -> None:

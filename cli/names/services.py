@@ -7,7 +7,6 @@ handling here, because managers accept them as container names.
 from __future__ import annotations
 
 import difflib
-import re
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -17,6 +16,7 @@ from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name, compose_service_key, derived_service_names
+from common.reasons import ErrorCode
 
 Service = dict[str, Any]
 SIMILARITY_CUTOFF = 0.75  # minimum similarity, from 0 to 1, for "Did you mean"
@@ -39,8 +39,8 @@ class ServiceOrStackMatch(NamedTuple):
 
 
 def is_no_such_container(error: ApiError) -> bool:
-    """Return whether the container does not exist. The longer message for a container on another node does not match."""
-    return error.status == 404 and re.search(r"No such container: \S*$", error.reason) is not None
+    """Return whether the container does not exist. One on another node has a different code."""
+    return error.status == 404 and error.code == ErrorCode.NO_SUCH_CONTAINER
 
 
 def resolve_service_or_stack(client: DaemonClient, name: str, error: ApiError) -> ServiceOrStackMatch:

@@ -12,6 +12,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from common.protocol.node_access import SSH_ADDRESS_LABEL
+from common.reasons import ErrorCode
 
 _MAX_UPDATE_ATTEMPTS = 10
 
@@ -95,7 +96,7 @@ def update_node(client: DaemonClient, node_id: str, *, labels: Mapping[str, str]
             if spec != current:
                 client.post(object_path("nodes", node_id, "update"), spec, version=node["Version"]["Index"])
         except ApiError as error:
-            if not attempts_left or "out of sequence" not in error.reason:
+            if not attempts_left or error.code != ErrorCode.VERSION_CONFLICT:
                 raise
         else:
             return

@@ -19,6 +19,7 @@ from cli.flags.usage import as_usage_error
 from cli.pull import pull_image
 from cli.run import health, isolation, network, process, resources, storage
 from common.notation.references import split_image_reference
+from common.reasons import ErrorCode
 
 create_options: Decorator = option_group(
     click.option("--cidfile", metavar="FILE", help="Write the container ID to a file, which must not exist"),
@@ -101,7 +102,7 @@ def _create_with_pull(client: DaemonClient, flags: _CreateFlags, request: dict[s
     try:
         return create()
     except ApiError as error:
-        if flags.pull != "missing" or error.status != 404 or "No such image" not in error.reason:
+        if flags.pull != "missing" or error.status != 404 or error.code != ErrorCode.NO_SUCH_IMAGE:
             raise
     echo(f"Unable to find image '{flags.image}' locally", err=True)
     _suggest_compose_run(flags.image)

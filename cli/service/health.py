@@ -8,12 +8,13 @@ from typing import Any, NamedTuple
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.service.progress import current_tasks
+from common.older_messages import infer_failed_task, infer_reason, infer_task_reason
 
 Service = dict[str, Any]
 # in ServiceHealth's field order
 _HEALTH_KEYS = (
     "State", "Why", "Wanted", "Ready", "Done", "Running", "Started", "Outdated", "Unapproved", "DependencyFailed",
-    "DependencyStopped",
+    "DependencyStopped", "Cause",
 )  # fmt: skip
 DEFAULT_MONITOR_PERIOD = 5.0  # seconds that all tasks must stay up
 
@@ -43,6 +44,7 @@ class ServiceHealth(NamedTuple):
     awaits_approval: bool = False
     dependency_failed: bool = False
     dependency_stopped: bool = False
+    cause: str = ""  # the code of `reason`
 
     @property
     def is_healthy(self) -> bool:
@@ -81,6 +83,7 @@ def fetch_service_health(
 
 def _service_health(client: DaemonClient, service: Service) -> ServiceHealth:
     if reported := service.get("Health"):
+        reported = {**reported, "Cause": read_health_cause(service)}
         fields = zip(ServiceHealth._fields, _HEALTH_KEYS, strict=True)
         return ServiceHealth(**{name: reported[key] for name, key in fields if key in reported})
     # Managers before 0.2.0 do not report health, so derive it from the tasks.
@@ -94,6 +97,26 @@ def _service_health(client: DaemonClient, service: Service) -> ServiceHealth:
         return ServiceHealth("failed", update["Message"], desired, ready, done)
     changing = ready != desired or update.get("State") in ("updating", "rollback_started")
     return ServiceHealth("changing" if changing else "well", "", desired, ready, done)
+
+
+def read_health_cause(service: Service) -> str:
+    health = service.get("Health") or {}
+    return str(health["Cause"]) if "Cause" in health else infer_reason(health.get("Why", ""))
+
+
+def read_task_reason(status: dict[str, Any]) -> str:
+    return status.get("Reason") or infer_task_reason(status.get("Message", ""), status.get("Err", ""))
+
+
+def read_failed_task(service: Service) -> str:
+    """Return the ID of the task that failed the service's last update, or ""."""
+    update = service.get("UpdateStatus") or {}
+    return update.get("FailedTask") or infer_failed_task(update.get("Message", ""))
+
+
+def read_update_reason(service: Service) -> str:
+    update = service.get("UpdateStatus") or {}
+    return update.get("Reason") or infer_reason(update.get("Message", ""))
 
 
 def update_monitor_period(service: Service, health: ServiceHealth) -> float:

@@ -8,12 +8,12 @@ from contextlib import suppress
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.escape import escape_control_chars
-from cli.service.health import Service
+from cli.service.health import Service, read_failed_task, read_update_reason
 from cli.stack.monitor import DeployFailed, ServiceFailure
 from cli.stack.progress import read_progress
 from cli.stack.request import stack_api_path
 from cli.stack.task_logs import read_log_tail
-from common.text.update_failure import failed_task_id
+from common.reasons import VOLUME_WAITS, Reason
 
 MAX_DETAILED_SERVICES = 3
 
@@ -72,8 +72,7 @@ def _find_failed_task(client: DaemonClient, service: Service) -> str:
     progress = read_progress(service)
     if progress and progress.state == "rolled back":
         return progress.task_id
-    update = service.get("UpdateStatus") or {}
-    if task_id := failed_task_id(update.get("Message", "")):
+    if task_id := read_failed_task(service):
         return task_id
     tasks = client.get("/tasks", filters={"service": [service["ID"]], "_up-to-date": ["true"]})
     started = (task for task in tasks if task["Status"]["State"] in ("starting", "running", "failed"))
@@ -89,11 +88,12 @@ def _format_next_steps(client: DaemonClient, failed: DeployFailed) -> Iterator[s
     if _is_superseded(first):
         yield f"Next: see what replaced this deploy with `shoal stack history {failed.stack}`."
         return
-    if " will fail over to " in first.reason or " is moving to " in first.reason:
+    cause = read_update_reason(first.service or {}) if _was_rolled_back(first) else first.health.cause
+    if cause in VOLUME_WAITS:
         yield f"Next: wait for the volume; follow it with `shoal status {failed.stack}`."
-    elif "which is down" in first.reason:
+    elif cause == Reason.NODE_DOWN:
         yield "Next: bring the node back (see `shoal node ls`), then run `shoal up` again."
-    elif "no suitable node" in first.reason:
+    elif cause == Reason.NO_SUITABLE_NODE:
         yield "Next: lower the service's reservations, relax its constraints or add a node, then run `shoal up` again."
     elif failed.heading:
         yield f"Next: the deploy continues in the background; follow it with `shoal status {failed.stack}`."

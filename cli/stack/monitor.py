@@ -12,7 +12,12 @@ from cli.api.clock import Clock
 from cli.api.errors import CliError
 from cli.escape import echo, escape_control_chars
 from cli.service.convergence import Convergence
-from cli.service.health import Service, ServiceHealth, fetch_service_health
+from cli.service.health import (
+    Service,
+    ServiceHealth,
+    fetch_service_health,
+    read_failed_task,
+)
 from cli.show.status_area import StatusLines
 from cli.show.units import humanize_duration
 from cli.stack.changes import StackWatch
@@ -20,7 +25,6 @@ from cli.stack.plan import Plan, Step
 from cli.stack.progress import RevisionConvergence, read_progress
 from cli.stack.task_logs import SlowStartLogs
 from common.compose.names import STACK_LABEL
-from common.text.update_failure import failed_task_id
 
 MIN_HEALTH_REFRESH_INTERVAL = 0.05  # seconds
 MAX_HEALTH_REFRESH_INTERVAL = 1.0  # seconds; health also changes as time passes, which the watch stream reports late
@@ -169,7 +173,7 @@ class DeploymentMonitor:
         """Return the ID of the task whose failure made the managers restore the service's previous version, or ""."""
         update = self._services[name].get("UpdateStatus") or {}
         is_restored = self._convergence[name].has_update_failed and update.get("State") == "rollback_completed"
-        return failed_task_id(update.get("Message", "")) if is_restored else ""
+        return read_failed_task(self._services[name]) if is_restored else ""
 
     def _show_convergence(self, lines: StatusLines, states: dict[str, ServiceHealth], *, strict: bool) -> None:
         for name, health in states.items():

@@ -12,10 +12,14 @@ from cli.api.urls import object_path
 from cli.escape import echo
 from cli.names.containers import task_container_id
 from cli.run.session import ContainerAttachment, start_failure_exit_code
-from cli.service.health import fetch_service_health
+from cli.service.health import (
+    fetch_service_health,
+    read_task_reason,
+)
 from cli.service.progress import LIVE_STATES
 from cli.stack.run_files import OneOffFiles
 from cli.terminal.attached import AttachOptions
+from common.reasons import UNHEALTHY_REASONS, Reason
 
 MIN_POLL_INTERVAL, MAX_POLL_INTERVAL = 0.01, 0.5  # seconds
 QUIET_PERIOD = 2.0  # seconds before the reason for a delay is reported
@@ -64,7 +68,7 @@ def wait_for_one_off_task(client: DaemonClient, job: str, *states: str) -> dict[
 
 
 def _has_run(status: dict[str, Any]) -> bool:
-    return "non-zero exit" in status.get("Err", "")
+    return read_task_reason(status) in (Reason.NONZERO_EXIT, *UNHEALTHY_REASONS)
 
 
 def _report_delay(client: DaemonClient, job: str, reported: str) -> str:

@@ -18,6 +18,7 @@ from cli.copy.remote import download_archive, upload_archive
 from cli.copy.unpack import extract_tar
 from cli.escape import echo
 from cli.show.status_area import StatusLines
+from common.reasons import ErrorCode
 from common.text.sizes import format_binary_size
 
 PROGRESS_INTERVAL = 2.0  # seconds
@@ -102,7 +103,7 @@ class OneOffFiles:
         try:
             response, _ = download_archive(self._client, CopyPath(container, path.target), sparse=True)
         except ApiError as error:
-            if error.status == 404 and not path.is_directory and "No such container" not in error.reason:
+            if error.status == 404 and not path.is_directory and error.code != ErrorCode.NO_SUCH_CONTAINER:
                 return deleted
             raise
         with response:

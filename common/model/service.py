@@ -6,6 +6,7 @@ from datetime import datetime
 from typing import Annotated, Any
 
 from msgspec import field
+from msgspec.structs import replace
 
 from common.model.base import Object, Spec, Unsigned, Unsigned32, Version
 from common.model.container import DeviceMapping, DeviceRequest, ThrottleDevice, WeightDevice
@@ -25,9 +26,11 @@ from common.model.policy import (
     RunsCode,
     Setter,
 )
+from common.model.recorded_reason import RecordedReason, record_reason
 from common.model.service_policy import ServicePolicy
 from common.model.shared import Driver, GenericResource, HealthConfig, Mount, Platform, Ulimit
 from common.model.web import WebRoute
+from common.older_messages import infer_failed_task, infer_reason
 
 SECOND = 1_000_000_000
 _NO_NEW_PRIVILEGES = ("no-new-privileges", "no-new-privileges:true", "no-new-privileges=true")
@@ -449,6 +452,16 @@ class UpdateStatus(Spec, frozen=True, kw_only=True):
     started_at: datetime | None = None
     completed_at: datetime | None = None
     message: str = ""
+    recorded_reason: RecordedReason | None = None
+
+    @property
+    def reason(self) -> RecordedReason:
+        if self.recorded_reason and self.recorded_reason.belongs_to(self.message):
+            return self.recorded_reason
+        return RecordedReason(code=infer_reason(self.message), task_id=infer_failed_task(self.message))
+
+    def with_message(self, message: str, reason: str = "", task_id: str = "") -> UpdateStatus:
+        return replace(self, message=message, recorded_reason=record_reason(reason, message, task_id))
 
 
 class CanaryState(Spec, frozen=True, kw_only=True):

@@ -12,9 +12,11 @@ import msgspec
 
 from common.model.base import EPOCH, Object, Spec, Version
 from common.model.network import Network
+from common.model.recorded_reason import RecordedReason, record_reason
 from common.model.service import PortConfig, TaskSpec
 from common.model.shared import GenericResource
 from common.model.stack import FilesGeneration
+from common.older_messages import infer_task_reason
 
 
 class TaskState(StrEnum):
@@ -66,6 +68,7 @@ class ClosedPorts(Spec, frozen=True, kw_only=True):
 
 
 UNKNOWN_EXIT_CODE = 255  # for an exit that was not observed, as after a reboot
+# Managers and clients of version 0.3.0 match these texts. Later ones read `TaskStatus.reason`.
 UNHEALTHY_ERROR = "unhealthy container"  # in `err` of an unhealthy task, whether it was stopped or keeps running
 PORT_WAIT_MESSAGE = "waiting for port"  # start of `message` while a route's port does not accept connections yet
 PORT_TIMEOUT_ERROR = f"timed out {PORT_WAIT_MESSAGE}"  # in `err` of a task whose port stayed closed
@@ -88,6 +91,18 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     # extension: the container has no writable mount; reported only for routed and `shoal up` tasks
     stateless: bool = False
     hostname: str = ""  # extension: set if later tasks must inherit it (worker/agent/slot_hostname.py)
+    recorded_reason: RecordedReason | None = None  # extension
+
+    @property
+    def reason(self) -> str:
+        """The `Reason` for the message and the error, or ""."""
+        if self.recorded_reason and self.recorded_reason.belongs_to(self.message + self.err):
+            return self.recorded_reason.code
+        return infer_task_reason(self.message, self.err)
+
+    def with_reason(self, reason: str) -> TaskStatus:
+        recorded = record_reason(reason, self.message + self.err) if reason else None
+        return msgspec.structs.replace(self, recorded_reason=recorded)
 
 
 class NetworkAttachment(Spec, frozen=True, kw_only=True):

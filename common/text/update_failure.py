@@ -10,11 +10,6 @@ def format_update_failure(outcome: str, task_id: str, error: str) -> str:
     return f"{outcome}{_BECAUSE}{task_id}: {error}"
 
 
-def failed_task_id(message: str) -> str:
-    """Return the ID of the task that Docker's message blames, or ""."""
-    return message.partition(_BECAUSE)[2].partition(":")[0]
-
-
 def summarize_update_failure(message: str) -> str:
     """Shorten Docker's message to the form `exit 1 (update paused)`. Other messages are returned unchanged."""
     outcome, _, cause = message.partition(_BECAUSE)

@@ -10,9 +10,8 @@ from manager.state.dependencies import is_replacing_tasks
 from manager.state.health import ServiceHealth
 from manager.state.progress import advance_progress, is_ready
 from manager.state.progress_lookup import find_service_stack, progress_in_revision
+from manager.state.task_condition import TaskCondition, classify_task, slow_start_deadline
 from manager.state.task_counts import tasks_in_phase
-from manager.state.task_failure import slow_start_deadline
-from manager.state.volumes import is_volume_wait
 from manager.store.base import StoreView
 
 
@@ -41,10 +40,10 @@ def progress_json(view: StoreView, service: Service, health: ServiceHealth, numb
 def _has_tolerated_delay(view: StoreView, service: Service) -> bool:
     """Return whether a task waits for its volume, or the update is retrying one."""
     waiting = next(tasks_in_phase(view, service, "waiting"), None)
-    if waiting and is_volume_wait(waiting.node_wait_reason):
+    if waiting and classify_task(view, service, waiting) is TaskCondition.AWAITS_VOLUME:
         return True
     task = next(tasks_in_phase(view, service, "delayed"), None)
-    if task and is_volume_wait(task.status.err):
+    if task and classify_task(view, service, task) is TaskCondition.AWAITS_VOLUME:
         return True
     task = task or next(tasks_in_phase(view, service, "restarted"), None)
     return task is not None and task.consecutive_restarts > 0 and is_replacing_tasks(service)

@@ -16,6 +16,7 @@ from common.errors import InvalidArgument, NotFound
 from common.model import Node, Service, Task
 from common.model.feature_gates import LOG_SEARCH
 from common.protocol import wire
+from common.reasons import ErrorCode
 from manager.api.base import Endpoints
 from manager.api.merged_logs import MergedTaskLogs, TaskLogLine, find_replaced_task_ids, has_log
 from manager.api.summaries import stack_name_of
@@ -49,7 +50,7 @@ class LogsApi(Endpoints):
         view, name = self._context.view, request.match_info["name"]
         services = [*view.find(Service, "stack", name)]
         if not services:
-            raise NotFound(f"nothing found in stack: {name}", ("stack", name))
+            raise NotFound(f"nothing found in stack: {name}", ("stack", name), code=ErrorCode.NO_SUCH_STACK)
 
         def belongs(task: Task) -> bool:
             service = self._context.store.view().get(Service, task.service_id)

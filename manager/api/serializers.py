@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from common.auth import caller
-from common.model import EPOCH, ContainerSpec, Network, Node, Service, ServiceSpec, Task, TaskSpec
+from common.model import EPOCH, ContainerSpec, Network, Node, Service, ServiceSpec, Task, TaskSpec, UpdateStatus
 from common.notation.rollouts import ROLLOUT_DEFAULTS
 from manager.api.task_messages import task_status_message
 from manager.scheduling.allocator.networks import VNI_OPTION
@@ -37,13 +37,23 @@ def object_json(object: Any) -> Json:
 def service_json(service: Service, *, defaults: bool = False, wait_reason: str = "", urls: Sequence[str] = ()) -> Json:
     """Serialize a service. `wait_reason` replaces the message of its update status."""
     raw = to_json(replace(service, **{name: getattr(EMPTY_SERVICE, name) for name in _INTERNAL_SERVICE_FIELDS}))
-    if wait_reason and "UpdateStatus" in raw:
-        raw["UpdateStatus"]["Message"] = wait_reason
+    if service.update_status:
+        raw["UpdateStatus"] = _update_status_json(service.update_status, wait_reason)
     raw["Spec"] = service_spec_json(service.spec, defaults=defaults)
     if service.previous_spec is not None:
         raw["PreviousSpec"] = service_spec_json(service.previous_spec)
     raw["Endpoint"] = _endpoint_json(raw.get("Endpoint", {}), service)
     return {**raw, "URLs": urls} if urls else raw
+
+
+def _update_status_json(status: UpdateStatus, wait_reason: str) -> Json:
+    raw = to_json(replace(status, recorded_reason=None))
+    if wait_reason:
+        raw["Message"] = wait_reason
+    reason = status.reason
+    if reason.task_id:
+        raw |= {"FailedTask": reason.task_id, "Reason": reason.code}
+    return raw
 
 
 _INTERNAL_SERVICE_FIELDS = (
@@ -181,6 +191,9 @@ def _task_status_json(view: StoreView, task: Task) -> Json:
         replace(status, err=task_status_message(view, task), healthy=True, up_since=None, stateless=False, hostname="")
     )
     raw.pop("ClosedPorts", None)
+    raw.pop("RecordedReason", None)
+    if status.reason:
+        raw["Reason"] = status.reason
     raw.setdefault("State", status.state.value)
     raw.setdefault("Timestamp", msgspec.to_builtins(task.created_at))
     ports = raw.setdefault("PortStatus", {})

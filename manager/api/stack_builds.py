@@ -14,6 +14,7 @@ from common.errors import NotFound
 from common.model import Stack
 from common.model.feature_gates import STACK_BUILDS
 from common.model.stack import StackBuild
+from common.reasons import ErrorCode
 from manager.api.base import Endpoints
 from manager.api.stacks import PATH
 from manager.stacks.build_log import BuildLog
@@ -78,7 +79,7 @@ class StackBuildsApi(Endpoints):
         name = request.match_info["name"]
         stack = find_stack(self._context.view, name)
         if stack is None:
-            raise NotFound(f"nothing found in stack: {name}", ("stack", name))
+            raise NotFound(f"nothing found in stack: {name}", ("stack", name), code=ErrorCode.NO_SUCH_STACK)
         return stack
 
 

@@ -21,6 +21,7 @@ from common.model.feature_gates import CONTAINER_EXTENSIONS
 from common.model.variables import VariablesUpdate
 from common.net.tunnel_api import NodeLocation
 from common.protocol.project_files_api import VOLUME_PRIMARY_PATH
+from common.reasons import ErrorCode
 from manager.api.base import Endpoints
 from manager.api.locate import node_location_fields
 from manager.api.ports import local_port_owners
@@ -92,7 +93,7 @@ class StacksApi(Endpoints):
         view, name = self._context.view, request.match_info["name"]
         stack, services = find_stack(view, name), len(view.find(Service, "stack", name))
         if stack is None and not services:
-            raise NotFound(f"nothing found in stack: {name}", ("stack", name))
+            raise NotFound(f"nothing found in stack: {name}", ("stack", name), code=ErrorCode.NO_SUCH_STACK)
         origins = {"Directories": stack.directories if stack else {}, "Origin": stack.origin if stack else None}
         if http.query_bool(request, "summary"):
             return http.json_response({**_stack_json(stack, name, services), **origins})

@@ -17,6 +17,7 @@ from common.host.firewall.config import SETUP_COMMAND
 from common.model import EPOCH, SECOND, Cluster, Node, Service, Stack, VolumePlacement, VolumeState
 from common.model.stack import FAILED, ROLLED_BACK
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding
+from common.reasons import ErrorCode
 from manager.api import cluster_checks, serializers
 from manager.api.base import Endpoints
 from manager.api.services import MAX_INLINE_SERVICES
@@ -112,7 +113,7 @@ def _select_services(view: StoreView, stack_name: str) -> list[Service]:
     services = view.find(Service, "stack", stack_name) if stack_name else view.all(Service)
     selected = sorted((each for each in services if not each.pending_delete), key=lambda each: each.spec.name)
     if stack_name and not selected:
-        raise NotFound(f"nothing found in stack: {stack_name}", ("stack", stack_name))
+        raise NotFound(f"nothing found in stack: {stack_name}", ("stack", stack_name), code=ErrorCode.NO_SUCH_STACK)
     return selected
 
 

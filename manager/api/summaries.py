@@ -11,7 +11,7 @@ import msgspec
 
 from common.compose.names import STACK_LABEL
 from common.model import Node, PortConfig, Revision, Service, Stack, Task, TaskState
-from common.model.task import RESTARTING_MESSAGE
+from common.reasons import Reason
 from common.text.addresses import bracket_ipv6
 from manager.api.web import service_urls
 from manager.state.canary import awaits_approval
@@ -186,7 +186,7 @@ def summarize_task(task: Task, note: str = "") -> TaskSummary:
         since=_unix_seconds(max(status.timestamp, task.created_at)),
         error=note,
         container=status.container_status.container_id if status.container_status else "",
-        healthy=status.healthy if status.state is TaskState.RUNNING and status.message != RESTARTING_MESSAGE else None,
+        healthy=status.healthy if status.state is TaskState.RUNNING and status.reason != Reason.RESTARTING else None,
         version=task.spec_version.index,
     )
 

@@ -32,6 +32,7 @@ from common.model import (
     Task,
 )
 from common.model.node import EncryptionConfig, JoinSecrets, ManagerStatus
+from common.reasons import ErrorCode
 from manager.api import serializers
 from manager.api.base import Endpoints
 from manager.api.ca import certificate_response
@@ -198,7 +199,8 @@ def _require_cluster(view: StoreView) -> Cluster:
     cluster = next(iter(view.all(Cluster)), None)
     if cluster is None:
         raise NotAcceptable(
-            'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again.'
+            'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again.',
+            code=ErrorCode.NOT_A_MANAGER,
         )
     return cluster
 

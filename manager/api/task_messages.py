@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from common.model import Node, Service, Task, TaskState, Version, VolumePlacement
-from common.model.task import PORT_WAIT_MESSAGE
+from common.reasons import PORT_WAITS
 from manager.loops.restart_backoff import is_task_start_held, restart_due_at
 from manager.state.disruption import describe_sibling_task_wait, find_disruption_blocker
 from manager.state.health import describe_service_wait, previous_task_error
@@ -49,7 +49,7 @@ def _retry_message(view: StoreView, task: Task) -> str:
 
 
 def _port_wait_message(task: Task) -> str:
-    return task.status.message if task.status.message.startswith(PORT_WAIT_MESSAGE) else ""
+    return task.status.message if task.status.reason in PORT_WAITS else ""
 
 
 def _stop_wait_message(view: StoreView, task: Task) -> str:

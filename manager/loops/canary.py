@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from common.model import Service
+from common.reasons import Reason
 from manager.loops.base import Requeue
 from manager.loops.rollout import Rollout
 from manager.state.canary import awaits_approval, pause_for_canary_approval, promote_canary, resume_canary
@@ -46,7 +47,8 @@ def _await_quiet_period(view: StoreView, service: Service, rollout: Rollout, qui
         else "are waiting for the canary to start"
     )
     assert service.update_status is not None
-    status = replace(service.update_status, message=_progress_message(rollout, outlook) + rollout.failure_summary)
+    message = _progress_message(rollout, outlook) + rollout.failure_summary
+    status = service.update_status.with_message(message, Reason.AWAITS_PROMOTION)
     if status != service.update_status:
         yield PutObject(replace(service, update_status=status))
     if deadline:

@@ -46,7 +46,7 @@ from manager.state.slots import (
     task_waits_for_down_node,
 )
 from manager.state.stable_version import runs_fallback_version
-from manager.state.task_failure import slow_start_deadline
+from manager.state.task_condition import slow_start_deadline
 from manager.state.update_order import starts_replacement_first
 from manager.state.volumes import awaits_volume_move
 from manager.store.base import Change, ObjectChange, PutObject, StoreView

@@ -28,6 +28,7 @@ from manager.validation.admission import admit_rollback
 
 class UpdateFailure(NamedTuple):
     message: str
+    reason: str = ""
     task_id: str = ""
 
 
@@ -76,7 +77,8 @@ class _RollbackPlanner:
         if self._failure or service is not self._service:
             restored = replace(restored, stopped=service.stopped)  # only a user starts a stopped service
 
-        status = UpdateStatus(state="rollback_started", started_at=self._view.now, message=cause.message)
+        status = UpdateStatus(state="rollback_started", started_at=self._view.now)
+        status = status.with_message(cause.message, cause.reason, cause.task_id)
         restored = replace(restored, update_status=None if is_job(service) else status)
         is_rejected = self._failure or self._service.canary_state or service.canary_state
         self._restored[service.id] = with_restored_version(service, restored, can_be_undone=not is_rejected)

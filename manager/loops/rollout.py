@@ -1,6 +1,6 @@
 """Derives the progress of a rolling update from its tasks: which slots are outdated, in progress, updated or failed.
 
-Nothing here is stored. manager/state/task_failure.py decides which problems of a task count as failures.
+Nothing here is stored. manager/state/task_condition.py decides which problems of a task count as failures.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from common.clock import MAX_CLOCK_SKEW, pending_deadline
 from common.model import EPOCH, Node, Service, Task, TaskState
 from common.model.service import Canary
 from common.model.service_policy import START_FIRST, UpdatePolicy
-from common.model.task import LOADING_MESSAGE
 from manager.loops.handover import expects_freed_resources, is_prepared
 from manager.loops.restart_backoff import is_task_start_held
 from manager.scheduling.scheduler.filters import node_satisfies_placement
@@ -35,8 +34,12 @@ from manager.state.slots import (
 )
 from manager.state.specs import is_version_outdated, route_ports
 from manager.state.stable_version import runs_fallback_version
-from manager.state.task_failure import is_exit_retried, is_unhealthy, slow_start_deadline
-from manager.state.volumes import is_volume_wait
+from manager.state.task_condition import (
+    TaskCondition,
+    classify_task,
+    is_unhealthy,
+    slow_start_deadline,
+)
 from manager.store.base import StoreView
 
 # After this time, an unschedulable task no longer counts toward the batch. If the slot's old task is still serving, the timeout is at
@@ -113,7 +116,7 @@ class Rollout:
         self._canary_state, self._canary = service.canary_state, service.spec.canary or Canary()
         tasks = view.find(Task, "service", service.id)
         self._has_trial = config.has_trial
-        loading = _find_loading_tasks(service, tasks) if _waits_for_loading(service, config) else []
+        loading = _find_loading_tasks(view, service, tasks) if _waits_for_loading(service, config) else []
         self._loading_tasks = {task.id: task for task in loading}
         slots = [
             tasks
@@ -342,8 +345,10 @@ class Rollout:
         return [task for task in counted if not self._was_evicted(task, recent) and self._has_task_failed(task)]
 
     def _select_retried(self, unsuccessful: list[Task]) -> list[Task]:
-        exited = (task for task in unsuccessful if task.status.state in EXITED_STATES)
-        return [task for task in exited if is_exit_retried(self._view, self._service, task)]
+        return [task for task in unsuccessful if self._classify(task) is TaskCondition.RETRIED]
+
+    def _classify(self, task: Task) -> TaskCondition:
+        return classify_task(self._view, self._service, task)
 
     def _is_recent(self, task: Task) -> bool:
         """Return whether the task is one of this update. A trial includes all live tasks, and none that the cluster has stopped."""
@@ -355,10 +360,7 @@ class Rollout:
         return task.created_at >= since or (self._has_trial and should_task_run(task))
 
     def _unschedulable_since(self, new: list[Task]) -> datetime | None:
-        status = new[-1].status if new else None
-        if status is None or not status.err or status.state.order >= TaskState.ASSIGNED.order:
-            return None
-        if is_volume_wait(status.err):
+        if not new or self._classify(new[-1]) is not TaskCondition.UNSCHEDULABLE:
             return None
         return max(new[-1].created_at, self._last_stopped_at) if self._last_stopped_at else None
 
@@ -375,9 +377,7 @@ class Rollout:
 
         A failure counts before the task has settled, within the monitor period, and throughout the canary phase.
         """
-        unhealthy = is_unhealthy(task) and not self._is_serving(task)
-        if unhealthy and slow_start_deadline(self._view, self._service, task):
-            return False
+        unhealthy = self._classify(task) is TaskCondition.UNHEALTHY and not self._is_serving(task)
         if not unhealthy and (task.status.state not in EXITED_STATES or self._is_done(task)):
             return False
         monitor = timedelta_from_ns(self.config.monitor)
@@ -434,13 +434,13 @@ def _waits_for_loading(service: Service, config: UpdatePolicy) -> bool:
     return config.has_trial or (is_rollback and service_policy(service).update.has_trial)
 
 
-def _find_loading_tasks(service: Service, tasks: Sequence[Task]) -> list[Task]:
+def _find_loading_tasks(view: StoreView, service: Service, tasks: Sequence[Task]) -> list[Task]:
     """Return the new tasks that are still loading (worker/agent/loading_watch.py), unless another one has settled."""
     loading = []
     for task in tasks:
         if task.spec_version != service.spec_version or not should_task_run(task) or not _is_running(task):
             continue
-        if task.status.message == LOADING_MESSAGE:
+        if classify_task(view, service, task) is TaskCondition.LOADING:
             loading.append(task)
         elif task.settled_at:
             return []

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from common.model import EPOCH, Cluster, Node, Service, SlotPin, Task, TaskSpec, TaskState, VolumePlacement
 from common.model.feature_gates import VOLUME_PLACEMENTS
+from common.reasons import Reason
 from manager.loops.base import Requeue, TaskEvent
 from manager.scheduling.scheduler.chooser import NodeChooser
 from manager.scheduling.scheduler.filters import VolumeLocalityFilter, is_schedulable
@@ -29,6 +30,7 @@ from manager.state.specs import task_spec
 from manager.state.volumes import (
     assign_volume_primary,
     explain_volume_pinning,
+    find_volume_wait,
     has_per_slot_volumes,
     nodes_with_volume,
     pinned_volume_names,
@@ -172,9 +174,20 @@ def _schedule_group(
         elif _is_error_fresh(view, task, chooser.rejection_reason):
             requeue = True
         elif task.status.err != chooser.rejection_reason:
-            yield replace(task, status=replace(task.status, timestamp=view.now, err=chooser.rejection_reason))
+            status = replace(task.status, timestamp=view.now, err=chooser.rejection_reason)
+            yield replace(task, status=status.with_reason(_classify_rejection(view, locality, affinity)))
     if requeue:
         yield Requeue("pending", view.now + ERROR_REFRESH_INTERVAL)
+
+
+def _classify_rejection(view: StoreView, locality: VolumeLocalityFilter, affinity: NodeAffinity) -> Reason:
+    if wait := find_volume_wait(view, locality.missing_volumes):
+        return wait
+    node_ids = {id for name in locality.missing_volumes for id in locality.volume_nodes[name]}
+    if affinity.required:
+        node_ids.add(affinity.required.node_id)
+    nodes = filter(None, (view.get(Node, id) for id in node_ids))
+    return Reason.NODE_DOWN if any(node.status.state == "down" for node in nodes) else Reason.NO_SUITABLE_NODE
 
 
 def _loads_of_node(loads: list[NodeLoad], node_id: str) -> list[NodeLoad]:
@@ -218,7 +231,9 @@ def _assign_task(view: StoreView, task: Task, spec: TaskSpec, load: NodeLoad) ->
     message = (
         "scheduler confirmed task can run on preassigned node" if task.node_id else "scheduler assigned task to node"
     )
-    status = replace(task.status, timestamp=view.now, state=TaskState.ASSIGNED, message=message, err="")
+    status = replace(
+        task.status, timestamp=view.now, state=TaskState.ASSIGNED, message=message, err="", recorded_reason=None
+    )
     generic = claim_generic_resources(load, spec)
     return replace(task, node_id=load.node.id, status=status, assigned_generic_resources=generic)
 

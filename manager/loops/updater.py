@@ -17,6 +17,7 @@ from common.clock import pending_deadline
 from common.compose.names import STACK_LABEL
 from common.errors import ShoalError
 from common.model import Service, Task, TaskState, UpdateStatus
+from common.model.recorded_reason import RecordedReason
 from common.model.service_policy import UpdatePolicy
 from common.text.update_failure import format_update_failure
 from manager.loops.base import Requeue, TaskCreatingLoop
@@ -208,7 +209,7 @@ def _affects_rollout(change: ObjectChange) -> bool:
 
 def _relevant_task_fields(task: Task) -> tuple[object, ...]:
     status = task.status
-    return status.healthy, status.err, status.message, task.desired_state, task.settled_at
+    return status.healthy, status.err, status.reason, task.desired_state, task.settled_at, task.node_wait_reason
 
 
 def _is_rolling_back(service: Service) -> bool:
@@ -228,9 +229,9 @@ def _complete_or_wait(view: StoreView, service: Service, rollout: Rollout) -> Ch
         state, message = "rollback_completed", f"rollback completed: {service.update_status.message}"
     else:
         state, message = "completed", "update completed"
-    status = replace(
-        service.update_status, state=state, message=message + rollout.failure_summary, completed_at=view.now
-    )
+    reason = service.update_status.reason if _is_rolling_back(service) else RecordedReason()
+    status = replace(service.update_status, state=state, completed_at=view.now)
+    status = status.with_message(message + rollout.failure_summary, reason.code, reason.task_id)
     return PutObject(with_finished_update(replace(service, update_status=status)))
 
 
@@ -244,11 +245,12 @@ def _apply_failure_action(view: StoreView, service: Service, config: UpdatePolic
     if config.failure_action == "rollback" and not rolling_back and service.previous_spec is not None:
         message = format_update_failure("update rolled back", task.id, error)
         try:
-            return roll_back_service(view, service, UpdateFailure(message, task.id)).changes
+            return roll_back_service(view, service, UpdateFailure(message, task.status.reason, task.id)).changes
         except ShoalError as rejection:  # pausing keeps the tasks that are still healthy
             error += f"; cannot roll back: {_describe_rejection(view, service, rejection)}"
     state, summary = ("rollback_paused", "rollback paused") if rolling_back else ("paused", "update paused")
-    status = replace(service.update_status, state=state, message=format_update_failure(summary, task.id, error))
+    message = format_update_failure(summary, task.id, error)
+    status = replace(service.update_status, state=state).with_message(message, task.status.reason, task.id)
     return [PutObject(replace(clear_approval_request(service), update_status=status))]
 
 

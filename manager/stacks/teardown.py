@@ -19,6 +19,7 @@ from common.errors import NotFound
 from common.ids import random_object_id
 from common.model import Service, SlotPin, Volume, VolumePlacement, VolumeSpec
 from common.project_paths import display_path, path_of_volume
+from common.reasons import ErrorCode
 from manager.loops.reaper import service_removal_changes
 from manager.stacks.former_files import keep_former_files, release_former_files
 from manager.stacks.former_mounts import record_former_mounts
@@ -88,7 +89,7 @@ def plan_stack_removal(
         changes.append(DeleteObject(stack))
         changes += record_former_mounts(view, name, stack.current_revision.project)
     elif not (steps or file_changes):
-        raise NotFound(f"nothing found in stack: {name}", ("stack", name))
+        raise NotFound(f"nothing found in stack: {name}", ("stack", name), code=ErrorCode.NO_SUCH_STACK)
     return changes, steps
 
 

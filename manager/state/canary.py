@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from common.model import Service, Task, UpdateStatus
 from common.model.service import CanaryState
+from common.reasons import Reason
 from common.specs.project_mounts import project_volume_images
 from manager.state.slots import desired_replicas, group_by_slot, is_job, should_task_run
 from manager.state.specs import is_version_outdated
@@ -86,7 +87,7 @@ def is_canary_active(service: Service) -> bool:
 def is_canary_awaiting_promotion(service: Service) -> bool:
     """Return whether the canary is up and the other tasks are waiting for approval or for the quiet period to end."""
     status = service.update_status
-    return status is not None and is_canary_active(service) and status.message != IN_PROGRESS_MESSAGE
+    return status is not None and is_canary_active(service) and status.reason.code == Reason.AWAITS_PROMOTION
 
 
 def is_update_paused(service: Service) -> bool:
@@ -97,7 +98,7 @@ def pause_for_canary_approval(service: Service, message: str, now: datetime) -> 
     """Pause the update until it is approved. Docker clients understand the paused state and display its message."""
     assert service.canary_state is not None
     assert service.update_status is not None
-    status = replace(service.update_status, state="paused", message=message)
+    status = replace(service.update_status, state="paused").with_message(message, Reason.AWAITS_PROMOTION)
     trial = replace(
         service.canary_state,
         approval_requested_at=service.canary_state.approval_requested_at if awaits_approval(service) else now,
@@ -110,7 +111,9 @@ def resume_canary(service: Service) -> Service:
     assert service.update_status is not None
     return replace(
         clear_approval_request(service),
-        update_status=replace(service.update_status, state="updating", message=IN_PROGRESS_MESSAGE),
+        update_status=replace(
+            service.update_status, state="updating", message=IN_PROGRESS_MESSAGE, recorded_reason=None
+        ),
     )
 
 

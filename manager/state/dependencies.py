@@ -9,7 +9,7 @@ from itertools import islice
 
 from common.model import Service, ServiceSpec, Task
 from common.model.service import Dependency
-from common.model.task import UNHEALTHY_ERROR
+from common.reasons import UNHEALTHY_REASONS
 from common.specs.graph import shortest_path
 from manager.state.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
 from manager.state.policy import service_policy
@@ -99,7 +99,7 @@ def has_failed_condition(view: StoreView, service: Service, condition: str) -> b
     if next(failed, None):
         return True
     return condition == "healthy" and (
-        any(UNHEALTHY_ERROR in task.status.err for task in tasks_in_phase(view, service, "unhealthy"))
+        any(task.status.reason in UNHEALTHY_REASONS for task in tasks_in_phase(view, service, "unhealthy"))
         or (not is_job(service) and next(permanently_finished_tasks(view, service, "complete"), None) is not None)
     )
 

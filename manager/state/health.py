@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from datetime import timedelta
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from common.compose.runtime_policy import runtime_policy
-from common.model import EPOCH, Node, Service, Task, TaskState
+from common.model import EPOCH, Node, Service, Task, TaskState, UpdateStatus
 from common.model.service import Dependency
-from common.model.task import PORT_WAIT_MESSAGE, RESTARTING_MESSAGE, UNHEALTHY_ERROR
+from common.reasons import PORT_WAITS
 from common.text.update_failure import summarize_update_failure
 from manager.state.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
 from manager.state.dependencies import (
@@ -33,6 +34,7 @@ from manager.state.slots import (
     total_completions,
 )
 from manager.state.stop_order import describe_stop_wait
+from manager.state.task_condition import TaskCondition, classify_task, find_previous_task, find_task_reason
 from manager.state.task_counts import (
     FAILING_THRESHOLD,
     TaskCounts,
@@ -42,7 +44,6 @@ from manager.state.task_counts import (
     tasks_in_phase,
 )
 from manager.store.base import StoreView
-from manager.store.indices import slot_key
 
 HEALTHY, CONVERGING, DEGRADED, FAILING, FAILED = "well", "changing", "troubled", "failing", "failed"
 STABLE_UPTIME = timedelta(seconds=10)  # uptime after which a restart counts as successful
@@ -51,7 +52,6 @@ _AWAITING_APPROVAL = "awaiting approval"  # reported as CONVERGING, with `Servic
 _DEPENDENCY_FAILED = "dependency failed"  # reported as DEGRADED, with `ServiceHealth.dependency_failed`
 _DEPENDENCY_STOPPED = "dependency stopped"  # reported as DEGRADED, with `ServiceHealth.dependency_stopped`
 _NO_ELIGIBLE_NODE = "no available node satisfies its placement constraints"
-NODE_WAIT_PREFIX = "waiting for its node: "
 UNKNOWN_REASON = "unknown error"
 _MAX_CHAIN_LENGTH = 20  # the longest dependency chain to follow
 
@@ -66,7 +66,7 @@ class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
     retried) or "failed" (needs intervention).
 
     `reason` is the error or what the service is waiting for. A healthy service can have a reason too: a port conflict on some nodes,
-    an update that awaits approval or a failed last run.
+    an update that awaits approval or a failed last run. `cause` is its code (common/reasons.py), if a task is responsible.
 
     `awaits_approval` means that the service cannot converge until a user approves the canary of one of its dependencies.
     `dependency_failed` means that it waits, possibly through other services, for a condition that a dependency has failed.
@@ -84,6 +84,7 @@ class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
     awaits_approval: bool = msgspec.field(name="unapproved", default=False)
     dependency_failed: bool = False
     dependency_stopped: bool = False
+    cause: str = ""
 
     @property
     def serving(self) -> int:
@@ -91,17 +92,23 @@ class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
         return self.ready - self.done + self.outdated
 
 
+class Assessment(NamedTuple):
+    state: str
+    reason: str = ""
+    cause: str = ""
+
+
 def assess_health(view: StoreView, service: Service) -> ServiceHealth:
     counts, update = count_service_tasks(view, service), service.update_status
     is_unreachable = False  # no node could bind a published port
     if service.stopped:
-        state, reason = _assess_stopped_service(view, service)
+        state, reason, cause = _assess_stopped_service(view, service)
     elif service.spec.schedule:
-        state, reason = _assess_scheduled_job(view, service)
+        state, reason, cause = _assess_scheduled_job(view, service)
     elif update and is_update_paused(service) and not awaits_approval(service):
-        state, reason = FAILED, summarize_update_failure(update.message)
+        state, reason, cause = _assess_paused_update(update)
     else:
-        state, reason = (
+        state, reason, cause = (
             _assess_dependencies(view, service)
             or _assess_disruption(view, service)
             or _assess_node_wait(view, service)
@@ -123,6 +130,7 @@ def assess_health(view: StoreView, service: Service) -> ServiceHealth:
         counts.done,
         has_service_started(view, service) and not is_unreachable,
         counts.outdated,
+        cause=cause,
     )
     if state == _DEPENDENCY_STOPPED:
         return replace(health, state=DEGRADED, dependency_stopped=True)
@@ -131,12 +139,16 @@ def assess_health(view: StoreView, service: Service) -> ServiceHealth:
     return replace(health, state=CONVERGING, awaits_approval=True) if state == _AWAITING_APPROVAL else health
 
 
+def _assess_paused_update(update: UpdateStatus) -> Assessment:
+    return Assessment(FAILED, summarize_update_failure(update.message), update.reason.code)
+
+
 def _assess_stopped_service(view: StoreView, service: Service) -> Assessment:
     if not all(is_task_stopped(view, task) for task in view.find(Task, "service", service.id)):
-        return CONVERGING, describe_stop_wait(view, service)
+        return Assessment(CONVERGING, describe_stop_wait(view, service))
     if service.resumes_after_restore:
-        return CONVERGING, "waiting for its volume to be restored"
-    return HEALTHY, ""
+        return Assessment(CONVERGING, "waiting for its volume to be restored")
+    return Assessment(HEALTHY)
 
 
 def _assess_scheduled_job(view: StoreView, service: Service) -> Assessment:
@@ -157,8 +169,8 @@ def _assess_scheduled_job(view: StoreView, service: Service) -> Assessment:
         and not count_service_tasks(view, service).desired
         and total_completions(service.spec.mode) is None
     ):
-        return DEGRADED, _NO_ELIGIBLE_NODE
-    return result if result and result[0] != CONVERGING else (HEALTHY, last_run_error(service))
+        return Assessment(DEGRADED, _NO_ELIGIBLE_NODE)
+    return result if result and result.state != CONVERGING else Assessment(HEALTHY, last_run_error(service))
 
 
 def describe_service_wait(view: StoreView, service: Service) -> str:
@@ -168,12 +180,8 @@ def describe_service_wait(view: StoreView, service: Service) -> str:
 
 def previous_task_error(view: StoreView, task: Task) -> str:
     """Return the error of the previous task in this task's slot, or "" if it did not fail."""
-    previous = (other for other in view.find(Task, "slot", slot_key(task)) if not should_task_run(other))
-    last = max(previous, key=lambda other: other.created_at, default=None)
+    last = find_previous_task(view, task)
     return last.status.err or UNKNOWN_REASON if last and last.status.state in FAILURE_STATES else ""
-
-
-Assessment = tuple[str, str]  # state and reason
 
 
 def _assess_dependencies(view: StoreView, service: Service) -> Assessment | None:
@@ -190,32 +198,33 @@ def _assess_dependencies(view: StoreView, service: Service) -> Assessment | None
     ):
         target = resolve_dependency(view, service, dependency)
         if target is None:
-            return DEGRADED, ": ".join(
-                [*waits.values(), f"waiting for {dependency.service}, which does not exist: create it"]
+            return Assessment(
+                DEGRADED,
+                ": ".join([*waits.values(), f"waiting for {dependency.service}, which does not exist: create it"]),
             )
         waits[service.id] = f"waiting for {dependency.service} {_CONDITION_PHRASES[dependency.condition]}"
         if target.stopped:
-            return _DEPENDENCY_STOPPED, f"{': '.join(waits.values())}, which is stopped: start it"
+            return Assessment(_DEPENDENCY_STOPPED, f"{': '.join(waits.values())}, which is stopped: start it")
         if target.spec.schedule and dependency.condition == "completed" and not active_job_runs(target):
             hint = f"wait for its next scheduled run, or start one with `shoal service run {target.spec.name}`"
-            return DEGRADED, f"{': '.join(waits.values())}: {hint}"
+            return Assessment(DEGRADED, f"{': '.join(waits.values())}: {hint}")
         if has_failed_condition(view, target, dependency.condition):
             cause = _describe_failure(view, target)
-            return _DEPENDENCY_FAILED, ": ".join([*waits.values(), cause])
+            return Assessment(_DEPENDENCY_FAILED, ": ".join([*waits.values(), cause]))
         service = target
     if service.id in waits:
         before = [*waits.values()][: [*waits].index(service.id)]
-        state, reason = _assess_cycle(view, service) or (CONVERGING, "")
+        state, reason, cause = _assess_cycle(view, service) or Assessment(CONVERGING)
     else:
         before, health = [*waits.values()], None if len(waits) == _MAX_CHAIN_LENGTH else assess_health(view, service)
-        state, reason = (health.state, health.reason) if health else (CONVERGING, "")
+        state, reason, cause = (
+            Assessment(health.state, health.reason, health.cause) if health else Assessment(CONVERGING)
+        )
         if state == HEALTHY and awaits_approval(service):
-            return _AWAITING_APPROVAL, ": ".join([*before, reason])
-    return (
-        (CONVERGING, next(iter(waits.values())))
-        if state in (HEALTHY, CONVERGING)
-        else (DEGRADED, ": ".join([*before, reason]))
-    )
+            return Assessment(_AWAITING_APPROVAL, ": ".join([*before, reason]))
+    if state in (HEALTHY, CONVERGING):
+        return Assessment(CONVERGING, next(iter(waits.values())))
+    return Assessment(DEGRADED, ": ".join([*before, reason]), cause)
 
 
 def _describe_failure(view: StoreView, service: Service) -> str:
@@ -231,13 +240,15 @@ def _assess_disruption(view: StoreView, service: Service) -> Assessment | None:
     """Report a `one_by_one` service in which a replica cannot be replaced because another one is stuck."""
     for task in view.find(Task, "service", service.id) if service.spec.one_by_one else ():
         if (other := find_disruption_blocker(view, service, task)) and is_task_stuck(view, other):
-            return DEGRADED, describe_sibling_task_wait(view, service, other)
+            return Assessment(DEGRADED, describe_sibling_task_wait(view, service, other))
     return None
 
 
 def _assess_node_wait(view: StoreView, service: Service) -> Assessment | None:
     task = next(tasks_in_phase(view, service, "waiting"), None)
-    return (DEGRADED, f"{NODE_WAIT_PREFIX}{task.node_wait_reason}") if task else None
+    if task is None:
+        return None
+    return Assessment(DEGRADED, f"waiting for its node: {task.node_wait_reason}", find_task_reason(view, service, task))
 
 
 def _blocking_dependency(view: StoreView, service: Service) -> Dependency | None:
@@ -251,7 +262,7 @@ def _blocking_dependency(view: StoreView, service: Service) -> Dependency | None
 def _assess_cycle(view: StoreView, service: Service) -> Assessment | None:
     names = ", which depends on ".join(find_dependency_cycle(view, service.spec))
     return (
-        (DEGRADED, f"dependency cycle: the service depends on {names}; remove one of these from depends_on")
+        Assessment(DEGRADED, f"dependency cycle: the service depends on {names}; remove one of these from depends_on")
         if names
         else None
     )
@@ -263,22 +274,29 @@ def _assess_task_errors(view: StoreView, service: Service) -> Assessment | None:
         task = next(tasks_in_phase(view, service, phase), None)
         if task is None or (phase == "restarted" and view.now - (task.status.up_since or EPOCH) >= STABLE_UPTIME):
             continue
-        if task.status.message == RESTARTING_MESSAGE:
-            return CONVERGING, "a process is restarting in its container"
+        condition = classify_task(view, service, task)
+        if condition is TaskCondition.RESTARTING:
+            return Assessment(CONVERGING, "a process is restarting in its container")
         reason = task.status.err or (
             previous_task_error(view, task) if task.consecutive_restarts else "health check is failing"
         )
         if phase == "restarted" and task.consecutive_restarts == 1 and not reason:
             continue  # the previous task exited successfully
-        if UNHEALTHY_ERROR in reason and phase == "unhealthy":
-            return FAILED, reason  # it will not be restarted
+        if condition in (TaskCondition.SLOW, TaskCondition.UNHEALTHY) and phase == "unhealthy":
+            return Assessment(FAILED, reason, task.status.reason)  # it will not be restarted
         if keeps_failing(service, task):
-            return FAILING, f"its tasks keep failing: {reason or UNKNOWN_REASON}"
+            return Assessment(FAILING, f"its tasks keep failing: {reason or UNKNOWN_REASON}")
         if not task.node_id and _reserves_more_than_any_node(view, service):
             # As in Swarm, the services of Docker's clients keep waiting for a larger node.
             state = FAILING if runtime_policy(service.spec.labels).is_deployed_with_project else DEGRADED
-            return state, f"{reason}: no node is that large, so lower the reservation or add a larger node"
-        return (DEGRADED, reason) if reason else (CONVERGING, "last task exited, starting a replacement")
+            return Assessment(
+                state,
+                f"{reason}: no node is that large, so lower the reservation or add a larger node",
+                task.status.reason,
+            )
+        if not reason:
+            return Assessment(CONVERGING, "last task exited, starting a replacement")
+        return Assessment(DEGRADED, reason, task.status.reason)
     return None
 
 
@@ -297,15 +315,17 @@ def _reserves_more_than_any_node(view: StoreView, service: Service) -> bool:
 def _assess_progress(view: StoreView, service: Service, counts: TaskCounts) -> Assessment:
     """Assess a service whose only possible errors are permanently failed tasks."""
     if service.update_status and awaits_approval(service) and (error := _stable_version_error(view, service)):
-        return FAILING, f"tasks of the previous version cannot run: {error}; {service.update_status.message}"
+        return Assessment(
+            FAILING, f"tasks of the previous version cannot run: {error}; {service.update_status.message}"
+        )
     if counts.pending:
-        return CONVERGING, _describe_pending_task(view, service)
+        return Assessment(CONVERGING, _describe_pending_task(view, service))
     if counts.starting:
-        return CONVERGING, _describe_starting_task(view, service)
+        return _assess_starting_task(view, service)
     if service.update_status and is_canary_awaiting_promotion(service):
         return _assess_canary(service, counts, service.update_status.message)
     if not is_rollout_settled(service):
-        return CONVERGING, "verifying that tasks are stable" if counts.ready == counts.desired else ""
+        return Assessment(CONVERGING, "verifying that tasks are stable" if counts.ready == counts.desired else "")
     return _assess_settled_service(view, service, counts)
 
 
@@ -314,32 +334,32 @@ def _describe_pending_task(view: StoreView, service: Service) -> str:
     return _PROGRESS_MESSAGES.get(task.status.state, "") if task else ""
 
 
-def _describe_starting_task(view: StoreView, service: Service) -> str:
+def _assess_starting_task(view: StoreView, service: Service) -> Assessment:
     task = next(tasks_in_phase(view, service, "starting"), None)
-    if task and task.status.message.startswith(PORT_WAIT_MESSAGE):
-        return task.status.message
-    return "waiting for health check"
+    if task and task.status.reason in PORT_WAITS:
+        return Assessment(CONVERGING, task.status.message, task.status.reason)
+    return Assessment(CONVERGING, "waiting for health check")
 
 
 def _assess_canary(service: Service, counts: TaskCounts, message: str) -> Assessment:
     if awaits_approval(service):
-        return HEALTHY, message
+        return Assessment(HEALTHY, message)
     if not counts.ready and total_completions(service.spec.mode) is None:
-        return DEGRADED, f"the canary cannot start: {_NO_ELIGIBLE_NODE}"
-    return CONVERGING, message
+        return Assessment(DEGRADED, f"the canary cannot start: {_NO_ELIGIBLE_NODE}")
+    return Assessment(CONVERGING, message)
 
 
 def _assess_settled_service(view: StoreView, service: Service, counts: TaskCounts) -> Assessment:
     """Assess a service that has no rollout in progress, and no pending or starting tasks."""
     if counts.ready == counts.desired and (counts.desired or total_completions(service.spec.mode) == 0):
-        return HEALTHY, ""
+        return Assessment(HEALTHY)
 
     is_running_job = counts.running and is_job(service)
     if not is_running_job and (failed := next(permanently_finished_tasks(view, service, "failed"), None)):
-        return FAILED, failed.status.err or UNKNOWN_REASON
+        return Assessment(FAILED, failed.status.err or UNKNOWN_REASON)
     if not counts.desired and view.now - service.updated_at >= TASK_CREATION_TIME:
-        return DEGRADED, _NO_ELIGIBLE_NODE
-    return CONVERGING, ""
+        return Assessment(DEGRADED, _NO_ELIGIBLE_NODE)
+    return Assessment(CONVERGING)
 
 
 def _stable_version_error(view: StoreView, service: Service) -> str:

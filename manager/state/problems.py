@@ -9,12 +9,13 @@ from itertools import islice
 from typing import NamedTuple
 
 from common.model import Service, Task
-from common.model.task import PORT_WAIT_MESSAGE, ClosedPorts
+from common.model.task import ClosedPorts
 from common.protocol.checkup import ERROR, WARNING
+from common.reasons import Reason
 from common.text.listening_ports import format_ports
 from common.web.service_routes import explicit_web_routes
 from manager.state.canary import awaits_approval, is_update_paused
-from manager.state.health import CONVERGING, FAILING, HEALTHY, NODE_WAIT_PREFIX, ServiceHealth
+from manager.state.health import CONVERGING, FAILING, HEALTHY, ServiceHealth
 from manager.state.recent_restarts import RecentRestarts
 from manager.state.runs import last_run_error
 from manager.state.task_counts import tasks_in_phase
@@ -39,7 +40,7 @@ def find_task_problem(service: Service, health: ServiceHealth) -> ServiceProblem
         level = ERROR if health.state == FAILING or not health.serving else WARNING
         text = f"service {name} has {health.running} of {health.desired} tasks running: {health.reason}"
         return ServiceProblem(TASKS, level, text, _suggest_task_remedy(service, health))
-    if health.reason.startswith(PORT_WAIT_MESSAGE) and ":" in health.reason:  # the worker has found a likely cause
+    if health.cause == Reason.WRONG_PORT:
         remedy = "correct the route's port or the application's listen address, unless it is still starting"
         return ServiceProblem(PORT, WARNING, f"service {name} is {health.reason}", remedy)
     if awaits_approval(service):
@@ -63,13 +64,13 @@ def _suggest_task_remedy(service: Service, health: ServiceHealth) -> str:
     name = service.spec.name
     if health.dependency_failed:
         return "fix the dependency, then deploy again"
-    if " is moving to " in health.reason:
+    if health.cause == Reason.VOLUME_MOVING:
         return "wait for the move: see `shoal volume ls`"
-    if "will fail over" in health.reason:
+    if health.cause == Reason.VOLUME_FAILOVER:
         return "wait for the failover, or bring the node back"
-    if NODE_WAIT_PREFIX in health.reason or "which is down" in health.reason:
+    if health.cause == Reason.NODE_DOWN:
         return "bring the node back: see `shoal node ls`"
-    if "no suitable node" in health.reason:
+    if health.cause == Reason.NO_SUITABLE_NODE:
         return "compare the service's reservations, constraints and volumes with `shoal node ls`, or add a node"
     if is_update_paused(service):
         return f"check `shoal service logs {name}`, then deploy a fix or run `shoal service rollback {name}`"

@@ -29,7 +29,7 @@ from common.model.stack import (
     SUPERSEDED,
     ServiceProgress,
 )
-from common.text.update_failure import failed_task_id, summarize_update_failure
+from common.text.update_failure import summarize_update_failure
 from manager.state import health
 from manager.state.canary import awaits_approval
 from manager.state.dependencies import is_awaited_to_complete, is_replacing_tasks
@@ -144,7 +144,8 @@ def monitor_deadline(view: StoreView, service: Service) -> datetime | None:
 def with_rollback(service: Service, progress: ServiceProgress) -> ServiceProgress:
     message = service.update_status.message if service.update_status else "the update was rolled back"
     error = summarize_update_failure(message.removeprefix("rollback completed: "))[:MAX_ERROR_LENGTH]
-    return replace(progress, state=ROLLED_BACK, error=error, failed_task=failed_task_id(message))
+    failed_task = service.update_status.reason.task_id if service.update_status else ""
+    return replace(progress, state=ROLLED_BACK, error=error, failed_task=failed_task)
 
 
 def _follow_version_change(service: Service, progress: ServiceProgress) -> ServiceProgress:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from common.model import Service, Task, TaskState
-from common.model.task import RESTARTING_MESSAGE
+from common.reasons import Reason
 from manager.state.canary import is_update_paused
 from manager.state.slots import group_by_slot, is_task_stopped, should_task_run
 from manager.state.volumes import find_volume_placement, pinned_volume_names
@@ -25,7 +25,7 @@ def _is_slot_in_handover(view: StoreView, service: Service, tasks: list[Task]) -
     if not should_task_run(newest):  # a later commit creates the successor
         return newest.desired_state is TaskState.SHUTDOWN and not is_task_stopped(view, newest)
     if status.state.order >= TaskState.RUNNING.order:
-        return status.message == RESTARTING_MESSAGE
+        return status.reason == Reason.RESTARTING
     if not earlier or newest.consecutive_restarts:
         return False
     # A scheduling error is temporary if the predecessor or a move still holds a port, a reservation or a volume.

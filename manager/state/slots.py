@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from common.compose.runtime_policy import runtime_policy
 from common.model import SECOND, Node, Service, ServiceMode, Task, TaskState, TaskStatus, Version
 from common.model.service import JobRun, TaskRestartPolicy
-from common.model.task import UNHEALTHY_ERROR
+from common.reasons import UNHEALTHY_REASONS
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 from manager.store.indices import slot_key
 
@@ -282,7 +282,7 @@ def may_restart(service: Service, task: Task) -> bool:
         return True  # it was lost with its node, which does not count as an exit
     policy = restart_policy(service)
     if policy.condition == "none":
-        return runtime_policy(service.spec.labels).keeps_unhealthy_tasks and UNHEALTHY_ERROR in task.status.err
+        return runtime_policy(service.spec.labels).keeps_unhealthy_tasks and task.status.reason in UNHEALTHY_REASONS
     if task.status.state == TaskState.COMPLETE and policy.condition == "on-failure":
         return False
     if not policy.max_attempts or not has_desired_version(service, task):

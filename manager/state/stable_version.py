@@ -25,7 +25,7 @@ from manager.state.policy import service_policy
 from manager.state.progress_lookup import is_marked_stable
 from manager.state.slots import awaits_dependencies, desired_replicas, is_job, should_task_run
 from manager.state.specs import changes_target_port, force_new_version, is_version_outdated
-from manager.state.task_failure import slow_start_deadline
+from manager.state.task_condition import slow_start_deadline
 from manager.store.base import StoreView
 from manager.store.indices import port_key
 

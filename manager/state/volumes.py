@@ -35,6 +35,7 @@ from common.model.shared import Mount
 from common.model.slot_pin import AnonymousVolume
 from common.model.volume_copy import VOLUME
 from common.project_paths import stack_of_project_volume
+from common.reasons import Reason
 from common.specs.project_mounts import is_unpinned_project_file
 from common.specs.volume_labels import (
     SLOT_TEMPLATE,
@@ -373,9 +374,19 @@ def _is_copying_for_move(view: StoreView, placement: VolumePlacement) -> bool:
     return bool(placement.move_target) and is_node_ready(view, placement.primary)
 
 
-def is_volume_wait(scheduling_error: str) -> bool:
-    """Return whether `explain_volume_pinning` has reported a move or a failover, after which the task can be scheduled."""
-    return " is moving to " in scheduling_error or " will fail over to " in scheduling_error
+def find_volume_wait(view: StoreView, names: Iterable[str]) -> Reason | None:
+    """Return the move or automatic failover of one of the volumes, after which a task that needs it can be scheduled."""
+    for name in names:
+        placement = find_volume_placement(view, name)
+        if placement is None or find_volume_conflict(view, name):
+            continue
+        if placement.closed or _is_copying_for_move(view, placement):
+            return Reason.VOLUME_MOVING
+        if is_node_ready(view, placement.primary) or placement.spec.has_manual_failover:
+            continue
+        if has_replica(view, placement) or placement.spec.reprovision:
+            return Reason.VOLUME_FAILOVER
+    return None
 
 
 def _describe_failover(view: StoreView, placement: VolumePlacement) -> str:

@@ -46,6 +46,7 @@ from common.model.feature_gates import (
     VOLUME_PLACEMENTS,
     WEB,
 )
+from common.reasons import ErrorCode
 from common.specs.volume_labels import uses_manual_failover
 from common.version import NODE_VERSION
 from common.web.route_support import uses_gated_route_options
@@ -98,7 +99,10 @@ def find_outdated_manager(view: StoreView, field: str) -> str:
 def check_managers_support(view: StoreView, field: str, label: str) -> None:
     """Raise Conflict if a manager lacks the feature `field`. `label` names the feature in the message."""
     if older := find_outdated_manager(view, field):
-        raise Conflict(f"manager {older} runs an older release that does not support {label}: upgrade it first")
+        raise Conflict(
+            f"manager {older} runs an older release that does not support {label}: upgrade it first",
+            code=ErrorCode.OUTDATED_MANAGER,
+        )
 
 
 def check_service_features(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> None:

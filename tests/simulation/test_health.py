@@ -80,7 +80,9 @@ def cluster() -> Simulation:
         (
             spec(placement=NOWHERE),
             "",
-            ServiceHealth("troubled", "no suitable node", desired=2, running=0, ready=0, done=0),
+            ServiceHealth(
+                "troubled", "no suitable node", desired=2, running=0, ready=0, done=0, cause="no_suitable_node"
+            ),
         ),
         (spec(), "runs updated", ServiceHealth("changing", "", desired=2, running=2, ready=0, done=0, outdated=2)),
         (spec(), "runs moved", ServiceHealth("well", "", desired=2, running=2, ready=2, done=0)),

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from common.model import ContainerStatus, Task, TaskState, TaskStatus
 from common.model.task import LISTENING_UNHEALTHY_MESSAGE
+from common.reasons import Reason
 
 STARTUP_STATES = (TaskState.ACCEPTED, TaskState.PREPARING, TaskState.READY, TaskState.STARTING, TaskState.RUNNING)
 
@@ -19,6 +20,7 @@ class Fault(NamedTuple):
     after: float = 0
     result: TaskState = TaskState.FAILED
     error: str = ""
+    reason: str = ""  # an older worker reports none
 
 
 class Behavior(NamedTuple):
@@ -55,10 +57,12 @@ def next_transition(task: Task, behavior_of: Callable[[Task], Behavior]) -> Tran
         return None
     behavior = behavior_of(task)
 
-    def after(seconds: float, target: TaskState, since: datetime = task.status.timestamp, **fields) -> Transition:
+    def after(
+        seconds: float, target: TaskState, since: datetime = task.status.timestamp, reason: str = "", **fields
+    ) -> Transition:
         container = ContainerStatus(container_id=task.id) if target.order >= TaskState.READY.order else None
         status = TaskStatus(state=target, container_status=container, stateless=behavior.is_stateless, **fields)
-        return Transition(status, since + timedelta(seconds=seconds) if seconds else None)
+        return Transition(status.with_reason(reason), since + timedelta(seconds=seconds) if seconds else None)
 
     if task.desired_state.order > TaskState.COMPLETE.order:
         has_started = state.order >= TaskState.STARTING.order
@@ -67,11 +71,13 @@ def next_transition(task: Task, behavior_of: Callable[[Task], Behavior]) -> Tran
     fault = behavior.fault
     is_unhealthy = state is TaskState.RUNNING and not task.status.healthy
     if fault and fault.state is state and not (is_unhealthy and fault.result is state):
-        return after(fault.after, fault.result, err=fault.error, healthy=not fault.error)
+        return after(fault.after, fault.result, reason=fault.reason, err=fault.error, healthy=not fault.error)
     if is_unhealthy and behavior.recovery_time is not None:
         return after(behavior.recovery_time, state)
     if is_unhealthy and behavior.listening_time is not None and not task.status.message:
         fields = {"err": task.status.err, "healthy": False, "message": LISTENING_UNHEALTHY_MESSAGE}
+        if fault and fault.reason:
+            fields |= {"message": "port is open", "reason": Reason.LISTENING_UNHEALTHY}
         return after(behavior.listening_time, state, **fields)
     if state is TaskState.RUNNING:
         return (

@@ -14,6 +14,7 @@ from datetime import datetime, timedelta
 
 from common.model.task import PORT_WAIT_MESSAGE
 from common.net.tcp_sockets import TcpSocket
+from common.reasons import Reason
 from common.text.listening_ports import format_ports
 
 OTHER_PORTS_TIMEOUT = timedelta(
@@ -62,6 +63,10 @@ class PortReadiness:
         if self.other_ports:
             return f"{message}: the application listens on {format_ports(self.other_ports)}, so the route may need that port"
         return message
+
+    def wait_reason(self, ports: Collection[int]) -> Reason:
+        port = min(set(ports) - self.open_ports)
+        return Reason.WRONG_PORT if port in self.loopback_ports or self.other_ports else Reason.PORT_WAIT
 
     def describe_timeout(self, ports: Collection[int]) -> str:
         return (

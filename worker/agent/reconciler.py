@@ -17,6 +17,7 @@ import msgspec
 from common.model import Task, TaskState, TaskStatus
 from common.model.task import LOADING_MESSAGE, ClosedPorts
 from common.protocol.wire import Assignments
+from common.reasons import Reason
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase, ObservedContainer
 from worker.agent.readiness import PortReadiness
@@ -191,9 +192,9 @@ class TaskReconciler:
         tracked.has_loaded = not is_busy or uptime >= MAX_LOADING_TIME
 
         is_slow = not tracked.has_loaded and uptime >= MIN_REPORTED_LOADING_TIME
-        if is_slow != (tracked.status.message == LOADING_MESSAGE):
-            message = LOADING_MESSAGE if is_slow else "started"
-            self._set_status(task_id, tracked, msgspec.structs.replace(tracked.status, message=message))
+        if is_slow != (tracked.status.reason == Reason.LOADING):
+            status = msgspec.structs.replace(tracked.status, message=LOADING_MESSAGE if is_slow else "started")
+            self._set_status(task_id, tracked, status.with_reason(Reason.LOADING if is_slow else ""))
 
     def started_container_id(self, task_id: str) -> str | None:
         """Return the task's container ID, or None until it has started and has a log to follow."""

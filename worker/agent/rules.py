@@ -17,6 +17,7 @@ from common.model import ContainerStatus, NetworkAttachment, Task, TaskState, Ta
 from common.model.stack import FilesGeneration
 from common.model.task import LISTENING_UNHEALTHY_MESSAGE, RESTARTING_MESSAGE, UNHEALTHY_ERROR, PortStatus
 from common.protocol.wire import Assignments
+from common.reasons import Reason
 from worker.agent.actions import TaskAction, TaskActionKind
 from worker.agent.base import ContainerPhase, ObservedContainer
 from worker.agent.exit_message import describe_oom_kill
@@ -60,7 +61,7 @@ class TrackedTask:
         """Return the ports to poll: the awaited ones, or those of a task whose health check has never passed."""
         if self.observed is None or self.observed.health in ("", "healthy"):
             return self.awaited_ports
-        is_decided = self.was_ready or self.status.message == LISTENING_UNHEALTHY_MESSAGE
+        is_decided = self.was_ready or self.status.reason == Reason.LISTENING_UNHEALTHY
         if is_decided or self.has_own_network_stack or not self.tolerates_unhealthy:
             return ()
         return self.route_ports
@@ -207,28 +208,39 @@ def _advance_running(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     if tracked.observed.failure:
         return build_task_status(tracked, TaskState.FAILED, "failed", now, tracked.observed.failure)
     health = tracked.health
-    healthy, err = health in ("", "healthy"), ""
+    healthy = health in ("", "healthy")
+    err = ""
+    reason = ""
     if health == "unhealthy" and tracked.tolerates_unhealthy:
         err = ": ".join(filter(None, (UNHEALTHY_ERROR, tracked.failure_details)))
+        reason = Reason.PORT_TIMEOUT if tracked.awaited_ports else Reason.UNHEALTHY
     elif health == "unhealthy":
         tracked.unhealthy = True
     if tracked.status.state is not TaskState.RUNNING:
         if (healthy or err) and not tracked.should_stop:
-            return build_task_status(tracked, TaskState.RUNNING, "started", now, err)
+            return build_task_status(tracked, TaskState.RUNNING, "started", now, err).with_reason(reason)
         if tracked.status.state.order < TaskState.STARTING.order:
             return build_task_status(tracked, TaskState.STARTING, "starting", now)
         if tracked.awaited_ports and not healthy:
             message = tracked.readiness.describe_wait(tracked.awaited_ports)
             if message != tracked.status.message:
-                return build_task_status(tracked, TaskState.STARTING, message, now)
+                reason = tracked.readiness.wait_reason(tracked.awaited_ports)
+                return build_task_status(tracked, TaskState.STARTING, message, now).with_reason(reason)
     if (tracked.status.healthy, bool(tracked.status.err)) != (healthy, bool(err)):
-        message = tracked.status.message
-        if tracked.status.state is TaskState.RUNNING:
-            message = RESTARTING_MESSAGE if health == "starting" else "started"
-        return build_task_status(tracked, tracked.status.state, message, now, err)
+        return _changed_health_status(tracked, now, err, reason)
     if tracked.is_unhealthy_despite_listening:
-        return build_task_status(tracked, TaskState.RUNNING, LISTENING_UNHEALTHY_MESSAGE, now, err)
+        status = build_task_status(tracked, TaskState.RUNNING, LISTENING_UNHEALTHY_MESSAGE, now, err)
+        return status.with_reason(Reason.LISTENING_UNHEALTHY)
     return None
+
+
+def _changed_health_status(tracked: TrackedTask, now: datetime, err: str, reason: str) -> TaskStatus:
+    before = tracked.status
+    if before.state is not TaskState.RUNNING:
+        return build_task_status(tracked, before.state, before.message, now, err).with_reason(reason or before.reason)
+    if tracked.health == "starting":
+        return build_task_status(tracked, before.state, RESTARTING_MESSAGE, now).with_reason(Reason.RESTARTING)
+    return build_task_status(tracked, before.state, "started", now, err).with_reason(reason)
 
 
 def _report_hostname(tracked: TrackedTask, observed: ObservedContainer) -> TaskStatus | None:
@@ -240,7 +252,7 @@ def _report_hostname(tracked: TrackedTask, observed: ObservedContainer) -> TaskS
 def _advance_exited(tracked: TrackedTask, now: datetime) -> TaskStatus:
     assert tracked.observed is not None
     if tracked.unhealthy:
-        return _exit_failure_status(tracked, now, UNHEALTHY_ERROR)
+        return _exit_failure_status(tracked, now, UNHEALTHY_ERROR).with_reason(Reason.UNHEALTHY)
     if tracked.should_stop:
         return build_task_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
     if tracked.observed.stopped_by_shutdown:
@@ -266,7 +278,7 @@ def _exit_failure_status(tracked: TrackedTask, now: datetime, reason: str) -> Ta
     text = ": ".join(
         filter(None, (f"task: non-zero exit ({tracked.observed.exit_code})", reason, tracked.failure_details))
     )
-    return build_task_status(tracked, TaskState.FAILED, "failed", now, text)
+    return build_task_status(tracked, TaskState.FAILED, "failed", now, text).with_reason(Reason.NONZERO_EXIT)
 
 
 def next_action(tracked: TrackedTask) -> TaskActionKind | None:
@@ -308,11 +320,12 @@ def build_action(kind: TaskActionKind, task_id: str, tracked: TrackedTask) -> Ta
 
 def build_task_status(tracked: TrackedTask, state: TaskState, message: str, now: datetime, err: str = "") -> TaskStatus:
     observed, up_since = tracked.observed, _up_since(tracked.status, state, now)
+    reason = Reason.OTHER if err else ""
     if observed is None:
         container = tracked.status.container_status
         return TaskStatus(
             timestamp=now, state=state, message=message, err=err, container_status=container, up_since=up_since
-        )
+        ).with_reason(reason)
     return TaskStatus(
         timestamp=now,
         state=state,
@@ -327,7 +340,7 @@ def build_task_status(tracked: TrackedTask, state: TaskState, message: str, now:
         stateless=observed.stateless and _may_start_first_by_default(tracked.task),
         healthy=tracked.health in ("", "healthy"),
         up_since=up_since,
-    )
+    ).with_reason(reason)
 
 
 def _may_start_first_by_default(task: Task | None) -> bool:

@@ -27,6 +27,7 @@ from common.api.http import (
 )
 from common.errors import InvalidArgument, NotFound, Unsupported
 from common.model.container import ContainerConfig, HostConfig, NetworkingConfig
+from common.reasons import ErrorCode
 from common.settings import DaemonSettings
 from worker.agent.one_off import claim_container
 from worker.api.versions.creation import (
@@ -183,7 +184,7 @@ class _ContainerEndpoints:
     async def remove_link(self, request: web.Request) -> web.Response:
         name = _container_or_link_ref(request)
         if not query_bool(request, "link"):
-            raise NotFound(f"No such container: {name}", ("container", name))
+            raise NotFound(f"No such container: {name}", ("container", name), code=ErrorCode.NO_SUCH_CONTAINER)
         self._containers.remove_link(name)
         return empty_response()
 

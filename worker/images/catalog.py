@@ -14,6 +14,7 @@ from common.errors import Conflict, NoSpace, NotFound
 from common.fs.durable import write_file_atomically
 from common.model.container import ContainerConfig
 from common.model.image_collection import ImageCollectionState
+from common.reasons import ErrorCode
 from common.text.image_reference import ImageReference, parse_reference
 from worker.images.base import Image
 from worker.images.config import ImageConfig, Manifest, now, parse_image_config, parse_manifest
@@ -215,7 +216,7 @@ class ImageCatalog:
                 return self._images[image_id]
         if id_match and (image_id := self._id_by_prefix(text, id_match[1])):
             return self._images[image_id]
-        raise NotFound(f"No such image: {_display_name(text)}", ("image", text))
+        raise NotFound(f"No such image: {_display_name(text)}", ("image", text), code=ErrorCode.NO_SUCH_IMAGE)
 
     def _id_by_reference(self, reference: ImageReference) -> str:
         if reference.digest:

@@ -79,7 +79,9 @@ class UserAuthenticator:
 
     async def _authenticate(self, digest: bytes, kind: str) -> AuthenticatedUser:
         if reason := self._membership.no_manager_reason():
-            raise Unavailable(f"cluster users can only be authenticated on a manager. {reason}")
+            raise Unavailable(
+                f"cluster users can only be authenticated on a manager. {reason}", code=self._membership.no_manager_code
+            )
         try:
             async with asyncio.timeout(CACHE_WAIT_TIMEOUT):
                 await self._cache_current.wait()

@@ -100,7 +100,7 @@ class LocalManagerClient:
 
     def require_local_manager(self) -> None:
         if reason := self._membership.no_manager_reason():
-            raise Unavailable(reason)
+            raise Unavailable(reason, code=self._membership.no_manager_code)
 
     @property
     def has_local_manager(self) -> bool:
@@ -133,7 +133,7 @@ class LocalManagerClient:
                 return await attempt()
             except aiohttp.ClientConnectorError as error:
                 if reason := self._membership.no_manager_reason():
-                    raise Unavailable(reason) from None
+                    raise Unavailable(reason, code=self._membership.no_manager_code) from None
                 if not retry or self._membership.error or clock() > deadline:
                     raise _unavailable_error(error) from None
             except (aiohttp.ClientError, OSError) as error:

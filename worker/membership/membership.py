@@ -28,6 +28,7 @@ from common.identity.trust import tls_info
 from common.log import set_log_node
 from common.model.node import TLSInfo
 from common.protocol import wire
+from common.reasons import ErrorCode
 from common.settings import DaemonSettings
 from common.text.addresses import split_address
 from worker.membership import address_check, certificates
@@ -116,6 +117,11 @@ class NodeMembership:
     @property
     def is_refused(self) -> bool:
         return bool(self._session_refusal)
+
+    @property
+    def no_manager_code(self) -> str:
+        """The error code for `no_manager_reason`."""
+        return "" if self.is_locked or self._is_clone else ErrorCode.NOT_A_MANAGER
 
     def no_manager_reason(self) -> str:
         """Return why cluster state cannot be viewed or modified on this node, or "" if it can."""

@@ -12,11 +12,11 @@ import msgspec
 from common.errors import Unavailable, error_from_status
 from common.net.internal_http import create_internal_session
 from common.net.keepalive import keepalive_socket
+from common.reasons import ERROR_CODE_HEADER, ErrorCode
 from worker.host.http_pool import SharedHttpSession
 from worker.membership.membership import NodeMembership
 
 GRANT_HEADER = "Shoal-Grant"
-NOT_FOUND_MESSAGE = "page not found"  # a node's response for an unknown endpoint
 CONNECT_TIMEOUT = 5.0  # seconds, including the TLS handshake
 
 
@@ -46,9 +46,10 @@ class PeerClient(SharedHttpSession):
         async with self.request(method, address, path, **options) as response:
             if response.status >= 400:
                 message = _error_message(await response.read())
-                if message == NOT_FOUND_MESSAGE:
+                error = error_from_status(response.status, message, response.headers.get(ERROR_CODE_HEADER, ""))
+                if error.code == ErrorCode.UNKNOWN_ENDPOINT:
                     raise Unavailable("the node runs an older version of Shoal: upgrade it first")
-                raise error_from_status(response.status, message)
+                raise error
             yield response
 
 

@@ -8,10 +8,12 @@ import click
 
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, list_format_option, quiet_option
+from cli.service.health import read_health_cause
 from cli.service.schedule import format_next_run
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.units import short_id
+from common.reasons import UNHEALTHY_REASONS
 
 DEFAULT_COLUMNS = ["ID", "Name", "Mode", "Replicas", "Image", "Ports"]
 
@@ -71,7 +73,7 @@ def _replicas_note(service: dict[str, Any], *, detailed: bool) -> str:
         return f"{done}/{total} completed"
     if detailed and (service.get("Trial") or {}).get("AskedAt"):
         return "awaiting approval"
-    if detailed and (service.get("Health") or {}).get("Why", "").startswith("unhealthy"):
+    if detailed and read_health_cause(service) in UNHEALTHY_REASONS and service["Health"]["State"] == "failed":
         return "unhealthy"
     limit = ((service["Spec"].get("TaskTemplate") or {}).get("Placement") or {}).get("MaxReplicas")
     return f"max {limit} per node" if limit else ""

@@ -15,6 +15,7 @@ from cli.flags.types import DURATION
 from cli.flags.usage import warn_ignored
 from cli.session import CliSession
 from cli.stack.request import stack_api_path
+from common.reasons import ErrorCode
 
 
 @click.command(
@@ -97,7 +98,7 @@ def _check_builds_supported(client: DaemonClient, stack: str) -> None:
     except ApiError as error:
         if error.status != 404:
             raise
-        if not error.reason.startswith("nothing found in stack"):
+        if error.code != ErrorCode.NO_SUCH_STACK:
             raise CliError(
                 "the cluster runs an older release, which would ignore --user and --timeout: upgrade it first"
             ) from None

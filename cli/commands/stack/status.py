@@ -18,6 +18,7 @@ from cli.stack.node import DeployTargetNode
 from cli.stack.options import project_options, project_options_from
 from cli.stack.selection import select_stack
 from cli.stack.status import STATUS_PATH
+from common.reasons import ErrorCode
 
 _EXIT_CODES = {"error": 1, "warning": 2}
 
@@ -47,7 +48,7 @@ def status(
     try:
         report = session.client.get(STATUS_PATH, stack=stack)
     except ApiError as error:
-        if error.reason.startswith("nothing found in stack"):
+        if error.code == ErrorCode.NO_SUCH_STACK:
             raise StackNotDeployed(stack) from None
         raise
 

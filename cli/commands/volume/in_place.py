@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.api.client import UNKNOWN_ENDPOINT_MESSAGE, DaemonClient
+from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import CLUSTER_PATH, object_path
 from cli.escape import echo
 from cli.names.actions import POLL_INTERVAL, wait_until_started
 from cli.show.status_area import StatusLines
+from common.reasons import ErrorCode
 
 RESTORE_IN_PLACE_PATH = "/shoal/v1/volumes/restore/in-place"
 
@@ -19,7 +20,7 @@ def restore_in_place(client: DaemonClient, request: dict[str, Any], *, quiet: bo
     try:
         begun = client.post(RESTORE_IN_PLACE_PATH, request)
     except ApiError as error:
-        if error.reason != UNKNOWN_ENDPOINT_MESSAGE:
+        if error.code != ErrorCode.UNKNOWN_ENDPOINT:
             raise
         raise CliError(
             "the daemon runs an older release without --in-place: upgrade it, or stop the services and use --rename-existing"

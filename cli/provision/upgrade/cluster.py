@@ -13,6 +13,7 @@ from cli.api.ssh import parse_ssh_destination
 from cli.node_addresses import login_labels
 from cli.provision.nodes import ClusterNode, list_nodes, update_node
 from common.protocol import cluster_backup
+from common.reasons import ErrorCode
 
 Result = TypeVar("Result")
 # Maps the cluster's labels, its heartbeat period in nanoseconds and a manager's time to the new labels and period.
@@ -70,7 +71,7 @@ class UpgradingCluster:
             try:
                 return self._call(update)
             except ApiError as error:
-                if "out of sequence" not in error.reason:
+                if error.code != ErrorCode.VERSION_CONFLICT:
                     raise
         return self._call(update)
 

@@ -188,11 +188,11 @@ class VolumeLocalityFilter:
     ) -> None:
         self.volume_nodes = dict(volume_nodes)
         self._explain_location = explain_location
-        self._missing_volumes: dict[str, None] = {}
+        self.missing_volumes: dict[str, None] = {}
 
     def accepts_node(self, load: NodeLoad) -> bool:
         missing = [name for name, nodes in self.volume_nodes.items() if nodes and load.node.id not in nodes]
-        self._missing_volumes |= dict.fromkeys(missing)
+        self.missing_volumes |= dict.fromkeys(missing)
         return not missing
 
     def pin_to_node(self, node_id: str) -> None:
@@ -200,7 +200,7 @@ class VolumeLocalityFilter:
         self.volume_nodes = dict.fromkeys(self.volume_nodes, frozenset((node_id,)))
 
     def explain_rejection(self, count: int, *, alone: bool) -> str:
-        return "; ".join(self._explain_location(name, self.volume_nodes[name]) for name in self._missing_volumes)
+        return "; ".join(self._explain_location(name, self.volume_nodes[name]) for name in self.missing_volumes)
 
 
 class MaxReplicasFilter:

@@ -33,9 +33,11 @@ from manager.state import health
 from manager.state.compose_imports import store_import
 from manager.state.progress import is_ready, monitor_deadline
 from manager.state.slot_pins import find_stored_pin, is_pinnable, new_slot_pin, pin_id, written_local_paths
-from manager.state.slots import NOT_UNBLOCKED
+from manager.state.slots import NOT_UNBLOCKED, should_task_run
 from manager.state.specs import host_mode_ports
 from manager.state.stop_order import is_stopping, mark_stopped_in_order
+from manager.state.task_condition import TaskCondition, classify_task, find_previous_task
+from manager.state.task_counts import keeps_failing
 from manager.state.volumes import find_volume_placement
 from manager.store.base import Change, PutObject, StoreView
 
@@ -145,9 +147,22 @@ def _find_failure(view: StoreView, record: ComposeImport) -> str:
     tolerates_crashes = view.now < record.changed_at + CRASH_TOLERANCE
     for service in _services(view, record):
         current = health.assess_health(view, service)
-        if current.state == health.FAILED or (current.state == health.FAILING and not tolerates_crashes):
+        has_failed = current.state == health.FAILED or (current.state == health.FAILING and not tolerates_crashes)
+        if has_failed and not _is_still_starting(view, record, service):
             return f"service {service.spec.name} failed: {current.reason}"
     return ""
+
+
+def _is_still_starting(view: StoreView, record: ComposeImport, service: Service) -> bool:
+    """Return whether an update would keep waiting for each task that is unhealthy or has exited."""
+    conditions = set()
+    for task in filter(should_task_run, view.find(Task, "service", service.id)):
+        conditions.add(classify_task(view, service, task, record.changed_at))
+        if keeps_failing(service, task) and (previous := find_previous_task(view, task)):
+            conditions.add(classify_task(view, service, previous, record.changed_at))
+    if conditions & {TaskCondition.UNHEALTHY, TaskCondition.EXITED}:
+        return False
+    return bool(conditions & {TaskCondition.SLOW, TaskCondition.RETRIED})
 
 
 def _describe_unready_service(view: StoreView, record: ComposeImport) -> str:

@@ -206,4 +206,5 @@ def test_replicas_column_shows_completed_and_unhealthy_states() -> None:
         ("unhealthy container: no curl", "0/1 (unhealthy)"),
         ("waiting for db: unhealthy container", "0/1"),
     ):
-        assert format_replicas({**service, "Health": {"Why": reason}}, detailed=True) == expected
+        state = "troubled" if reason.startswith("waiting") else "failed"
+        assert format_replicas({**service, "Health": {"State": state, "Why": reason}}, detailed=True) == expected

@@ -23,6 +23,7 @@ from common.auth.caller import VIEW
 from common.auth.route_policy import DUPLEX, TUNNEL, has_route_flag
 from common.errors import NotFound, Unavailable
 from common.net.tunnel_api import LOCATE_PATH, ContainerLocation, NodeLocation
+from common.reasons import ErrorCode
 from worker.api.deploy_access import forbid_privileged_container
 from worker.api.http import HijackedConnection, route_name, take_over_connection
 from worker.api.tunnel.listing import find_standalone_container
@@ -128,7 +129,7 @@ class RemoteContainerProxy:
             return
         response = await self._query_manager(f"{LOCATE_PATH}/{quote(name, safe='')}", None)
         if response is not None and msgspec.convert(response, ContainerLocation).container_id != holder:
-            raise NotFound(f"No such container: {name}", ("container", name))
+            raise NotFound(f"No such container: {name}", ("container", name), code=ErrorCode.NO_SUCH_CONTAINER)
 
     async def _locate(self, name: str) -> ContainerLocation | None:
         cached = self._exec_locations.get(name) or self._last_inspected.pop(name, None)

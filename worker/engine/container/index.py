@@ -8,6 +8,7 @@ from contextlib import contextmanager
 
 from common import ids
 from common.errors import Conflict, InvalidArgument, NotFound
+from common.reasons import ErrorCode
 from common.text.random_names import random_name
 from worker.engine.container.container import TASK_LABEL, Container
 
@@ -38,7 +39,7 @@ class ContainerIndex:
             raise InvalidArgument(f"multiple IDs found with provided prefix: {ref}", ("container", ref))
         container = matches[0] if matches else self._find_task_by_hostname(ref)
         if container is None:
-            raise NotFound(f"No such container: {ref}", ("container", ref))
+            raise NotFound(f"No such container: {ref}", ("container", ref), code=ErrorCode.NO_SUCH_CONTAINER)
         return container
 
     def _find_task_by_hostname(self, ref: str) -> Container | None:

@@ -8,6 +8,7 @@ from contextlib import suppress
 from common.api.filters import QueryFilters
 from common.api.timestamps import parse_datetime
 from common.errors import Conflict, NotFound
+from common.reasons import ErrorCode
 from worker.engine.bundle import bundle_mounts
 from worker.engine.container.container import Container
 from worker.engine.container.deps import ContainerDeps
@@ -66,7 +67,9 @@ async def _remove_if_stopped(deps: ContainerDeps, container: Container, *, volum
             raise
         deps.index.remove(container)
     deps.publish_event(container, "destroy")
-    container.attach_waiters.fail(NotFound(f"No such container: {container.id}", ("container", container.id)))
+    container.attach_waiters.fail(
+        NotFound(f"No such container: {container.id}", ("container", container.id), code=ErrorCode.NO_SUCH_CONTAINER)
+    )
     for waiters in (container.ended, container.removed):
         waiters.fire(container.state)
     return True

@@ -13,6 +13,7 @@ import msgspec
 
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.model.container import EndpointSettings, HostConfig
+from common.reasons import ErrorCode
 from worker.engine.container.container import Container
 from worker.engine.container.deps import ContainerDeps
 from worker.engine.container.index import ContainerIndex
@@ -154,7 +155,7 @@ def find_link_target(index: ContainerIndex, ref: str) -> Container:
     for link_alias, other in linked_containers(index.get(name), index):
         if link_alias == alias:
             return other
-    raise NotFound(f"No such container: {ref}", ("container", ref))
+    raise NotFound(f"No such container: {ref}", ("container", ref), code=ErrorCode.NO_SUCH_CONTAINER)
 
 
 def remove_link(deps: ContainerDeps, ref: str) -> None:

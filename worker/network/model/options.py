@@ -17,6 +17,7 @@ from common.ids import check_name
 from common.model import Network, NetworkSpec
 from common.model.container import EndpointSettings
 from common.net.mtu import MTU_OPTION, MTU_OPTION_ALIAS, configured_mtu
+from common.reasons import ErrorCode
 from common.text.booleans import parse_bool
 
 PREDEFINED = {"bridge": "bridge", "host": "host", "none": "null"}  # name → driver
@@ -84,7 +85,9 @@ def check_network_spec(spec: NetworkSpec) -> None:
     if spec.driver in ("host", "null"):
         raise Forbidden(f"only one instance of {spec.driver!r} network is allowed", ("network", spec.name))
     if spec.driver == "overlay" or spec.scope == "swarm":
-        raise NotAcceptable("cannot create an overlay network: this node is not a swarm manager")
+        raise NotAcceptable(
+            "cannot create an overlay network: this node is not a swarm manager", code=ErrorCode.NOT_A_MANAGER
+        )
     if spec.driver not in ("", "bridge", "macvlan"):
         raise NotFound(
             f"network driver {spec.driver!r} not found: supported drivers are bridge, macvlan, host, none and overlay"

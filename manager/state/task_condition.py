@@ -1,7 +1,7 @@
-"""Decides whether a problem of a new task fails its update.
+"""Classifies a task's condition, for updates, service health and the import.
 
-Under Swarm's policy, the first one does. A `shoal up` service gets the chances that it would have under Docker Compose, because killing a
-migration or a data conversion does more harm than waiting:
+Under Swarm's policy, a new task's first problem is a failure. A `shoal up` service gets the chances that it would have under Docker
+Compose, because killing a migration or a data conversion does more harm than waiting:
 
     cannot be prepared                  fails
     unhealthy, and does not listen      is left alone until the deadline
@@ -14,25 +14,86 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import datetime, timedelta
+from enum import Enum, auto
 
 from common.clock import pending_deadline
 from common.compose.names import STACK_LABEL
 from common.model import EPOCH, ContainerSpec, Service, Task, TaskState
-from common.model.task import LISTENING_UNHEALTHY_MESSAGE, PORT_TIMEOUT_ERROR, PORT_WAIT_MESSAGE, UNHEALTHY_ERROR
+from common.reasons import PORT_WAITS, UNHEALTHY_REASONS, VOLUME_WAITS, Reason
 from manager.state.dependencies import is_replacing_tasks, resolve_dependency
 from manager.state.policy import is_exposed, service_policy
-from manager.state.slots import is_job, may_restart, timedelta_from_ns
+from manager.state.slots import (
+    EXITED_STATES,
+    is_job,
+    is_waiting_for_node,
+    may_restart,
+    should_task_run,
+    timedelta_from_ns,
+)
 from manager.state.task_counts import count_service_tasks, tasks_in_phase
-from manager.state.volumes import single_writer_volume
+from manager.state.volumes import find_volume_wait, pinned_volume_names, single_writer_volume
 from manager.store.base import StoreView
+from manager.store.indices import slot_key
 
 MAX_CONSECUTIVE_EXITS = 3
 # Assumed for a dependency that has no health check and no published port.
 DEPENDENCY_STARTUP_TIME = timedelta(seconds=90)
 
 
+class TaskCondition(Enum):
+    AWAITS_VOLUME = auto()  # which is moving or failing over, so no deadline runs
+    AWAITS_NODE = auto()  # its node is down
+    UNSCHEDULABLE = auto()
+    STARTING = auto()
+    RESTARTING = auto()  # in its container
+    LOADING = auto()
+    RUNNING = auto()
+    SLOW = auto()  # unhealthy, but left alone until `slow_start_deadline`
+    UNHEALTHY = auto()
+    RETRIED = auto()  # it has exited, and its successor gets another chance
+    EXITED = auto()
+    STOPPED = auto()
+
+
+def classify_task(view: StoreView, service: Service, task: Task, started_at: datetime | None = None) -> TaskCondition:
+    """Return the task's condition. `started_at` is when its service was started, if not by an update."""
+    state = task.status.state
+    if state in EXITED_STATES:
+        return TaskCondition.RETRIED if _is_exit_retried(view, service, task, started_at) else TaskCondition.EXITED
+    if state.terminal:
+        return TaskCondition.STOPPED
+
+    reason = find_task_reason(view, service, task)
+    if reason in VOLUME_WAITS:
+        return TaskCondition.AWAITS_VOLUME
+    if is_waiting_for_node(task):
+        return TaskCondition.AWAITS_NODE
+    if state is not TaskState.RUNNING:
+        is_rejected = task.status.err and state.order < TaskState.ASSIGNED.order
+        return TaskCondition.UNSCHEDULABLE if is_rejected else TaskCondition.STARTING
+
+    if reason in UNHEALTHY_REASONS:
+        return TaskCondition.SLOW if slow_start_deadline(view, service, task) else TaskCondition.UNHEALTHY
+    if reason == Reason.RESTARTING:
+        return TaskCondition.RESTARTING
+    return TaskCondition.LOADING if reason == Reason.LOADING else TaskCondition.RUNNING
+
+
+def find_task_reason(view: StoreView, service: Service, task: Task) -> str:
+    """Return the reason in the task's status, unless that is stale because its node is down."""
+    if not is_waiting_for_node(task):
+        return task.status.reason
+    volumes = pinned_volume_names(view, service, task, service.spec.task_template)
+    return find_volume_wait(view, volumes) or Reason.NODE_DOWN
+
+
+def find_previous_task(view: StoreView, task: Task) -> Task | None:
+    previous = (other for other in view.find(Task, "slot", slot_key(task)) if not should_task_run(other))
+    return max(previous, key=lambda other: other.created_at, default=None)
+
+
 def is_unhealthy(task: Task) -> bool:
-    return task.status.state is TaskState.RUNNING and UNHEALTHY_ERROR in task.status.err
+    return task.status.state is TaskState.RUNNING and task.status.reason in UNHEALTHY_REASONS
 
 
 def slow_start_deadline(view: StoreView, service: Service, task: Task) -> datetime | None:
@@ -41,16 +102,16 @@ def slow_start_deadline(view: StoreView, service: Service, task: Task) -> dateti
     status = task.status
     if not policy.tracks_stable_version or task.settled_at:
         return None
-    if not is_unhealthy(task) and not status.message.startswith(PORT_WAIT_MESSAGE):
+    if not is_unhealthy(task) and status.reason not in PORT_WAITS:
         return None
-    if PORT_TIMEOUT_ERROR in status.err:
+    if status.reason == Reason.PORT_TIMEOUT:
         return None  # the worker has already waited that long
-    if status.message == LISTENING_UNHEALTHY_MESSAGE and status.stateless:
+    if status.reason == Reason.LISTENING_UNHEALTHY and status.stateless:
         return None
     return pending_deadline(status.timestamp, timedelta_from_ns(policy.ready_timeout), view.now)
 
 
-def is_exit_retried(view: StoreView, service: Service, task: Task) -> bool:
+def _is_exit_retried(view: StoreView, service: Service, task: Task, started_at: datetime | None) -> bool:
     """Return whether the update tries another task instead of counting this task's exit as a failure."""
     if not service_policy(service).tracks_stable_version or service.canary_state:
         return False
@@ -59,7 +120,7 @@ def is_exit_retried(view: StoreView, service: Service, task: Task) -> bool:
     if task.consecutive_restarts + 1 < MAX_CONSECUTIVE_EXITS:
         return True
 
-    started_at = (service.update_status and service.update_status.started_at) or EPOCH
+    started_at = started_at or (service.update_status and service.update_status.started_at) or EPOCH
     if task.created_at - started_at >= timedelta_from_ns(service_policy(service).ready_timeout):
         return False
     deployed_at = (service.fallback and service.fallback.since) or started_at
@@ -88,11 +149,16 @@ def _was_starting(view: StoreView, dependency: Service, task: Task, deployed_at:
     counts = count_service_tasks(view, dependency)
     if counts.pending or counts.starting or is_replacing_tasks(dependency):
         return True
+    unhealthy = next(tasks_in_phase(view, dependency, "unhealthy"), None)
+    if unhealthy and classify_task(view, dependency, unhealthy) is TaskCondition.SLOW:
+        return True
 
     newest = next(tasks_in_phase(view, dependency, "running"), None)
     if newest is None or newest.status.up_since is None or newest.status.up_since < deployed_at:
         return False
-    ready_at = max(newest.status.up_since, newest.settled_at or EPOCH)
+    # Only an update records when a slow task became healthy. In an import, that is the task's last change.
+    healthy_at = newest.updated_at if dependency.import_node else newest.settled_at
+    ready_at = max(newest.status.up_since, healthy_at or EPOCH)
     if not _reports_readiness(dependency, newest):
         ready_at += DEPENDENCY_STARTUP_TIME
     return task.created_at <= ready_at

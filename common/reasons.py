@@ -1,0 +1,47 @@
+"""Lists the codes that accompany messages. Decisions read the codes, so that a message can be reworded.
+
+They are sent and stored as plain strings, because a newer node can have more of them.
+common/older_messages.py supplies them for older nodes.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+ERROR_CODE_HEADER = "Shoal-Error-Code"
+
+
+class Reason(StrEnum):
+    """Explains the status of a task, or of the service or update that it delays."""
+
+    OTHER = "other"
+    NO_SUITABLE_NODE = "no_suitable_node"
+    NODE_DOWN = "node_down"
+    VOLUME_MOVING = "volume_moving"
+    VOLUME_FAILOVER = "volume_failover"
+    PORT_WAIT = "port_wait"  # a route's port does not accept connections yet
+    WRONG_PORT = "wrong_port"  # the same, while the application listens on another port or address
+    PORT_TIMEOUT = "port_timeout"
+    LOADING = "loading"  # ready, but has not been idle yet
+    RESTARTING = "restarting"  # in its container, and not healthy yet
+    UNHEALTHY = "unhealthy"  # whether it was stopped or keeps running
+    LISTENING_UNHEALTHY = "listening_unhealthy"  # past its startup
+    NONZERO_EXIT = "nonzero_exit"
+    AWAITS_PROMOTION = "awaits_promotion"  # the update's canary is up
+
+
+VOLUME_WAITS = (Reason.VOLUME_MOVING, Reason.VOLUME_FAILOVER)
+PORT_WAITS = (Reason.PORT_WAIT, Reason.WRONG_PORT)
+UNHEALTHY_REASONS = (Reason.UNHEALTHY, Reason.LISTENING_UNHEALTHY, Reason.PORT_TIMEOUT)
+
+
+class ErrorCode(StrEnum):
+    """Identifies the API errors that clients must distinguish from others with the same HTTP status."""
+
+    UNKNOWN_ENDPOINT = "unknown_endpoint"
+    OUTDATED_MANAGER = "outdated_manager"
+    NOT_A_MANAGER = "not_a_manager"
+    VERSION_CONFLICT = "version_conflict"
+    NO_SUCH_STACK = "no_such_stack"
+    NO_SUCH_CONTAINER = "no_such_container"
+    NO_SUCH_IMAGE = "no_such_image"
