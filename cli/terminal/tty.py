@@ -7,11 +7,14 @@ import stat
 import sys
 
 from cli.api.errors import CliError
+from cli.escape import echo
 
 
 def check_stdin_is_tty(stdin: bool, tty: bool) -> None:
     if stdin and tty and not sys.stdin.isatty():
         raise CliError("the input device is not a TTY: omit -t, or run the command from a terminal")
+    if stdin and tty and not sys.stdout.isatty():
+        echo("WARNING: -t alters redirected output, which corrupts binary data such as a dump: omit -t", err=True)
 
 
 def has_unread_stdin() -> bool:

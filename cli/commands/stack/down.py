@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 import click
@@ -82,7 +83,17 @@ def down(
         if error.status != 404:
             raise
         echo(f"Nothing to remove: stack {name} does not exist", err=True)
+        if volumes:
+            _name_leftover_volumes(session, name)
     remove_project_images(session.client, name, images)
+
+
+def _name_leftover_volumes(session: CliSession, stack: str) -> None:
+    """List the unused volumes that are named after a removed stack. Without its record, nothing proves that it owned them."""
+    with suppress(ApiError):
+        unused = (each["Name"] for each in session.client.get("/shoal/v1/cluster/volumes") if not each["Services"])
+        if names := " ".join(name for name in unused if name.startswith(f"{stack}_")):
+            echo(f"Volumes with its name remain. To delete them, run `shoal volume rm --cluster {names}`", err=True)
 
 
 def _with_stored_files(session: CliSession, loader: ProjectLoader) -> ProjectLoader:
