@@ -42,7 +42,7 @@ def task_status_message(view: StoreView, task: Task, wait_reason: Callable[..., 
 def _retry_message(view: StoreView, task: Task) -> str:
     """Describe the previous failure and the retry time of a task in restart backoff, or return ""."""
     service = view.get(Service, task.service_id) if is_task_start_held(task) and task.consecutive_restarts else None
-    if service is None or (due_at := restart_due_at(service, task, view.now)) is None:
+    if service is None or (due_at := restart_due_at(view, service, task)) is None:
         return ""
     error = previous_task_error(view, task)
     return f"{error}; retrying at {due_at:%H:%M:%S} UTC" if error else ""

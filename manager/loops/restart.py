@@ -20,7 +20,12 @@ from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
 from manager.loops.handover import has_temporary_address
 from manager.loops.node_waits import find_node_wait_reason
 from manager.loops.ordered import can_evict, task_became_healthy
-from manager.loops.restart_backoff import is_task_start_held, next_restart_count, restart_due_at
+from manager.loops.restart_backoff import (
+    find_delayed_dependents,
+    is_task_start_held,
+    next_restart_count,
+    restart_due_at,
+)
 from manager.scheduling.scheduler.evacuation import must_evacuate_task
 from manager.state.canary import is_update_paused
 from manager.state.dependencies import is_update_in_progress
@@ -59,7 +64,7 @@ class TaskRestartLoop(TaskCreatingLoop):
     """Keys are "slot:<slot key>", "node:<id>", "service:<id>" and "turn:<service id>".
 
     A "service" key means that the service's tasks were unblocked. A "turn" key means that the service's next task may leave a drained
-    node.
+    node, and that its dependents may leave their restart backoff.
     """
 
     name = "restart"
@@ -86,7 +91,10 @@ class TaskRestartLoop(TaskCreatingLoop):
         kind, _, id = key.partition(":")
         if kind == "slot":
             return [*self._reconcile_slot(view, id)]
-        tasks = _tasks_awaiting_eviction(view, id) if kind == "turn" else view.find(Task, kind, id)
+        if kind == "turn":
+            tasks = [*_tasks_awaiting_eviction(view, id), *find_delayed_dependents(view, id)]
+        else:
+            tasks = [*view.find(Task, kind, id)]
         slots = dict.fromkeys(slot_key(task) for task in tasks if task.service_id)
         return [change for slot in slots for change in self._reconcile_slot(view, slot)]
 
@@ -253,7 +261,7 @@ def _start_when_due(view: StoreView, service: Service, tasks: list[Task], task: 
         return
     if not task.consecutive_restarts and predecessors and _exited_unprompted(predecessors[-1], task):
         task = replace(task, consecutive_restarts=1)  # created by an older release that did not count restarts
-    if at := restart_due_at(service, task, view.now):
+    if at := restart_due_at(view, service, task):
         yield Requeue(f"slot:{slot_key(task)}", at)
     else:
         yield PutObject(replace(task, desired_state=TaskState.COMPLETE if is_job(service) else TaskState.RUNNING))

@@ -6,13 +6,14 @@ from itertools import groupby, pairwise
 import pytest
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.model import SECOND, Cluster, ServiceMode, ServiceSpec, Task, TaskState
 from common.model.node import ClusterSpec, Orchestration
-from common.model.service import Replicated, TaskRestartPolicy
+from common.model.service import Dependency, Replicated, TaskRestartPolicy
 from manager.api import serializers
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
+from tests.simulation.volumes import volume_service_spec
 
 MINUTE, HOUR = 60, 3600
 
@@ -169,3 +170,24 @@ def test_task_without_attempt_count_keeps_its_restart_delay(cluster: Simulation)
     cluster.commit(PutObject(replace(waiting, consecutive_restarts=0)))
     cluster.advance(HOUR / 2)
     assert cluster.running("web") == []
+
+
+@pytest.mark.parametrize("is_declared", [True, False])
+@pytest.mark.parametrize("startup_time", [0, 10])
+def test_backoff_ends_when_the_database_is_back(cluster: Simulation, is_declared: bool, startup_time: int) -> None:
+    labels = {STACK_LABEL: "shop"}
+    database = spec() if is_declared else volume_service_spec(copies="0")
+    cluster.create("db", replace(database, name="shop_db", labels=labels))
+    depends_on = [Dependency(service="db")] if is_declared else []
+    cluster.create("web", replace(spec(delay=0), labels=labels, depends_on=depends_on))
+    cluster.advance(MINUTE)
+    cluster.commit(PutObject(replace(cluster.service("db"), stopped=True)))
+    cluster.fails = lambda task: task.service_id == "web"
+    cluster.advance(10 * MINUTE)
+    assert cluster.tasks("web")[-1].consecutive_restarts < 20
+
+    cluster.commit(PutObject(replace(cluster.service("db"), stopped=False)))
+    cluster.advance(startup_time)
+    cluster.fails = lambda task: False
+    cluster.advance(3)
+    assert cluster.running("web")
