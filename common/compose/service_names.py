@@ -12,6 +12,7 @@ from collections.abc import Mapping
 
 from common.compose.names import STACK_LABEL
 
+CONTAINER_NUMBER_LABEL = "com.docker.compose.container-number"
 SERVICE_KEY_LABEL = "com.docker.compose.service"  # on a service whose name does not show its key
 MAX_SERVICE_NAME_LENGTH = 63
 _HASH_LENGTH = 6  # hex digits

@@ -104,6 +104,9 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
         recorded = record_reason(reason, self.message + self.err) if reason else None
         return msgspec.structs.replace(self, recorded_reason=recorded)
 
+    dns_name: str = ""  # extension: the container's actual hostname; reported only if it is on a network
+    volume_paths: tuple[str, ...] | None = None  # extension: where it mounts volumes; only if it retains data
+
 
 class NetworkAttachment(Spec, frozen=True, kw_only=True):
     """Describes a task's endpoint on one network. The store keeps only `network_id`; API responses fill in `network`."""

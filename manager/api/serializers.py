@@ -180,13 +180,15 @@ def _description_json(raw: Json) -> Json:
     raw.setdefault("Engine", {})
     raw.pop("AnonymousVolumes", None)
     raw.pop("CurrentAnonymousVolumes", None)
+    raw.pop("StandbyPulls", None)
+    raw.pop("StandbyErrors", None)
     for name in ("KnownKeys", "Volumes", "VolumeStacks", "VolumeMarks", "VolumeCopies", "Room", "FromBackup"):
         raw.pop(name, None)
     return raw
 
 
 def _task_status_json(view: StoreView, task: Task) -> Json:
-    status = reported_task_status(task)
+    status = replace(reported_task_status(task), dns_name="", volume_paths=None)
     raw = to_json(
         replace(status, err=task_status_message(view, task), healthy=True, up_since=None, stateless=False, hostname="")
     )

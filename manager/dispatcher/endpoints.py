@@ -13,14 +13,16 @@ from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import Network, Node, Service, Task, TaskState
 from common.model.list_index import BY_NETWORK_ID, BY_TARGET, find_entries
 from common.model.service import NetworkAttachmentConfig
+from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Backend, ServiceEndpoint
 from common.web.route_support import disable_route, has_gated_access_control
 from common.web.service_routes import all_web_routes
 from manager.state.replacement import is_replacing_task
 from manager.state.scale import wakes_on_request
-from manager.state.slots import is_on_lost_node
+from manager.state.slots import is_job, is_on_lost_node
 from manager.state.specs import route_ports, target_port_overrides
 from manager.store.base import StoreView
+from manager.store.indices import qualify_service_name
 
 
 def endpoint_id(service_id: str, network_id: str) -> str:
@@ -50,7 +52,7 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
         service_name=service.spec.name,
         network_id=network_id,
         vip=_vip(service, network_id),
-        aliases=_aliases(service, network_id),
+        aliases=_aliases(view, service, network_id),
         ports=ports,
         exposed=[] if network.spec.ingress else list(service.endpoint.ports),
         web=web,
@@ -95,6 +97,7 @@ def endpoints_affected_by_task(before: Task | None, after: Task | None) -> Itera
         if task is not None and (
             build_task_backend(before, network_id) != build_task_backend(after, network_id)
             or _has_error(before) != _has_error(after)
+            or _dns_name(before) != _dns_name(after)
         ):
             yield endpoint_id(task.service_id, network_id)
 
@@ -119,9 +122,13 @@ def _backends(view: StoreView, service: Service, network_id: str, *, is_ingress:
         is_held = is_ingress and _holds_requests(view, service)
         ready = {id for id, task in started.items() if not is_held or _has_error(task)}
     overrides = {version: target_port_overrides(service, version) for version in service.past_ports if is_ingress}
+    service_names = {name.lower() for name in (service.spec.name, *_aliases(view, service, network_id))}
     for task in tasks:
         if (backend := build_task_backend(task, network_id)) is not None:
             aliases = _compose_container_names(service, task.slot)
+            hostname = "" if is_ingress else task.status.dns_name
+            if hostname.lower() not in service_names and _can_publish_hostname(view, service, hostname):
+                aliases.append(hostname)
             ports = overrides.get(task.spec_version.index)
             yield replace(
                 backend, ready=task.id in ready, started=task.id in started, aliases=aliases, target_ports=ports
@@ -134,6 +141,10 @@ def _holds_requests(view: StoreView, service: Service) -> bool:
 
 def _has_error(task: Task | None) -> bool:
     return task is not None and bool(task.status.err)
+
+
+def _dns_name(task: Task | None) -> str:
+    return task.status.dns_name if task else ""
 
 
 def _is_ready(task: Task) -> bool:
@@ -165,11 +176,32 @@ def _attachments(service: Service, network_id: str) -> list[NetworkAttachmentCon
     return [attachment for networks in lists for attachment in find_entries(networks, BY_TARGET, network_id)]
 
 
-def _aliases(service: Service, network_id: str) -> list[str]:
+def _aliases(view: StoreView, service: Service, network_id: str) -> list[str]:
     template = service.spec.task_template
     custom_name = template.container_spec.container_name if template.container_spec else ""
     attachments = _attachments(service, network_id)
-    return [*dict.fromkeys(alias for n in attachments for alias in (*n.aliases, custom_name) if alias)]
+    hostname = _service_hostname(view, service)
+    return [*dict.fromkeys(alias for n in attachments for alias in (*n.aliases, custom_name, hostname) if alias)]
+
+
+def _service_hostname(view: StoreView, service: Service) -> str:
+    """Return a compose service's literal `hostname`, which resolves to the VIP because clients such as nginx keep the address.
+
+    Any other hostname resolves to its task.
+    """
+    container = service.spec.task_template.container_spec
+    if container is None or "{{" in container.hostname or not runtime_policy(service.spec.labels).has_project_names:
+        return ""
+    if is_job(service) or not _can_publish_hostname(view, service, container.hostname):
+        return ""
+    return container.hostname
+
+
+def _can_publish_hostname(view: StoreView, service: Service, hostname: str) -> bool:
+    """Return False if the hostname would divert a service's clients. A one-off command inherits that of its service."""
+    if not hostname or hostname == "localhost" or ONE_OFF_LABEL in service.spec.labels:
+        return False
+    return not view.find(Service, "name", qualify_service_name(service.spec, hostname))
 
 
 def _strip_prefix_length(address: str) -> str:

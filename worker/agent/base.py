@@ -38,6 +38,8 @@ class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     web_port: int = 0  # the exposed TCP port, if there is exactly one
     stateless: bool = False  # no volume or bind mount is writable
     hostname: str = ""  # only if the container has persistent data
+    dns_name: str = ""  # its hostname, in any case
+    volume_paths: tuple[str, ...] | None = None  # where it mounts volumes
     exit_message: str = ""  # final output of a failed container
     fencing_reason: str = ""  # set if this node stopped the container to fence it
     stopped_by_shutdown: bool = False  # of the host

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
-from common.compose.service_names import SERVICE_KEY_LABEL, compose_service_key
+from common.compose.service_names import CONTAINER_NUMBER_LABEL, SERVICE_KEY_LABEL, compose_service_key
 from common.model import Task
 from common.model.container import HostConfig
 from common.one_off import ONE_OFF_LABEL
@@ -36,7 +36,7 @@ def compose_labels(task: Task) -> dict[str, str]:
     return {
         "com.docker.compose.project": labels.get(STACK_LABEL, ""),
         SERVICE_KEY_LABEL: key,
-        "com.docker.compose.container-number": str(task.slot or 1),
+        CONTAINER_NUMBER_LABEL: str(task.slot or 1),
         "com.docker.compose.oneoff": str(is_one_off),
     }
 

@@ -337,10 +337,16 @@ def build_task_status(tracked: TrackedTask, state: TaskState, message: str, now:
         port_status=PortStatus(ports=list(observed.ports)) if observed.ports else None,
         web_port=observed.web_port,
         hostname=hostname_to_report(tracked.task, observed.hostname),
+        dns_name=observed.dns_name if tracked.task and tracked.task.networks_attachments else "",
+        volume_paths=observed.volume_paths if _retains_data(tracked.task) else None,
         stateless=observed.stateless and _may_start_first_by_default(tracked.task),
         healthy=tracked.health in ("", "healthy"),
         up_since=up_since,
     ).with_reason(reason)
+
+
+def _retains_data(task: Task | None) -> bool:
+    return task is not None and runtime_policy(task.service_annotations).retains_data
 
 
 def _may_start_first_by_default(task: Task | None) -> bool:

@@ -74,6 +74,7 @@ class NetworkSandboxSpec(msgspec.Struct, frozen=True, kw_only=True):
     privileged: bool = False
     user_namespace: str = msgspec.field(name="users", default="")
     stack: str = ""
+    compose_service: str = ""  # the full name of the `shoal up` service whose task this is
     host_listeners: tuple[int, ...] = ()
 
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from common.compose.names import STACK_LABEL
+from common.compose.service_names import CONTAINER_NUMBER_LABEL
 from common.errors import Conflict, NotFound
 from common.model.container import ContainerConfig, EndpointSettings
-from worker.engine.container.container import TASK_LABEL, Container
+from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL, Container
 from worker.engine.container.index import ContainerIndex
 from worker.engine.spec import ports
 from worker.engine.spec.namespaces import get_namespace_owner, joined_container_ref
@@ -36,6 +37,7 @@ def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], user_namesp
         privileged=host.privileged,
         user_namespace=user_namespace,
         stack=config.labels.get(STACK_LABEL, ""),
+        compose_service=config.labels.get(SERVICE_NAME_LABEL, "") if CONTAINER_NUMBER_LABEL in config.labels else "",
         host_listeners=_exposed_tcp_ports(config) if host.network_mode == "host" else (),
     )
 

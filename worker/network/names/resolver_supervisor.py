@@ -37,12 +37,14 @@ class SandboxDnsConfig(msgspec.Struct, frozen=True):
 
     `zones` are (network ID, name, subnets). `upstreams` are (address, whether to query from the host's namespace). `links` are
     (network ID, alias, name) and define aliases that only this sandbox sees. The services of `stack` take precedence.
+    The names of `service` resolve to the sandbox itself and to that service's other tasks.
     """
 
     zones: Sequence[tuple[str, str, Sequence[tuple[str, int]]]]
     upstreams: Sequence[tuple[str, bool]]
     links: Sequence[tuple[str, str, str]] = ()
     stack: str = ""
+    service: str = ""
 
 
 class DnsResolverCallbacks(msgspec.Struct, frozen=True):
@@ -318,4 +320,5 @@ def _encode_config(config: SandboxDnsConfig) -> Message:
         "upstreams": [[*server] for server in config.upstreams],
         "links": [[*link] for link in config.links],
         "stack": config.stack,
+        "service": config.service,
     }

@@ -132,7 +132,11 @@ class SandboxDns:
         has_gateway = any(endpoint.gateway4 or endpoint.gateway6 for endpoint in record.endpoints)
         servers = self.etc.effective_resolv_conf(spec).servers if has_gateway else ()
         return SandboxDnsConfig(
-            zones, [(s, files.is_loopback(s) and s not in spec.dns) for s in servers], _link_aliases(record), spec.stack
+            zones,
+            [(s, files.is_loopback(s) and s not in spec.dns) for s in servers],
+            _link_aliases(record),
+            spec.stack,
+            spec.compose_service,
         )
 
 

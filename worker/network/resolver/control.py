@@ -4,8 +4,8 @@
       names    network, kind, changed
       begin    the `names` messages up to `commit` replace all records
       commit
-      serve    id, zones, upstreams, links, stack, and 3 descriptors: UDP, TCP, namespace
-      change   id, zones, upstreams, links, stack
+      serve    id, zones, upstreams, links, stack, service, and 3 descriptors: UDP, TCP, namespace
+      change   id, zones, upstreams, links, stack, service
       stop     id
       ready    id, vips
       sync     number, sums: reply with `synced` once all earlier messages are processed
@@ -156,3 +156,4 @@ class DnsControlServer:
 def _configure_client(client: SandboxDnsClient, message: Message) -> None:
     client.configure(message["zones"], message["upstreams"], message["links"])
     client.stack = message.get("stack", "")  # daemons before 0.2.0 do not send it
+    client.service = message.get("service", "")

@@ -65,6 +65,20 @@ class DnsRecordStore:
     def is_vip(self, address: str, zones: Sequence[NetworkDnsZone]) -> bool:
         return any(address in self._records(zone, "vips") for zone in zones)
 
+    def replace_own_vips(
+        self, addresses: list[str], zones: Sequence[NetworkDnsZone], service: str, container_id: str
+    ) -> list[str]:
+        """Replace the service's VIPs with its tasks, as in Compose. The container comes first, so that it can bind the name."""
+        own: list[str] = []
+        for zone in zones:
+            vips = self._records(zone, "vips")
+            others = [address for address in addresses if vips.get(address) != service]
+            if len(others) < len(addresses):
+                names = self._records(zone, "names")
+                own += names.get(container_id[:12], ())
+                addresses = [*others, *names.get(f"tasks.{service.lower()}", ())]
+        return [*dict.fromkeys((*own, *addresses))]
+
     def resolve(self, name: str, zones: Sequence[NetworkDnsZone], stack: str = "") -> list[str] | None:
         """Return the addresses of a lowercase name in all zones, or None if unknown. "name.network" searches only that network.
 

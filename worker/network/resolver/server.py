@@ -41,6 +41,7 @@ class SandboxDnsClient:
         self.id, self.udp, self.tcp, self.namespace = id, udp, tcp, namespace
         self.zones: list[NetworkDnsZone] = []
         self.stack = ""
+        self.service = ""
         self.links: dict[str, list[tuple[NetworkDnsZone, str]]] = {}
         self.upstreams = UpstreamDnsServers([], namespace)
         self.reachable_vips: set[str] = set()
@@ -136,9 +137,14 @@ class DnsServer:
     def _resolve(self, client: SandboxDnsClient, name: str) -> list[str] | None:
         """Resolve a name through the sandbox's link aliases first, then through its networks."""
         linked = [self._names.resolve(target, [zone]) or [] for zone, target in client.links.get(name, ())]
-        return [address for addresses in linked for address in addresses] or self._names.resolve(
+        addresses = [address for each in linked for address in each] or self._names.resolve(
             name, client.zones, client.stack
         )
+        if addresses and len(addresses) > 1:
+            addresses = random.sample(addresses, min(len(addresses), MAX_RECORDS))
+        if addresses and client.service:
+            return self._names.replace_own_vips(addresses, client.zones, client.service, client.id)
+        return addresses
 
     def _non_address_response(self, client: SandboxDnsClient, query: DnsQuery, *, udp: bool) -> bytes | None:
         """Respond to reverse lookups, SRV queries and reserved names. Return None if the query should be forwarded."""
@@ -231,8 +237,7 @@ class DnsServer:
 
 
 def _address_response(query: DnsQuery, addresses: Sequence[str], *, udp: bool) -> bytes:
-    chosen = random.sample(addresses, min(len(addresses), MAX_RECORDS)) if len(addresses) > 1 else addresses
-    records: list[Record] = [wire.dns_address_record(address) for address in chosen]
+    records: list[Record] = [wire.dns_address_record(address) for address in addresses[:MAX_RECORDS]]
     return wire.build_dns_response(query, [r for r in records if query.kind in (r[0], wire.ANY)], ttl=TTL, udp=udp)
 
 
