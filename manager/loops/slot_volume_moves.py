@@ -36,7 +36,7 @@ from manager.state.slot_volumes import find_slot_placements, retire_placement
 from manager.state.slots import should_task_run
 from manager.state.update_order import starts_replacement_first
 from manager.state.volume_lineage import next_primary_epoch
-from manager.state.volumes import find_volume_placement, pinned_volume_sources
+from manager.state.volumes import find_volume_placement
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 from manager.validation.version_skew import find_outdated_manager
 
@@ -128,8 +128,6 @@ def _must_move(view: StoreView, service: Service, slot: int, node: Node) -> bool
         return False
     pin = current_slot_pin(view, service, slot)
     if pin is None or pin.node_id != node.id:
-        return False
-    if pin.has_ports and not pinned_volume_sources(view, service.spec):
         return False
     if pin.volume_paths:
         return True

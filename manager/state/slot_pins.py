@@ -33,7 +33,7 @@ from common.specs.bind_mounts import is_within, mounted_host_paths, writable_hos
 from common.specs.official_images import pinned_official_image
 from manager.state.lookup import node_name
 from manager.state.slot_volumes import find_slot_placements
-from manager.state.specs import host_mode_ports, task_spec
+from manager.state.specs import host_mode_ports, is_replaced_version, task_spec
 from manager.store.base import StoreView
 from manager.store.host_path_keys import overlap_keys
 
@@ -154,7 +154,8 @@ def current_slot_pin(view: StoreView, service: Service, slot: int) -> SlotPin | 
     if task is not None and task.node_id == node_id:
         pin = _with_task_usage(view, pin, service, task)
     if node := view.get(Node, node_id):
-        pin = replace(pin, node_name=node_name(node), volume_paths=_volumes_with_data(service, slot, node))
+        paths = [path for path in _volumes_with_data(service, slot, node) if _is_path_in_use(service, pin, task, path)]
+        pin = replace(pin, node_name=node_name(node), volume_paths=paths)
     if moved_paths := {each.owner.path for each in placements if each.owner and each.owner.has_data}:
         pin = replace(pin, volume_paths=sorted({*pin.volume_paths, *moved_paths}))  # the node reports them later
     return pin
@@ -230,6 +231,20 @@ def _volumes_with_data(service: Service, slot: int, node: Node) -> list[str]:
     if node.description.anonymous_volumes is None:  # an earlier release does not report them
         return sorted(mount.target for mount in _mounts(service) if mount.anonymous)
     return sorted({volume.path for volume in inherited_volumes(service, slot, node) if volume.has_data})
+
+
+def _is_path_in_use(service: Service, pin: SlotPin, task: Task | None, path: str) -> bool:
+    """Return False for a volume that only another image declares, such as one that was rolled back.
+
+    A volume keeps pinning the slot until a task has come up without it, and that task's update can no longer fail.
+    """
+    if task is None or task.node_id != pin.node_id or task.status.volume_paths is None:
+        return True
+    if path in task.status.volume_paths:
+        return True
+    is_update_unfinished = service.update_status is not None and service.update_status.state in ("updating", "paused")
+    is_settled = task.status.up_since is not None and not is_replaced_version(service, task.spec_version.index)
+    return path in pin.volume_paths and (is_update_unfinished or not is_settled)
 
 
 def _last_started_task(view: StoreView, service: Service, slot: int, stored: SlotPin | None) -> Task | None:

@@ -125,7 +125,7 @@ def target_port_overrides(service: Service, version: int) -> TargetPorts | None:
     A port change that does not replace the tasks applies to them immediately.
     """
     past = service.past_ports.get(version)
-    if past is None or not _is_replaced_version(service, version):
+    if past is None or not is_replaced_version(service, version):
         return None
     current = _target_ports(service.spec)
     overrides = TargetPorts(
@@ -141,7 +141,7 @@ def task_route_ports(service: Service, task: Task) -> tuple[int, ...]:
     During an update or its rollback, a new task is also expected to open the published ports that the fallback version has open.
     """
     ports, version = route_ports(service.spec), task.spec_version.index
-    if ports and version in service.past_ports and _is_replaced_version(service, version):
+    if ports and version in service.past_ports and is_replaced_version(service, version):
         ports = {key: port for key, port in service.past_ports[version].routes.items() if key in ports}
     awaited = set(ports.values())
     if task.spec_version == service.spec_version and (expected := _stable_open_ports(service)):
@@ -156,7 +156,7 @@ def _stable_open_ports(service: Service) -> list[str]:
     return service.fallback.open_ports if service.fallback else []
 
 
-def _is_replaced_version(service: Service, version: int) -> bool:
+def is_replaced_version(service: Service, version: int) -> bool:
     return version != service.spec_version.index and is_version_outdated(service, version)
 
 
@@ -165,7 +165,7 @@ def _record_target_ports(service: Service) -> dict[int, TargetPorts]:
     if (ports := _target_ports(service.spec)) == TargetPorts() and not service.past_ports:
         return {}
     versions = (service.spec_version.index, *service.past_templates)
-    return service.past_ports | {version: ports for version in versions if not _is_replaced_version(service, version)}
+    return service.past_ports | {version: ports for version in versions if not is_replaced_version(service, version)}
 
 
 def is_same_task_template(first: TaskSpec, second: TaskSpec) -> bool:

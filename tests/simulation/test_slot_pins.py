@@ -21,6 +21,7 @@ from common.model import (
     SlotPin,
     TaskSpec,
     UpdateConfig,
+    UpdateStatus,
     Version,
 )
 from common.model.feature_gates import SLOT_PINS
@@ -31,6 +32,7 @@ from common.model.slot_pin import AnonymousVolume
 from manager.scheduling.scheduler.balance import plan_rebalance_moves
 from manager.scheduling.scheduler.usage import NodeLoadCache
 from manager.state.repin import plan_repin
+from manager.state.slot_pins import current_slot_pins
 from manager.state.slots import reported_task_status
 from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation
@@ -302,6 +304,25 @@ def test_empty_anonymous_volume_is_preferred_but_does_not_pin(cluster: Simulatio
     cluster.advance(60)
     assert len(nodes_of(cluster) - {home}) == 1
     assert not cluster.view.count(SlotPin)
+
+
+@pytest.mark.parametrize(
+    ("mounted", "update_state", "pinned"),
+    [((), "rollback_completed", []), ((), "paused", ["/data"]), (("/data",), "rollback_completed", ["/data"])],
+)
+def test_volume_of_another_image_pins_only_during_an_update(
+    cluster: Simulation, mounted: tuple[str, ...], update_state: str, pinned: list[str]
+) -> None:
+    deploy(cluster, service())
+    report_anonymous_volumes(cluster, has_data=True)
+    cluster.settle()
+    (task,) = cluster.running("db")
+    cluster.commit(
+        PutObject(replace(task, status=replace(task.status, volume_paths=mounted))),
+        PutObject(replace(cluster.service("db"), update_status=UpdateStatus(state=update_state))),
+    )
+    (pin,) = current_slot_pins(cluster.view, cluster.service("db"))
+    assert pin.volume_paths == pinned
 
 
 def test_renewed_anonymous_volume_does_not_pin(cluster: Simulation) -> None:

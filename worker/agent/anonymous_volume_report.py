@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
@@ -15,6 +16,7 @@ from worker.volumes.base import VolumeInfo
 from worker.volumes.local import LocalVolumeStore
 
 MAX_REPORT_SIZE = 64 << 10  # bytes; managers refuse a node whose description is too large
+MAX_EMPTY_DIRECTORIES = 32  # more count as data, because the scan runs for every heartbeat
 _ENTRY_SIZE = 40  # bytes, apart from the name and the path
 
 
@@ -24,6 +26,7 @@ class AnonymousVolumeReporter:
         self._find_writers = find_writers
         self._listing: Sequence[VolumeInfo] = ()  # cache key for `_by_name`
         self._by_name: dict[str, AnonymousVolume] = {}
+        self._with_files: set[str] = set()  # these are not scanned again
 
     def refresh(self) -> bool:
         """Return whether a volume was created or removed since the last call."""
@@ -34,14 +37,13 @@ class AnonymousVolumeReporter:
         self._listing = listing
         newest_first = sorted(listing, key=lambda info: info.created_at, reverse=True)
         self._by_name = {info.name: volume for info in newest_first if (volume := _parse_labels(info))}
+        self._with_files.intersection_update(self._by_name)
         return self._by_name != before
 
     def describe(self, node: NodeDescription) -> NodeDescription:
         """Add the volumes. If they do not all fit, those with data come first, and among them the newest. Names come last."""
         self.refresh()
-        volumes = {
-            name: replace(volume, has_data=not self._volumes.is_empty(name)) for name, volume in self._by_name.items()
-        }
+        volumes = {name: replace(volume, has_data=self._has_data(name)) for name, volume in self._by_name.items()}
         reported, size = [], 0
         for volume in sorted(dict.fromkeys(volumes.values()), key=lambda volume: not volume.has_data):
             size += _encoded_size(volume)
@@ -60,6 +62,14 @@ class AnonymousVolumeReporter:
             current[names[volume]] = volume
         return replace(node, anonymous_volumes=reported, current_anonymous_volumes=current)
 
+    def _has_data(self, name: str) -> bool:
+        """Return whether the volume has a file. Directories are not data: a mount below the volume's path creates some."""
+        if name not in self._with_files and not self._volumes.is_empty(name):
+            volume = self._volumes.get(name)
+            if volume.options or not _has_only_directories(volume.mountpoint):
+                self._with_files.add(name)
+        return name in self._with_files
+
     def _current_names(self) -> list[str]:
         """Return the volume that each slot last used at each path, or else its newest one."""
         by_mount: dict[tuple[str, int, str], list[str]] = {}
@@ -69,6 +79,20 @@ class AnonymousVolumeReporter:
 
     def _last_use(self, name: str) -> tuple[bool, float]:
         return max(map(last_run_key, self._find_writers(name)), default=(False, 0.0))
+
+
+def _has_only_directories(root: str) -> bool:
+    directories = [root]
+    try:
+        for directory in directories:
+            with os.scandir(directory) as entries:
+                for entry in entries:
+                    if not entry.is_dir(follow_symlinks=False) or len(directories) > MAX_EMPTY_DIRECTORIES:
+                        return False
+                    directories.append(entry.path)
+    except OSError:
+        return False
+    return True
 
 
 def _encoded_size(volume: AnonymousVolume) -> int:

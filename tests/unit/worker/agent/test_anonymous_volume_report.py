@@ -1,5 +1,6 @@
 """Tests what a node reports about the anonymous volumes of its tasks."""
 
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -16,6 +17,7 @@ class FakeVolumes:
     def __init__(self) -> None:
         self.volumes: tuple[Any, ...] = ()
         self.populated: set[str] = set()
+        self.directory = Path(__file__).parent  # of every populated volume
 
     def add(self, name: str, slot: str | None) -> None:
         labels = {SLOT_LABEL: f"id.{slot}", VERSION_LABEL: "3", SERVICE_NAME_LABEL: "db", MOUNT_PATH_LABEL: "/data"}
@@ -23,6 +25,9 @@ class FakeVolumes:
 
     def list(self) -> tuple[Any, ...]:
         return self.volumes
+
+    def get(self, name: str) -> Any:
+        return SimpleNamespace(options=None, mountpoint=str(self.directory))
 
     def is_empty(self, name: str) -> bool:
         return name not in self.populated
@@ -69,3 +74,15 @@ def test_volume_in_use_is_named_instead_of_a_newer_one() -> None:
     running: Any = SimpleNamespace(running=True, state=SimpleNamespace(finished_at=None))
     reporter = AnonymousVolumeReporter(volumes, lambda name: [running] if name == "a" else [])
     assert [*reporter.describe(NodeDescription()).current_anonymous_volumes] == ["a"]
+
+
+def test_directories_alone_are_not_data(tmp_path: Path) -> None:
+    volumes = FakeVolumes()
+    volumes.add("a", "1")
+    volumes.populated.add("a")
+    volumes.directory = tmp_path
+    (tmp_path / "18/docker").mkdir(parents=True)
+    assert not report(volumes)[0].has_data
+
+    (tmp_path / "18/docker/table").touch()
+    assert report(volumes)[0].has_data
