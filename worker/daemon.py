@@ -27,6 +27,7 @@ from worker.agent.metrics import SessionMetrics
 from worker.agent.naming import find_stopped_name_holder
 from worker.agent.service_networks import ServiceNetworkProgrammer
 from worker.agent.shutdown import HostShutdown
+from worker.agent.standby_images import StandbyImages
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.usage import UsageReporter
 from worker.agent.volume_removal import VolumeRemover
@@ -89,7 +90,7 @@ from worker.builder.snapshot_store import BuildSnapshotStore
 from worker.compose_import.host import ImportHost
 from worker.compose_import.importer import ComposeImporter
 from worker.disk.image_collector import UnusedImageCollector
-from worker.disk.pressure import DiskPressureMonitor
+from worker.disk.pressure import DiskPressureMonitor, measure_spare_bytes
 from worker.engine.container.index import ContainerIndex
 from worker.engine.containers import ContainerManager, find_user_namespace
 from worker.engine.lifecycle.execs import ExecManager
@@ -233,13 +234,17 @@ class WorkerDaemon:
         catalog, policy = self._images.components.catalog, parse_image_retention(settings.image_retention)
         find_needed = partial(fetch_needed_image_ids, self._manager, catalog, ignore_pinned_tags=True)
         self._image_collector = UnusedImageCollector(self._images, build_cache, find_needed, policy)
+        min_free = parse_disk_amount("min-free-disk", settings.min_free_disk)
+        spare_bytes = partial(measure_spare_bytes, settings.root, min_free)
+        self._standby_images = StandbyImages(self._images, self._distribution, self._containers.list, spare_bytes)
         self._disk_monitor = DiskPressureMonitor(
             settings.root,
-            parse_disk_amount("min-free-disk", settings.min_free_disk),
+            min_free,
             reclaimers=[
                 self._image_collector.reclaim_space,
                 build_cache.reclaim_space,
                 self._containers.log_archive.reclaim_space,
+                self._standby_images.reclaim_space,
             ],
         )
 
@@ -262,12 +267,13 @@ class WorkerDaemon:
             self._membership,
             self._host,
             self._services,
-            consumers=[self._backend_filter, self._registry, self._volume_remover, self._backups],
+            consumers=[self._backend_filter, self._registry, self._volume_remover, self._backups, self._standby_images],
             reporters=[
                 self._networks.firewall_watcher,
                 self._volume_remover,
                 self._task_volumes,
                 self._proxy,
+                self._standby_images,
                 self._disk_monitor,
             ],
             wait_for_proxy=self._proxy.wait_applied,
@@ -325,6 +331,7 @@ class WorkerDaemon:
             observers = [audit.record_request] if audit else []
             group.create_task(self._registry.run(observers, users, self._networks.registry_sockets), name="registry")
             group.create_task(self._builder.cache.run(), name="build cache")
+            group.create_task(run_with_restarts("standby images", self._standby_images.run), name="standby images")
             group.create_task(run_with_restarts("collect images", self._image_collector.run), name="collect images")
             group.create_task(run_with_restarts("firewall", self._networks.firewall_watcher.run), name="firewall")
             group.create_task(run_with_restarts("disk pressure", self._disk_monitor.run), name="disk pressure")

@@ -81,6 +81,7 @@ PEER_LIVENESS = "peer liveness"  # likewise for `Peer.is_down` and `Peer.is_aban
 PLANNED_SHUTDOWNS = "planned shutdowns"  # an older manager would neither act on `NodeStatus.shutdown` nor clear it
 CLUSTER_API = "cluster API"  # an older manager would not listen on the cluster's TCP port
 RETAINED_DATA = "retained data"  # an older node would ignore the label that retains a Swarm service's data
+STANDBY_IMAGES = "standby images"  # an older node would drop `Assignments.standby`, and its digest would differ
 SLOT_HOSTNAMES = "slot hostnames"  # an older node would drop `Task.inherited_hostname`, and its digest would differ
 SLOT_VOLUME_MOVES = "anonymous volume moves"  # an older manager or node would drop `VolumePlacement.owner`
 COMPOSE_IMPORTS = "compose imports"  # an older manager would publish the stack early, and never finish the import
@@ -131,6 +132,7 @@ SUPPORTED_FEATURES = [
     PEER_LIVENESS,
     MANUAL_FAILOVER,
     RETAINED_DATA,
+    STANDBY_IMAGES,
     SLOT_HOSTNAMES,
     SLOT_VOLUME_MOVES,
     COMPOSE_IMPORTS,

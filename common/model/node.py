@@ -86,6 +86,8 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `volume_copies`: the lineage and epoch of its volumes and replicas, by name; None for an earlier release or if there are too many.
     - `anonymous_volumes`: those of `shoal up` tasks; None for an earlier release.
     - `current_anonymous_volumes`: those that their slot's next task would mount, by name.
+    - `standby_pulls`: the IDs of the services whose images it is pulling for a failover or a move.
+    - `standby_errors`: why it lacks such images, by service ID.
     - `exposes_all_containers`: manager nodes can access all of its containers, not only those of tasks.
     - `proxy_error`: why its proxy cannot serve routes, if it cannot. `proxy_listen`: where that proxy listens.
     - `haproxy_version`: the major and minor version; empty until its proxy has started.
@@ -121,6 +123,8 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     volume_copies: dict[str, list[VolumeCopy]] | None = None
     anonymous_volumes: list[AnonymousVolume] | None = None
     current_anonymous_volumes: dict[str, AnonymousVolume] = {}
+    standby_pulls: list[str] = []
+    standby_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = {}
     exposes_all_containers: bool = field(name="Open", default=False)
     proxy_error: str = field(name="Web", default="")
     raw_config_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = field(

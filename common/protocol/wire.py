@@ -165,6 +165,7 @@ class Assignments(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     - `certificates`: the certificates and keys for routes.
     - `web`: a single object, present once any route exists.
     - `targets`: by name, the targets of scheduled backups of this node's volumes, and those that this node hosts.
+    - `standby`: by stack, the tasks that this node would run after a failover. It only pulls their images.
 
     Secrets, registry credentials (`accounts`), certificates and targets are never written to a worker's disk.
     """
@@ -182,6 +183,7 @@ class Assignments(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     web: dict[str, WebSettings] = {}
     homes: dict[str, VolumePlacement] = {}
     targets: dict[str, Target] = {}
+    standby: dict[str, list[Task]] = {}
 
 
 class Hello(Message, frozen=True, kw_only=True):

@@ -38,23 +38,26 @@ from common.model.feature_gates import (
     ROUTE_OPTIONS,
     ROUTE_PORTS,
     SLOT_HOSTNAMES,
+    STANDBY_IMAGES,
     SUPPORTED_FEATURES,
 )
 from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_digest
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
+from manager.dispatcher.standby_tasks import build_standby_tasks
 from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.state.foreign_images import find_foreign_images
 from manager.state.path_files import find_task_generations
 from manager.state.slots import is_job
 from manager.state.specs import with_spec_and_networks
+from manager.state.standby import find_standby_groups
 from manager.store.base import StoreView
 from manager.store.indices import base_slot_key, referenced_config_ids, referenced_secret_ids
 
 replace = msgspec.structs.replace
 
 # Kinds are in dependency order: tasks determine networks, secrets and configs, networks determine endpoints and peers, and
-# placements ("homes") determine backup targets.
+# placements ("homes") determine backup targets and standby tasks. Both kinds of tasks determine credentials ("accounts").
 ASSIGNMENT_KINDS = (
     "tasks",
     "networks",
@@ -63,14 +66,15 @@ ASSIGNMENT_KINDS = (
     "endpoints",
     "peers",
     "holds",
-    "accounts",
     "volumes",
     "certificates",
     "web",
     "homes",
     "targets",
+    "standby",
+    "accounts",
 )
-SUBSCRIBED_KINDS = ("networks", "secrets", "configs")
+SUBSCRIBED_KINDS = ("networks", "secrets", "configs", "standby")
 _NO_STATUS, _NO_VERSION = TaskStatus(), Version()  # shared by all sent tasks
 ObjectRef = tuple[str, str]  # (kind, id)
 
@@ -101,10 +105,11 @@ class NodeAssignments:
         self._supports_peer_liveness = PEER_LIVENESS in features
         self._supports_retained_data = RETAINED_DATA in features
         self._supports_slot_hostnames = SLOT_HOSTNAMES in features
+        self._supports_standby = STANDBY_IMAGES in features
         self._sent: dict[str, dict[str, Any]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._dirty: dict[str, dict[str, None]] = {kind: {} for kind in ASSIGNMENT_KINDS}
-        self._task_dependencies: dict[str, frozenset[ObjectRef]] = {}  # by task ID
-        self._ref_counts: Counter[ObjectRef] = Counter()  # number of this node's tasks that need each object
+        self._dependencies: dict[ObjectRef, frozenset[ObjectRef]] = {}  # what each sent object needs
+        self._ref_counts: Counter[ObjectRef] = Counter()  # number of sent objects that need each object
 
     def mark_dirty(self, kind: str, id: str) -> None:
         self._dirty[kind][id] = None
@@ -165,9 +170,12 @@ class NodeAssignments:
     def _diff_object(self, view: StoreView, kind: str, id: str, changed: dict[str, Any], removed: list[str]) -> None:
         desired = self._desired_object(view, kind, id)
         if kind == "tasks":
-            self._update_ref_counts(id, desired)
+            self._update_ref_counts((kind, id), _dependencies_of(desired))
             self._mark_draining_endpoints(id, desired)
+        elif kind == "standby":
+            self._update_ref_counts((kind, id), frozenset().union(*map(_dependencies_of, desired or ())))
         elif kind == "homes":
+            self._mark_standby_groups(view, id, desired)
             self._dirty["targets"].update(
                 dict.fromkeys(backup_targets.backup_targets_of_placements(self._sent[kind].get(id), desired))
             )
@@ -199,6 +207,8 @@ class NodeAssignments:
                 return backup_targets.backup_target_for_node(
                     view, id, self._sent["homes"].values(), self.node_id, self._subscriptions.unseal
                 )
+            case "standby":
+                return build_standby_tasks(view, id, self.node_id) if self._ref_counts[kind, id] else None
             case "configs":
                 return view.get(Config, id) if self._ref_counts[kind, id] else None
             case "peers":
@@ -295,12 +305,18 @@ class NodeAssignments:
         waits = self._supports_route_ports and not (is_job(service) or service.stopped)
         return self._subscriptions.route_ports(service, task) if waits else ()
 
-    def _update_ref_counts(self, id: str, task: Task | None) -> None:
-        old, new = self._task_dependencies.pop(id, frozenset()), _dependencies_of(task)
+    def _mark_standby_groups(self, view: StoreView, id: str, placement: VolumePlacement | None) -> None:
+        groups = find_standby_groups(view, placement) if placement and self._supports_standby else set()
+        self._update_ref_counts(("homes", id), frozenset(("standby", group) for group in groups))
+        if placement != self._sent["homes"].get(id):
+            self._dirty["standby"].update(dict.fromkeys(groups))
+
+    def _update_ref_counts(self, owner: ObjectRef, new: frozenset[ObjectRef]) -> None:
+        old = self._dependencies.pop(owner, frozenset())
         if not (old or new):
             return
         if new:
-            self._task_dependencies[id] = new
+            self._dependencies[owner] = new
         self._ref_counts.update(new - old)
         self._ref_counts.subtract(old - new)
         for ref in old ^ new:

@@ -1,4 +1,4 @@
-"""Provides the registry credentials for a service's images. Only the nodes that run the service's tasks receive them."""
+"""Provides the registry credentials for a service's images. Only the nodes that run or stand by for the service receive them."""
 
 from __future__ import annotations
 

@@ -31,6 +31,7 @@ from common.model import (
 from common.protocol.wire import Peer, ServiceEndpoint, WebSettings
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
 from manager.state.specs import only_secrets_or_configs_differ, route_ports, task_route_ports
+from manager.state.standby import find_service_placements, find_standby_groups, standby_group
 from manager.store.base import ObjectChange, StoreView
 from manager.store.indices import networks_of_service
 
@@ -168,6 +169,21 @@ class SubscriptionIndex:
             self._mark_credentials(view, change.object.id)
         if len(services) > 1 and (_spec_changed_in_place(*services) or _route_ports_changed(*services)):
             self._mark_service_tasks(view, change.object.id)
+        if len(services) == 1 or _affects_standby(*services):
+            for service in services:
+                self._mark_standby_service(service)
+                for placement in find_service_placements(view, service):
+                    self._mark_placement(ObjectChange(placement, placement))
+
+    def _mark_standby_service(self, service: Service) -> None:
+        group = standby_group(service)
+        self._mark_subscribers("standby", group, group)
+        self._mark_subscribers("standby", group, service.id, as_kind="accounts")
+
+    def _mark_standby_node(self, view: StoreView, node_id: str) -> None:
+        for placement in view.find(VolumePlacement, "node", node_id):
+            for group in find_standby_groups(view, placement):
+                self._nodes[node_id].mark_dirty("standby", group)
 
     def _mark_service_tasks(self, view: StoreView, service_id: str) -> None:
         for task in view.find(Task, "service", service_id):
@@ -187,6 +203,8 @@ class SubscriptionIndex:
                 self._mark_service_tasks(view, service.id)
 
     def _mark_credentials(self, view: StoreView, service_id: str) -> None:
+        if service := view.get(Service, service_id):
+            self._mark_standby_service(service)
         for task in view.find(Task, "service", service_id):
             if task.node_id in self._nodes:
                 self._nodes[task.node_id].mark_dirty("tasks", task.id)
@@ -221,6 +239,8 @@ class SubscriptionIndex:
             subscriber.close("the node was removed from the cluster")
         elif subscriber is not None:
             self._mark_attached_networks(change)
+            if before and after and before.spec != after.spec:  # constraints depend on its labels and role
+                self._mark_standby_node(view, after.id)
 
     def _mark_placement(self, change: ObjectChange) -> None:
         for node_id in volume_placements.nodes_affected_by_placement(change):
@@ -270,6 +290,10 @@ def _only_status_changed(before: Task | None, after: Task | None) -> bool:
     if before.status.state.terminal != after.status.state.terminal:
         return False
     return replace(before, status=after.status, version=after.version, updated_at=after.updated_at) == after
+
+
+def _affects_standby(before: Service, after: Service) -> bool:
+    return before.spec != after.spec or before.pending_delete != after.pending_delete
 
 
 def _route_ports_changed(before: Service, after: Service) -> bool:

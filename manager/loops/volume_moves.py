@@ -39,6 +39,7 @@ from manager.scheduling.scheduler.replicas import (
 from manager.state.disruption import find_unhealthy_sibling_task
 from manager.state.lookup import node_name
 from manager.state.slots import should_task_run
+from manager.state.standby import is_move_target_pulling
 from manager.state.volume_losses import SetAsideVolume, find_abandoned_data
 from manager.state.volume_restores import active_restores
 from manager.state.volumes import (
@@ -54,6 +55,7 @@ CATCH_UP_TIMEOUT = timedelta(minutes=10)  # then cut over even if the replica is
 CUTOVER_TIMEOUT = timedelta(minutes=5)  # for a final sync that keeps failing, or cannot start
 FINAL_SYNC_TIMEOUT = timedelta(hours=6)  # for one that is running; the primary detects a stalled transfer itself
 DISRUPTION_POLL_INTERVAL = timedelta(seconds=5)  # while waiting for the service's other tasks, or for a restore
+IMAGE_PULL_TIMEOUT = timedelta(minutes=5)  # for which the tasks keep running while the target pulls their images
 TARGET_POLL_INTERVAL = timedelta(seconds=10)  # while a volume must move but no node can take it
 
 
@@ -314,6 +316,8 @@ def _can_cut_over(view: StoreView, placement: VolumePlacement) -> bool:
 
 
 def _is_cutover_postponed(view: StoreView, placement: VolumePlacement) -> bool:
+    if view.now < placement.since + IMAGE_PULL_TIMEOUT and is_move_target_pulling(view, placement):
+        return True
     is_being_restored = any(restore.volume == placement.spec.name for restore in active_restores(view))
     return is_being_restored or is_disruption_blocked(view, placement)
 

@@ -11,7 +11,7 @@ from common.specs.bind_mounts import is_within
 from common.specs.volume_labels import SLOT_TEMPLATE
 from manager.state.colocation import Link, find_group, find_socket_watchers, services_sharing_path
 from manager.state.group_locations import find_task_nodes
-from manager.state.lookup import summarize_names
+from manager.state.lookup import node_name, summarize_names
 from manager.state.slot_pins import (
     current_slot_pins,
     describe_pinned_data,
@@ -25,11 +25,21 @@ from manager.store.base import StoreView
 
 
 def data_location_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:
+    yield from _missing_image_findings(view, service)
     if is_pinnable(service.spec) and not service.pending_delete:
         yield from dict.fromkeys(_hidden_data_findings(view, service))
         yield from _blocked_failover_findings(view, service)
         yield from _split_path_findings(view, service)
         yield from _split_socket_group_findings(view, service)
+
+
+def _missing_image_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:
+    for node in view.find(Node, "standby_error", service.id):
+        if node.status.state == "ready":
+            error = node.description.standby_errors[service.id]
+            text = f"node {node_name(node)} lacks the image that service {service.spec.name} needs after a failover: {error}"
+            hint = "make the image available to that node, which keeps retrying"
+            yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)
 
 
 def _hidden_data_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:

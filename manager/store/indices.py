@@ -271,6 +271,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "firewall": _index_on("description.blocking_firewall_chain")(
             lambda node: ("blocking",) if node.description.blocking_firewall_chain else ()
         ),
+        "standby_error": _index_on("description.standby_errors")(lambda node: node.description.standby_errors),
         "taken": _index_on("description.taken_ports")(lambda node: node.description.taken_ports),
         "volume": _index_on("description.volumes")(lambda node: node.description.volumes or ()),
         "anonymous_volume": _index_on("description.anonymous_volumes")(

@@ -74,6 +74,27 @@ def test_task_runs_during_the_copy_and_follows_its_volume(has_data: bool) -> Non
     assert not volume.cluster.view.count(VolumePlacement)
 
 
+@pytest.mark.parametrize("has_data", [True, False])
+def test_node_local_port_follows_the_volume(has_data: bool) -> None:
+    volume = SlotVolume(service(port=LOOPBACK), has_data=has_data)
+    volume.drain()
+    volume.run_rounds()
+    assert volume.task_nodes() == volume.data.keys() != {volume.source}
+
+
+def test_task_runs_until_the_target_has_pulled_its_image() -> None:
+    volume = SlotVolume(service())
+    volume.drain()
+    target = volume.placement.move_target
+    describe_node(volume.cluster, target, standby_pulls=["db"])
+    volume.run_rounds()
+    assert volume.task_nodes() == {volume.source}
+
+    describe_node(volume.cluster, target, standby_pulls=[])
+    volume.run_rounds()
+    assert volume.task_nodes() == {target}
+
+
 def test_named_and_anonymous_volumes_move_together() -> None:
     volume = SlotVolume(volume_service_spec())
     named = SimulatedVolume(volume.cluster)
@@ -99,7 +120,7 @@ def test_stopped_service_starts_where_its_volume_has_moved() -> None:
     assert volume.task_nodes() == volume.data.keys() != {volume.source}
 
 
-@pytest.mark.parametrize("spec", [service(bind("/srv/db")), service(port=LOOPBACK), service(count=3, max_replicas=1)])
+@pytest.mark.parametrize("spec", [service(bind("/srv/db")), service(count=3, max_replicas=1)])
 def test_volume_stays_if_its_task_cannot_follow(spec: ServiceSpec) -> None:
     volume = SlotVolume(spec)
     volume.drain()

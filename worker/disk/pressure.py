@@ -35,6 +35,15 @@ def has_disk_pressure(disk: os.statvfs_result, min_free: DiskAmount, *, had_pres
     return min_bytes > 0 and (lacks_bytes or lacks_inodes)
 
 
+def measure_spare_bytes(root: Path, min_free: DiskAmount) -> int:
+    """Return how much optional data fits under `root` without bringing the disk close to pressure."""
+    disk = measure_root_filesystem(root)
+    if has_disk_pressure(disk, min_free, had_pressure=True):
+        return 0
+    reserve = min_free.resolve(disk.f_blocks * disk.f_frsize) * RECOVERY_FACTOR
+    return int(disk.f_bavail * disk.f_frsize - reserve)
+
+
 class DiskPressureMonitor:
     """Watches the file systems of `root` and its volumes. Under pressure, it calls the `reclaimers` in order until there is space."""
 

@@ -5,16 +5,18 @@ The first rule that yields a node applies:
 1. The node that has the task's data, if the task is not pinned to it anyway, or else the best node that it prefers, or else
    the node on which its slot was stopped.
 2. The best node in the spread tree that has idle GPUs, if the task requests a number of GPUs.
-3. The best node in the spread tree.
-4. A node under disk pressure that has the task's data or ran its predecessor.
+3. The best node that has the image, if the slot's node is down and its stack has a replicated volume.
+4. The best node in the spread tree.
+5. A node under disk pressure that has the task's data or ran its predecessor.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cached_property
 from itertools import chain, filterfalse
 
-from common.model import Node, Service, Task, TaskSpec
+from common.model import Node, Service, Task, TaskSpec, TaskState, VolumePlacement
 from common.specs.bind_mounts import writable_host_paths
 from manager.scheduling.scheduler.devices import has_idle_gpus, requests_gpu_count
 from manager.scheduling.scheduler.filters import (
@@ -28,6 +30,7 @@ from manager.scheduling.scheduler.filters import (
 from manager.scheduling.scheduler.pins import NO_AFFINITY, NodeAffinity
 from manager.scheduling.scheduler.placement import SpreadTreeBranch, SpreadTreeLeaf, build_spread_tree, spread_labels
 from manager.scheduling.scheduler.usage import NodeLoad
+from manager.state.standby import find_standby_nodes, standby_group
 from manager.state.stopped_tasks import find_stopped_predecessor_node
 from manager.state.volumes import local_volume_names, previous_task_node, previous_volume_location
 from manager.store.base import StoreView
@@ -75,6 +78,8 @@ class NodeChooser:
             preferred = self._find_node_with_stopped_container(task)
         if preferred is None and self._prefers_idle_gpus:
             preferred = self._find_node_with_idle_gpus()
+        if preferred is None:
+            preferred = self._find_standby_node(task)
         best = None if preferred else self._tree.best_node(self._pipeline.fits)
         self._chose_preferred, self._chose_from_tree = preferred is not None, best is not None
         return preferred or best or self._find_own_node_under_pressure(task)
@@ -134,6 +139,26 @@ class NodeChooser:
             and has_idle_gpus(load, self._spec)
         ]
         return self._build_tree(idle).best_node(self._passes_filters)
+
+    def _find_standby_node(self, task: Task) -> NodeLoad | None:
+        if not self._view.size(Node, "state", "down") or not self._view.count(VolumePlacement):
+            return None
+        previous = previous_task_node(self._view, task)
+        if previous is None or previous.status.state != "down" or not self._nodes_with_image:
+            return None
+        return self._build_tree(self._nodes_with_image).best_node(self._passes_filters)
+
+    @cached_property
+    def _nodes_with_image(self) -> list[NodeLoad]:
+        """The usable nodes that stand by for the service or run it. Empty if no node stands by."""
+        service = self._view.get(Service, self._service_id)
+        ids = find_standby_nodes(self._view, standby_group(service)) if service else set()
+        if not ids:
+            return []
+        tasks = self._view.find(Task, "service", self._service_id)
+        ids.update(task.node_id for task in tasks if task.status.state is TaskState.RUNNING)
+        ids -= self._faulty_nodes
+        return [load for load in self._ready if load.node.id in ids and not load.node.description.disk_pressure]
 
     def _find_own_node_under_pressure(self, task: Task) -> NodeLoad | None:
         """Return a node under disk pressure that has the task's data or ran its predecessor.

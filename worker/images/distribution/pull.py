@@ -21,6 +21,7 @@ from worker.images.distribution.origin import ClusterRegistry, ImagePullSource
 from worker.images.distribution.platforms import Platform
 from worker.images.distribution.progress import TransferProgressReporter
 from worker.images.distribution.repository import FetchedManifest
+from worker.images.distribution.space_limit import check_pull_space
 from worker.images.distribution.transport import RegistryTransport
 from worker.images.layers import Layer, chain_ids
 from worker.images.p2p.sharing import PeerBlobSharing
@@ -189,6 +190,8 @@ class _ImagePull:
             )
         chains = chain_ids(diff_ids)
         if image not in self._components.catalog:
+            pairs = zip(manifest.layers, chains, strict=True)
+            check_pull_space(sum(layer.size for layer, chain in pairs if chain not in self._components.layers))
             blobs = [layer.digest for layer in manifest.layers]
             self._components.garbage.leases.acquire(image, [*chains, *blobs])
         layers = await self._pull_layers(pins, manifest, diff_ids, chains, image)
