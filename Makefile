@@ -126,6 +126,7 @@ test-workflow: setup
 test-servers: setup
 	packaging/firewalls
 	packaging/peer
+	packaging/peer sid
 	$(PYTEST) tests/servers
 
 test-projects:

@@ -2,14 +2,23 @@
 
 from __future__ import annotations
 
+import os
+from collections.abc import Iterable
+from contextlib import suppress
 from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_INTERRUPTED, ApiError, CliError, ConnectError, SilentExit
 from cli.api.urls import object_path
+from cli.compose.find import ComposeProject
 from cli.escape import echo, escape_control_chars
 from cli.show.prompt import ask_yes_or_no, is_interactive
 from cli.stack.plan import FieldChange, Plan, Step
+from common.composefile.project_paths import find_project_paths
+from common.fs.local_files import to_posix_path
+from common.project_paths import CONTENT_NAME
+from common.projectfiles.listing import SYMLINK, FileEntry, Listing, decode_listing, relative_name, scan_path
+from common.projectfiles.node_files import describe_missing_files
 from common.text.sizes import format_size
 
 POLL_INTERVAL = 0.3  # seconds
@@ -24,19 +33,19 @@ _STATE_DESCRIPTIONS = {
     "starting": "Publishing the stack",
     "reverting": "Returning to Compose's containers",
 }
-_QUESTION = """The site is down from the stop of Compose's containers until the stack has passed its test.
-Files that containers wrote outside their volumes and mounts are not copied. Import the project?"""
+_CONSEQUENCES = """The site is down from the stop of Compose's containers until the stack has passed its test.
+Files that containers wrote outside their volumes and mounts are not copied."""
 
 ImportStatus = dict[str, Any]
 
 
-def add_import_steps(client: DaemonClient, plan: Plan) -> Plan:
-    """Have the node measure the data of a planned import, and add it to the plan. Raises CliError if it does not fit."""
+def add_import_steps(client: DaemonClient, project: ComposeProject, plan: Plan) -> Plan:
+    """Have the node check and measure a planned import, and add it to the plan. Raises CliError if it would be refused."""
     record = plan.get("Import")
     if not record:
         raise CliError("the cluster runs version 0.2.0, which cannot import: run `shoal cluster upgrade` first")
     report = client.post(_ADVANCE_PATH, record)
-    if error := report.get("Error"):
+    if error := report.get("Error") or _compare_read_only_paths(project, record, report):
         raise CliError(f"cannot import project {plan['Name']}: {escape_control_chars(error)}")
 
     fields: list[FieldChange] = []
@@ -49,13 +58,60 @@ def add_import_steps(client: DaemonClient, plan: Plan) -> Plan:
     fields += [{"Name": "replace", "New": f"container {container['Name']}"} for container in record["Containers"]]
     name = f"from Compose on node {record['NodeName']}"
     step: Step = {"Kind": "import", "Name": name, "Action": "create", "Fields": fields, "Shown": fields}
-    return {**plan, "Steps": [step, *plan["Steps"]]}
+    notes = [*map(escape_control_chars, plan.get("Notes") or ())]
+    if project.options.name:
+        notes.append(f"Unless the compose file has `name: {project.name}`, every later command needs -p too")
+    return {**plan, "Steps": [step, *plan["Steps"]], "Notes": notes}
 
 
-def confirm_import(*, yes: bool) -> None:
-    if not yes and is_interactive() and not ask_yes_or_no(_QUESTION):
-        echo("Nothing was changed.", err=True)
-        raise SilentExit(1)
+def _compare_read_only_paths(project: ComposeProject, record: dict[str, Any], report: dict[str, Any]) -> str:
+    locations = {path: location for location, path in find_project_paths(project.compose).by_source.items()}
+    for source, encoded in report.get("ReadOnlyFiles", {}).items():
+        files = decode_listing({name: FileEntry(*fields) for name, fields in encoded.items()})
+        location = locations[record["CheckoutPaths"][source]]
+        if problem := describe_missing_files(source, files, _scan_checkout(location, files)):
+            return problem
+    return ""
+
+
+def _scan_checkout(location: str, names: Iterable[str]) -> Listing:
+    """List only the named files, because the path can also contain a local database."""
+    listing = {}
+    for name in names:
+        path = os.path.normpath(os.path.join(location, relative_name(name)))
+        with suppress(OSError, KeyError):  # the comparison reports it
+            if name != CONTENT_NAME and os.path.islink(path):
+                listing[name] = FileEntry(SYMLINK, 0o777, content=to_posix_path(os.readlink(path)))
+            else:
+                listing[name] = scan_path(path).listing[CONTENT_NAME]
+    return listing
+
+
+def format_unaccepted_differences(plan: Plan) -> list[str]:
+    lines = [f"  ! {escape_control_chars(text)}" for text in _list_unaccepted(plan)]
+    return ["The import stops unless you accept these differences from the running project:", *lines] if lines else []
+
+
+def confirm_import(plan: Plan, *, yes: bool, can_prompt: bool) -> list[str]:
+    """Return the accepted differences. Raises SilentExit if the user declines, and CliError if a script has not accepted them."""
+    differences = _list_unaccepted(plan)
+    if yes:
+        return differences
+    if can_prompt and is_interactive():
+        question = "Accept the differences, and import the project?" if differences else "Import the project?"
+        if not ask_yes_or_no(f"{_CONSEQUENCES} {question}"):
+            echo("Nothing was changed.", err=True)
+            raise SilentExit(1)
+    elif differences:
+        raise CliError(
+            f"stack {plan['Name']} would differ from the running project, as `shoal plan --import` shows. Nothing was "
+            "changed: use the same compose files as on the server, or accept the differences with --yes"
+        )
+    return differences
+
+
+def _list_unaccepted(plan: Plan) -> list[str]:
+    return [*plan.get("Import", {}).get("Unaccepted", ())]
 
 
 def has_active_import(client: DaemonClient, stack: str) -> bool:

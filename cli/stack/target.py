@@ -15,18 +15,22 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject, ProjectFiles, ProjectLoader
+from cli.compose.server_env import ServerEnvFiles
 from cli.escape import echo, escape_control_chars
 from cli.session import CliSession
 from cli.show.prompt import is_interactive
 from cli.stack.differences import CheckoutDifference, confirm_differences
 from cli.stack.incomplete_checkout import find_setting_differences
 from cli.stack.request import stack_api_path
-from cli.stack.variables import warn_about_env_files, with_stored_variables
+from cli.stack.variables import fetch_stored_variables, warn_about_env_files
 
 
-def load_and_announce_project(session: CliSession, loader: ProjectLoader) -> ComposeProject:
+def load_and_announce_project(
+    session: CliSession, loader: ProjectLoader, server_env: ServerEnvFiles | None = None
+) -> ComposeProject:
     """Load the project, and announce its target before any warnings about its files. Raises CliError."""
-    loader = with_stored_variables(session.client, loader)
+    stored = fetch_stored_variables(session.client, loader.find_name())
+    loader = loader.with_stored(server_env.read(stored) if server_env else stored)
     warnings = io.StringIO()
     try:
         with redirect_stderr(warnings):

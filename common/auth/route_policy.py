@@ -261,7 +261,10 @@ GET    /shoal/v1/file-stamp
 GET    /shoal/v1/image-presence                                          tunnel
 POST   /shoal/v1/imports/advance
 POST   /shoal/v1/imports/advance-local                                   tunnel
+GET    /shoal/v1/imports/env-files
+GET    /shoal/v1/imports/env-files-local                                 tunnel
 GET    /shoal/v1/imports/project                                         tunnel
+GET    /shoal/v1/imports/projects                                        tunnel
 GET    /shoal/v1/node-data
 POST   /shoal/v1/registry/collect
 POST   /shoal/v1/registry/configure

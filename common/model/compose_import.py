@@ -21,6 +21,7 @@ UNCOMMITTED_STATES = (PREPARING, COPYING, SWITCHING, VERIFYING)
 
 DOCKER_ENGINE = "Docker"
 SHOAL_ENGINE = "Shoal"  # `docker compose` was run against Shoal's socket
+FENCE_LABEL = "shoal.fence"  # names the project that a network or container in Docker keeps from starting
 
 
 class ComposeMount(Spec, frozen=True, kw_only=True):
@@ -43,6 +44,8 @@ class ComposeContainer(Spec, frozen=True, kw_only=True):
 
     - `image_digest`: the image's digest in its registry, if it was pulled.
     - `variables`: a digest of each environment variable's value. `image_variables` names those that the image sets.
+    - `settings`, `image_settings`: likewise for the rest of its configuration (worker/compose_import/configuration.py).
+    - `has_lost_image`: the engine has dropped its image. The image fields describe the one that now has the name, if any.
     - `published_ports`: the container's port for each host port, such as {"8080/tcp": 80}.
     - `start_order`: it starts after, and stops before, the containers with a lower number.
     """
@@ -62,12 +65,43 @@ class ComposeContainer(Spec, frozen=True, kw_only=True):
     volumes: list[ComposeMount] = []
     published_ports: dict[str, int] = {}
     start_order: int = 0
+    settings: dict[str, str] = {}
+    image_settings: list[str] = []
+    has_lost_image: bool = False
+    networks: list[str] = []
+
+
+class ComposeNetwork(Spec, frozen=True, kw_only=True):
+    """Describes a network of the project's containers. `neighbors` names the other containers on it.
+
+    `definition` is the JSON that recreates it. Only a network that is private to a project in Docker has one.
+    """
+
+    name: str = ""
+    subnets: list[str] = []
+    is_internal: bool = False
+    neighbors: list[str] = []
+    has_running_neighbors: bool = False
+    definition: str = ""
+
+
+class ImportDifference(Spec, frozen=True, kw_only=True):
+    """Describes something that an import changes. It needs acceptance if it can affect exposure, credentials or data."""
+
+    text: str = ""
+    needs_acceptance: bool = True
 
 
 class FoundComposeProject(Spec, frozen=True, kw_only=True):
     """Describes what one engine on one node has of a project. `obstacles` lists the reasons why it cannot be imported.
 
-    `volumes` has the named volumes with the project's label. A service's containers are ordered by their number.
+    - `containers`: those of one service are ordered by their number.
+    - `volumes`: the named volumes with the project's label.
+    - `is_incomplete`: the survey failed for the reason in `obstacles`, so the engine may have more.
+    - `is_unreachable`: the node did not respond, so it may not even have an engine.
+    - `directory`, `env_files`: as Compose's labels name them.
+    - `host_references`: the project's names and paths that each unit, cron entry or web server file mentions.
+    - `differences`: those of the containers' settings, added by the daemon that receives the deploy.
     """
 
     node_id: str = ""
@@ -75,6 +109,25 @@ class FoundComposeProject(Spec, frozen=True, kw_only=True):
     containers: list[ComposeContainer] = []
     volumes: list[ComposeMount] = []
     obstacles: list[str] = []
+    is_incomplete: bool = False
+    is_unreachable: bool = False
+    networks: list[ComposeNetwork] = []
+    directory: str = ""
+    env_files: list[str] = []
+    host_references: dict[str, list[str]] = {}
+    differences: list[ImportDifference] = []
+
+    @property
+    def private_networks(self) -> list[ComposeNetwork]:
+        return [network for network in self.networks if network.definition]
+
+    @property
+    def containers_without_fence(self) -> list[str]:
+        """The names of Docker's containers that could start even if the private networks are blocked."""
+        if self.engine != DOCKER_ENGINE:
+            return []
+        private = {network.name for network in self.private_networks}
+        return [container.name for container in self.containers if private.isdisjoint(container.networks)]
 
     @property
     def is_running(self) -> bool:
@@ -103,8 +156,10 @@ class ComposeImport(Spec, frozen=True, kw_only=True):
     - `services`: the IDs of the stack's services, by compose key.
     - `kept_images`: the engine's image ID for each image reference that the stack takes from it.
     - `pulled_images`: the stack's other images.
-    - `read_only_paths`: the files image that replaces each of these paths on the node.
+    - `read_only_paths`: the files image that replaces each of these paths on the node. `checkout_paths`: its project path.
     - `new_volumes`: the stack's named volumes that did not exist at the start. Reverting deletes no other named volume.
+    - `fenced_networks`, `placeholders`: the networks and container names that worker/compose_import/fence.py blocks.
+    - `unaccepted`: only in the result of a dry run, the differences that the deploy must list as accepted.
     - `has_switched`: the node may have stopped Compose's containers.
     - `changed_at`: when `state` last changed.
     - `error`: why the import is, or is about to be, reverted. A cancellation sets only this field.
@@ -122,7 +177,11 @@ class ComposeImport(Spec, frozen=True, kw_only=True):
     kept_images: dict[str, str] = {}
     pulled_images: list[str] = []
     read_only_paths: dict[str, str] = {}
+    checkout_paths: dict[str, str] = {}
     new_volumes: list[str] = []
+    fenced_networks: list[ComposeNetwork] = []
+    placeholders: list[str] = []
+    unaccepted: list[str] = []
     has_switched: bool = False
     changed_at: datetime = EPOCH
     message: str = ""

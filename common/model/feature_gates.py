@@ -79,6 +79,7 @@ DATA_PATH_ENCRYPTION = "data path encryption"
 PEER_SOURCES = "peer sources"  # an older node would drop `Peer.sources`, and its assignment digest would differ
 PEER_LIVENESS = "peer liveness"  # likewise for `Peer.is_down` and `Peer.is_abandoned`
 PLANNED_SHUTDOWNS = "planned shutdowns"  # an older manager would neither act on `NodeStatus.shutdown` nor clear it
+IMPORT_FENCES = "import fences"  # an older manager or node would let Compose start an imported project again
 CLUSTER_API = "cluster API"  # an older manager would not listen on the cluster's TCP port
 RETAINED_DATA = "retained data"  # an older node would ignore the label that retains a Swarm service's data
 STANDBY_IMAGES = "standby images"  # an older node would drop `Assignments.standby`, and its digest would differ
@@ -125,6 +126,7 @@ SUPPORTED_FEATURES = [
     LITERAL_BRACES,
     DOCKER_SOCKET,
     PLANNED_SHUTDOWNS,
+    IMPORT_FENCES,
     CLUSTER_API,
     MOVE_REPORTS,
     DATA_PATH_ENCRYPTION,

@@ -89,6 +89,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `standby_pulls`: the IDs of the services whose images it is pulling for a failover or a move.
     - `standby_errors`: why it lacks such images, by service ID.
     - `exposes_all_containers`: manager nodes can access all of its containers, not only those of tasks.
+    - `has_docker`: Docker has a data directory on its host, so a first deploy must not skip it (worker/compose_import).
     - `proxy_error`: why its proxy cannot serve routes, if it cannot. `proxy_listen`: where that proxy listens.
     - `haproxy_version`: the major and minor version; empty until its proxy has started.
     - `raw_config_errors`: HAProxy's error for each route whose raw lines it rejects.
@@ -126,6 +127,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     standby_pulls: list[str] = []
     standby_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = {}
     exposes_all_containers: bool = field(name="Open", default=False)
+    has_docker: bool = False
     proxy_error: str = field(name="Web", default="")
     raw_config_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = field(
         name="RawRefusals", default_factory=dict

@@ -116,6 +116,8 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `resolved_tags`: the services whose tags the daemon resolved, with the time at which a user pulled that image to it, or EPOCH.
     - `import_choice`: see common/compose/import_choice.py. Without one, the nodes are not searched.
     - `compose_projects`: what the daemon found on the nodes. `built_services` lists those whose images an import does not keep.
+    - `other_projects`: the services of Docker's projects by name, if none has the stack's name.
+    - `accepted_differences`: the texts of the ImportDifferences that the user has accepted.
     """
 
     project: Project = {}
@@ -146,6 +148,8 @@ class Deployment(Spec, frozen=True, kw_only=True):
     import_choice: Literal["", "ask", "import", "start empty"] = ""
     compose_projects: list[FoundComposeProject] = []
     built_services: list[str] = []
+    other_projects: dict[str, list[str]] = {}
+    accepted_differences: list[str] = []
 
 
 class ServiceProgress(Spec, frozen=True, kw_only=True):

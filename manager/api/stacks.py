@@ -29,7 +29,12 @@ from manager.dispatcher.liveness import current_heartbeat_timing
 from manager.stacks.apply_variables import check_variables_unchanged, plan_apply_variables
 from manager.stacks.builds import describe_sync_failure
 from manager.stacks.capacity import add_capacity_errors_to_plan
-from manager.stacks.compose_import.planning import check_nothing_left_behind, plan_import, without_imported_ports
+from manager.stacks.compose_import.planning import (
+    check_nothing_left_behind,
+    describe_possible_projects,
+    plan_import,
+    without_imported_ports,
+)
 from manager.stacks.gitops import disable_gitops_sync, enable_gitops_sync, plan_commit_deploy, validate_gitops_settings
 from manager.stacks.history import build_stack_history
 from manager.stacks.moved_tags import UnconfirmedTags
@@ -131,6 +136,7 @@ class StacksApi(Endpoints):
         check_project_volumes_kept(self._context.store.view(), name, body.project, body.only)
         prepared = await asyncio.to_thread(prepare_deployment, name, replace(body, author=revision_author(body.author)))
         is_import = body.import_choice == IMPORT_PROJECT
+        previews_import = is_import and http.query_bool(request, "dry-run")
 
         def build(view: StoreView) -> PlannedDeploy:
             if not is_import:
@@ -138,9 +144,13 @@ class StacksApi(Endpoints):
             if body.build_attempt:
                 return plan_commit_deploy(view, prepared, self._context.vault)
             deployment = with_kept_contents(view, name, prepared.deployment, self._context.vault)
-            check_variables_unchanged(view, name, deployment, self._context.vault)
+            deployment = replace(deployment, notes=[*deployment.notes, *describe_possible_projects(view, prepared)])
+            if not previews_import:  # the client stores the server's env files only afterward
+                check_variables_unchanged(view, name, deployment, self._context.vault)
             if is_import:
-                return plan_import(view, prepared._replace(deployment=deployment), self._context.vault)
+                return plan_import(
+                    view, prepared._replace(deployment=deployment), self._context.vault, is_dry_run=previews_import
+                )
             planned = plan_deploy(view, prepared._replace(deployment=deployment), self._context.vault)
             return without_starting_services(view, planned) if deployment.no_start else planned
 

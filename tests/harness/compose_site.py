@@ -15,6 +15,7 @@ from typing import Any
 
 from examples.lab.host import REPO, Host
 from tests.databases.bank_cluster import HOST_MOUNTS
+from tests.harness.conda import find_or_install_program
 from tests.harness.images import BUSYBOX, archive, busybox_layer
 from tests.harness.plugins import PLUGINS
 from tests.harness.servers import Servers
@@ -22,7 +23,6 @@ from tests.harness.wait import until
 
 DATABASE_IMAGE = "localhost:5000/postgres:15"
 TIMEOUT = 240  # seconds
-_DOCKER_ENGINE = REPO / ".venv/peer"  # unpacked by packaging/peer
 _PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"
 _START_DOCKERD = """
 mkdir -p /tmp/docker /var/lib/docker
@@ -93,7 +93,11 @@ def describe_project() -> dict[str, Any]:
 class ComposeSite:
     """`acknowledged` has the time at which each visit was confirmed, by its ID."""
 
-    def __init__(self, servers: Servers, host: Host) -> None:
+    def __init__(self, servers: Servers, host: Host, name: str = "blog") -> None:
+        self.name = name
+        self.checkout = servers.laptop.directory
+        self.url = f"http://{host.ip}:8080"
+        self.curl_options: tuple[str, ...] = ()
         self.servers = servers
         self.host = host
         self.acknowledged: dict[str, float] = {}
@@ -101,16 +105,27 @@ class ComposeSite:
     def shell(self, script: str, timeout: float = TIMEOUT) -> str:
         """Run a script in the server's project directory, where `docker` addresses that host's dockerd."""
         environment = ("env", "-i", _PATH, "HOME=/root", "DOCKER_BUILDKIT=0")
-        return self.host.run(*environment, "sh", "-ec", f"cd /root/blog\n{script}", timeout=timeout)
+        return self.host.run(
+            *environment, "sh", "-ec", f"mkdir -p /root/{self.name}; cd /root/{self.name}\n{script}", timeout=timeout
+        )
 
-    def install_docker(self) -> None:
-        assert _DOCKER_ENGINE.exists(), "Docker Engine is missing: run packaging/peer"
+    def install_docker(self, *, newest: bool = False) -> None:
+        """Install Debian 13's Docker, or else Debian sid's with the containerd image store and the newest Compose."""
         root = self.host.root
-        (root / "root/blog").mkdir()
-        for program in (shutil.which("docker"), *_DOCKER_ENGINE.iterdir()):
+        engine = REPO / ".venv/peer"
+        compose = str(PLUGINS / "docker-compose")
+        if newest:
+            engine = REPO / ".venv/peer-sid"
+            compose = find_or_install_program("docker-compose", "docker-compose")
+            (root / "etc/docker").mkdir(exist_ok=True)
+            (root / "etc/docker/daemon.json").write_text('{"features": {"containerd-snapshotter": true}}')
+        assert engine.exists(), "Docker Engine is missing: run `packaging/peer` and `packaging/peer sid`"
+
+        for program in (shutil.which("docker"), *engine.iterdir()):
             shutil.copy(program, root / "usr/local/bin")
         (root / "root/.docker/cli-plugins").mkdir(parents=True)
-        shutil.copy(PLUGINS / "docker-compose", root / "root/.docker/cli-plugins")
+        for plugin in (compose, PLUGINS / "docker-buildx"):
+            shutil.copy(plugin, root / "root/.docker/cli-plugins")
         self.start_dockerd()
         self.load_database_image("original")
 
@@ -126,7 +141,7 @@ class ComposeSite:
         self.shell("docker load -i /tmp/image.tar")
 
     def start(self, project: dict[str, Any]) -> None:
-        for directory in (self.host.root / "root/blog", self.servers.laptop.directory):
+        for directory in (self.host.root / "root" / self.name, self.checkout):
             _write_project(directory, project)
         self.shell("docker compose up --wait")
         self.query("create table visits (id bigint)")
@@ -137,7 +152,7 @@ class ComposeSite:
 
     def docker_states(self) -> list[str]:
         template = "{{.State.Status}} {{.HostConfig.RestartPolicy.Name}}"
-        return self.shell(f"docker inspect -f '{template}' blog-db-1 blog-web-1").splitlines()
+        return self.shell(f"docker inspect -f '{template}' {self.name}-db-1 {self.name}-web-1").splitlines()
 
     def visit(self) -> bool:
         id = str(time.monotonic_ns())
@@ -168,9 +183,9 @@ class ComposeSite:
         assert lost == [set(), set(), set()], f"lost rows, uploads and sessions: {lost}"
 
     def _fetch(self, script: str) -> str:
-        url = f"http://{self.host.ip}:8080/cgi-bin/{script}"
+        url = f"{self.url}/cgi-bin/{script}"
         limits = ("--connect-timeout", "0.5", "--max-time", "5")
-        command = self.servers.lab.rack.command("curl", "--noproxy", "*", "-sf", *limits, url)
+        command = self.servers.lab.rack.command("curl", "--noproxy", "*", "-sf", *limits, *self.curl_options, url)
         return subprocess.run(command, capture_output=True, text=True, check=False).stdout
 
 
@@ -183,8 +198,8 @@ def _write_project(directory: Path, project: dict[str, Any]) -> None:
         "www/cgi-bin/visit": _VISIT_SCRIPT.format(psql=postgres_program("psql")),
         "www/cgi-bin/list": _LIST_SCRIPT.format(psql=postgres_program("psql")),
     }
-    shutil.copy(BUSYBOX, directory)
     (directory / "www/cgi-bin").mkdir(parents=True, exist_ok=True)
+    shutil.copy(BUSYBOX, directory)
     for name, content in files.items():
         (directory / name).write_text(content)
         (directory / name).chmod(0o755)

@@ -45,7 +45,10 @@ class SimulatedNode:
         return self
 
     async def inspect_project(self, project):
-        return copy.deepcopy([*self.world.docker.values()])
+        documents = copy.deepcopy(self.world.docker)
+        for id, document in documents.items():
+            document["NetworkSettings"] = {"Networks": {"blog_default": {"NetworkID": self.world.network_ids[id]}}}
+        return [*documents.values()]
 
     async def set_restart_policy(self, id, name, attempts=0):
         self.step()
@@ -53,7 +56,24 @@ class SimulatedNode:
 
     async def start(self, id):
         self.step()
+        assert self.world.can_start(id)
         self.world.docker[id]["State"]["Running"] = True
+
+    async def find(self, path):
+        return self.world.network
+
+    get = find
+
+    async def delete(self, path):
+        self.step()
+        self.world.network = None
+
+    async def post(self, path, body):
+        self.step()
+        if path == "/networks/create":
+            self.world.network = {"ConfigOnly": False, **body, "Id": self.world.steps}
+        else:
+            self.world.network_ids[body["Container"]] = self.world.network["Id"]
 
     async def stop(self, id):
         self.step()
@@ -110,6 +130,8 @@ class ImportWorld:
         self.cluster.fails = lambda task: is_broken and "_db" in task.name
         self.docker = {each.id: _describe_container(each) for each in compose_project().containers}
         self.original = copy.deepcopy(self.docker)
+        self.network = {"Name": "blog_default", "Id": 0, "ConfigOnly": False}
+        self.network_ids = dict.fromkeys(self.docker, 0)
         self.acknowledged = []
         self.docker_rows = []
         self.shoal_rows = None
@@ -166,6 +188,9 @@ class ImportWorld:
         endpoints = filter(None, (build_service_endpoint(self.view(), id) for id in endpoint_ids))
         return any(backend.ready for endpoint in endpoints for backend in endpoint.backends)
 
+    def can_start(self, id):
+        return self.network and self.network["Id"] == self.network_ids[id] and not self.network["ConfigOnly"]
+
     def is_docker_running(self):
         return any(document["State"]["Running"] for document in self.docker.values())
 
@@ -191,6 +216,7 @@ class ImportWorld:
             self.cluster.advance(2)
             self._visit_site()
             assert not (self.is_docker_running() and self.running_tasks()), self.faults
+            assert not self.running_tasks() or self.network["ConfigOnly"], self.faults
         await asyncio.sleep(2 * STOP_DURATION)
         self.cluster.advance(10)
         for node in self._nodes:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from functools import cache
 
 from common.model import NodeDescription
 from common.model.feature_gates import SUPPORTED_FEATURES
@@ -14,6 +15,7 @@ from common.specs.node_resources import parse_node_resources
 from common.version import NODE_VERSION
 from worker.host import host
 from worker.host.cdi import discover_cdi_devices
+from worker.host.docker_roots import find_docker_roots
 
 _PLUGINS = {
     "Log": ("json-file", "local", "none"),
@@ -38,4 +40,10 @@ def describe_local_node(settings: DaemonSettings) -> NodeDescription:
         engine=EngineDescription(engine_version=NODE_VERSION, labels=labels, plugins=plugins),
         features=SUPPORTED_FEATURES,
         exposes_all_containers=settings.managers_reach == "all",
+        has_docker=not settings.instance_suffix and _has_docker(),
     )
+
+
+@cache
+def _has_docker() -> bool:
+    return bool(find_docker_roots())

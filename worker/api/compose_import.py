@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import aclosing
 
 import msgspec
@@ -9,21 +10,32 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
+from common.compose.import_choice import IMPORT_PROJECT
 from common.compose.names import check_stack_name
-from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable
+from common.errors import Conflict, InvalidArgument, ShoalError, Unavailable
 from common.model import Deployment
 from common.model.compose_import import ComposeImport, FoundComposeProject
 from common.net.tunnel_api import LOCATE_PATH, NodeLocation
-from common.protocol.compose_import_api import ADVANCE_IMPORT_PATH, ADVANCE_LOCAL_IMPORT_PATH, FIND_PROJECT_PATH
+from common.protocol.compose_import_api import (
+    ADVANCE_IMPORT_PATH,
+    ADVANCE_LOCAL_IMPORT_PATH,
+    ENV_FILES_PATH,
+    FIND_PROJECT_PATH,
+    LIST_PROJECTS_PATH,
+    LOCAL_ENV_FILES_PATH,
+)
 from common.settings import DaemonSettings
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.api.tunnel.remote_post import post_to_node
+from worker.compose_import.configuration import with_differences
+from worker.compose_import.env_files import read_env_files
 from worker.compose_import.importer import ComposeImporter
-from worker.compose_import.survey import SURVEY_TIMEOUT, find_projects
+from worker.compose_import.survey import SURVEY_TIMEOUT, find_projects, list_docker_projects
 from worker.engine.containers import ContainerManager
 from worker.membership.manager_api import LocalManagerClient
 
 NODE_TIMEOUT = SURVEY_TIMEOUT + 2  # seconds
+_MAX_OTHER_PROJECTS = 100
 
 
 def routes(manager: LocalManagerClient, pool: NodeTunnelPool) -> list[web.RouteDef]:
@@ -36,7 +48,19 @@ def routes(manager: LocalManagerClient, pool: NodeTunnelPool) -> list[web.RouteD
         async with aclosing(post_to_node(pool, node, ADVANCE_LOCAL_IMPORT_PATH, record)) as lines:
             return web.Response(body=b"".join([line async for line in lines]), content_type="application/json")
 
-    return [web.post(ADVANCE_IMPORT_PATH, advance)]
+    async def env_files(request: web.Request) -> web.Response:
+        check_stack_name(request.query.get("name", ""))
+        manager.require_local_manager()
+        target = f"{LOCAL_ENV_FILES_PATH}?{request.rel_url.raw_query_string}"
+        found = []
+        for _, result in await pool.get_json_from_nodes(await _list_nodes(manager), target, NODE_TIMEOUT):
+            if isinstance(result, Conflict):
+                raise result
+            if not isinstance(result, ShoalError):  # the deploy reports the other failures
+                found += result
+        return http.json_response(found)
+
+    return [web.post(ADVANCE_IMPORT_PATH, advance), web.get(ENV_FILES_PATH, env_files, allow_head=False)]
 
 
 def node_routes(
@@ -51,7 +75,21 @@ def node_routes(
     async def advance(request: web.Request) -> web.Response:
         return http.json_response(await importer.advance(await _read_record(request)))
 
-    return [web.get(FIND_PROJECT_PATH, find, allow_head=False), web.post(ADVANCE_LOCAL_IMPORT_PATH, advance)]
+    async def list_projects(request: web.Request) -> web.Response:
+        return http.json_response(await list_docker_projects(settings))
+
+    async def env_files(request: web.Request) -> web.Response:
+        projects = await find_projects(settings, containers.list(), check_stack_name(request.query.get("name", "")))
+        names = request.query.getall("file", ())
+        found = [await asyncio.to_thread(read_env_files, project, names) for project in projects if project.directory]
+        return http.json_response(found)
+
+    return [
+        web.get(FIND_PROJECT_PATH, find, allow_head=False),
+        web.get(LIST_PROJECTS_PATH, list_projects, allow_head=False),
+        web.get(LOCAL_ENV_FILES_PATH, env_files, allow_head=False),
+        web.post(ADVANCE_LOCAL_IMPORT_PATH, advance),
+    ]
 
 
 async def with_compose_projects(
@@ -60,16 +98,28 @@ async def with_compose_projects(
     """Add what the nodes have of a Compose project with the stack's name."""
     target = f"{FIND_PROJECT_PATH}?name={check_stack_name(stack)}"
     projects = []
-    notes = [*deployment.notes]
+    responding = []
     for node, result in await pool.get_json_from_nodes(await _list_nodes(manager), target, NODE_TIMEOUT):
-        if isinstance(result, NotFound):  # the node is down, or runs version 0.2.0
-            continue
         if isinstance(result, ShoalError):
-            notes.append(f"cannot check node {node.host} for a Docker Compose project: {result.message}")
+            found = [FoundComposeProject(obstacles=[result.message], is_incomplete=True, is_unreachable=True)]
         else:
             found = msgspec.convert(result, list[FoundComposeProject])
-            projects += [replace(project, node_id=node.node_id) for project in found]
-    return replace(deployment, compose_projects=projects, notes=notes)
+            responding.append(node)
+        projects += [replace(project, node_id=node.node_id) for project in found]
+
+    if not any(project.containers for project in projects):
+        deployment = replace(deployment, other_projects=await _list_other_projects(responding, pool))
+    elif deployment.import_choice == IMPORT_PROJECT:
+        projects = [await asyncio.to_thread(with_differences, each, stack, deployment.project) for each in projects]
+    return replace(deployment, compose_projects=projects)
+
+
+async def _list_other_projects(nodes: list[NodeLocation], pool: NodeTunnelPool) -> dict[str, list[str]]:
+    projects = {}
+    for _, result in await pool.get_json_from_nodes(nodes, LIST_PROJECTS_PATH, NODE_TIMEOUT):
+        if not isinstance(result, ShoalError):  # the list is only a hint
+            projects.update(result)
+    return dict(sorted(projects.items())[:_MAX_OTHER_PROJECTS])
 
 
 async def _read_record(request: web.Request) -> ComposeImport:

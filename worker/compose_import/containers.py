@@ -8,6 +8,8 @@ from contextlib import suppress
 from itertools import groupby
 from operator import attrgetter
 
+from msgspec.structs import replace
+
 from common.errors import Conflict, Forbidden, ShoalError
 from common.model.compose_import import ComposeContainer, ComposeImport
 from worker.compose_import.engine import ComposeEngine, Document, health_of, project_filter, restart_policy_of
@@ -57,8 +59,10 @@ class ComposeContainers:
 
     async def restore(self) -> None:
         """Restore the restart policies, and start the containers that were running. One failure does not hold back the others."""
-        existing = await self.inspect()
-        containers = [container for container in self._containers if container.id in existing]
+        # A `docker compose up` during the import may have recreated a container that the fence then kept from starting.
+        current = {document["Name"].removeprefix("/"): id for id, document in (await self.inspect()).items()}
+        containers = [replace(each, id=current.get(each.name, each.id)) for each in self._containers]
+        containers = [container for container in containers if container.id in current.values()]
         for container in containers:
             await self._engine.set_restart_policy(container.id, container.restart_policy, container.restart_attempts)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import json
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -22,6 +23,10 @@ CONFIG_HASH_LABEL = "com.docker.compose.config-hash"  # tasks have the other lab
 REQUEST_TIMEOUT = 60.0  # seconds
 
 Document = dict[str, Any]
+
+
+class EngineAbsent(Unavailable):
+    """The engine does not serve its socket."""
 
 
 def is_system_daemon(settings: DaemonSettings) -> bool:
@@ -51,6 +56,18 @@ class ComposeEngine:
     async def get(self, path: str, **query: str) -> Any:
         async with self._request("GET", path, params=query) as response:
             return await response.json()
+
+    async def find(self, path: str) -> Document | None:
+        try:
+            return dict(await self.get(path))
+        except NotFound:
+            return None
+
+    async def post(self, path: str, body: Document | None, **query: str) -> None:
+        await self._send("POST", path, json=body, params=query)
+
+    async def import_image(self, name: str, files: bytes) -> None:
+        await self._send("POST", "/images/create", data=io.BytesIO(files), params={"fromSrc": "-", "repo": name})
 
     async def delete(self, path: str, **query: str) -> None:
         with suppress(NotFound):
@@ -96,10 +113,12 @@ class ComposeEngine:
                 session.request(method, f"http://localhost{path}", **options) as response,
             ):
                 if self.name != SHOAL_ENGINE and response.headers.get("Server", "").startswith("Shoal/"):
-                    raise Unavailable(f"{self._socket} is Shoal's socket, not Docker's")
+                    raise EngineAbsent(f"{self._socket} is Shoal's socket, not Docker's")
                 if response.status >= 400:
                     raise error_from_status(response.status, f"{self.name}: {(await response.json())['message']}")
                 yield response
+        except aiohttp.ClientConnectorError:
+            raise EngineAbsent(f"{self.name} does not listen at {self._socket}") from None
         except (aiohttp.ClientError, OSError) as error:
             raise Unavailable(f"{self.name} does not respond at {self._socket} ({type(error).__name__})") from None
 

@@ -15,13 +15,14 @@ from common.model.compose_import import ComposeImport, ImportedVolume
 from common.net.tcp_sockets import process_net_dir, read_tcp_sockets
 from common.project_paths import AUTOMATIC, CONTENT_POLICY_LABEL, DELIVERY_LABELS, FILES_IMAGE_LABEL
 from common.projectfiles.listing import Listing
+from common.projectfiles.node_files import format_files
 from common.settings import DaemonSettings
 from common.text.sizes import format_size
 from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
 from worker.compose_import.copying import PathCopy, measure_source
 from worker.compose_import.engine import ComposeEngine, connect_engine
 from worker.compose_import.images import prefetch_image, take_image
-from worker.compose_import.project_files import adopt_files, check_read_only_path, format_files, list_tracked_files
+from worker.compose_import.project_files import adopt_files, check_read_only_path, list_tracked_files
 from worker.engine.container.container import SERVICE_LABEL, SERVICE_NAME_LABEL, Container
 from worker.engine.containers import ContainerManager
 from worker.engine.spec.mounts import MOUNT_PATH_LABEL
@@ -61,20 +62,19 @@ class ImportHost:
         total = sum(sizes.values())
         needed = total + min(total, MAX_PENDING_SEGMENTS * SEGMENT_SIZE)
         available = await asyncio.to_thread(available_replica_space, self.volumes.replicas_dir.parent)
-        if needed > available:
+        if total and needed > available:
             raise NoSpace(
                 f"the copy needs {format_size(needed, 3)}, but node {record.node_name} has {format_size(available, 3)} "
-                "for volumes: free some space"
+                "for volumes: free some space, or use a large project directory in place by mounting its absolute path"
             )
         return sizes
 
     async def prepare_images(self, record: ComposeImport) -> None:
         for name in record.pulled_images:
             await prefetch_image(self.images, self.distribution, name)
-        copied = [source for volume in record.volumes for source in volume.sources.values()]
         for source, image in record.read_only_paths.items():
             async with self.images.mount_image(image) as root:
-                await run_in_thread_shielded(check_read_only_path, source, root, copied)
+                await run_in_thread_shielded(check_read_only_path, record, source, root)
         for name, id in record.kept_images.items():
             await take_image(self.images, self.connect_engine(record), name, id)
 

@@ -18,7 +18,9 @@ from common.model.compose_import import (
 )
 from common.protocol.compose_import_api import ImportReport
 from worker.compose_import.containers import ComposeContainers
+from worker.compose_import.fence import ComposeFence
 from worker.compose_import.host import ImportHost
+from worker.compose_import.project_files import encode_read_only_files
 from worker.compose_import.transfer import ProjectTransfer
 from worker.host.locks import KeyedLocks
 
@@ -47,7 +49,7 @@ class ComposeImporter:
     async def advance(self, record: ComposeImport) -> ImportReport:
         try:
             if record.state == PLANNED:
-                return ImportReport(is_done=True, sizes=await self._host.measure_volumes(record))
+                return await self._plan(record)
             async with self._locks[record.stack]:
                 if record.state == REVERTING:
                     return await self._revert(record)
@@ -56,6 +58,11 @@ class ComposeImporter:
                 return await self._advance_transfer(record)
         except (ShoalError, OSError) as error:
             return ImportReport(error=describe_failure(error))
+
+    async def _plan(self, record: ComposeImport) -> ImportReport:
+        sizes = await self._host.measure_volumes(record)
+        files = await asyncio.to_thread(encode_read_only_files, record)
+        return ImportReport(is_done=True, sizes=sizes, read_only_files=files)
 
     async def _advance_transfer(self, record: ComposeImport) -> ImportReport:
         if record.state == PREPARING and record.id not in self._transfers and record.id not in self._ended:
@@ -71,6 +78,7 @@ class ComposeImporter:
         await self._end_transfer(record.id)
         if record.engine == SHOAL_ENGINE:
             await ComposeContainers(self._host.connect_engine(record), record).remove()
+        await self._fence_of(record).activate_placeholders()
         return ImportReport(is_done=True)
 
     async def _revert(self, record: ComposeImport) -> ImportReport:
@@ -83,6 +91,8 @@ class ComposeImporter:
         try:
             if record.has_switched and record.id not in self._restored:
                 await self._restore_containers(record)
+            if record.has_switched:
+                await self._fence_of(record).remove_pending_placeholders()
         finally:  # also after a failure, because the copies may have filled Docker's disk
             await self._host.discard_volumes(record)
         return ImportReport(is_done=True)
@@ -92,9 +102,13 @@ class ComposeImporter:
         if record.id not in self._fully_stopped:
             await containers.finish_interrupted_stop()
             self._fully_stopped.add(record.id)
+        await self._fence_of(record).restore_networks()
         with self._host.leave_ports_free(record):
             await containers.restore()
         self._restored.add(record.id)
+
+    def _fence_of(self, record: ComposeImport) -> ComposeFence:
+        return ComposeFence(self._host.connect_engine(record), record)
 
     async def _end_transfer(self, id: str) -> ProjectTransfer | None:
         self._ended.add(id)

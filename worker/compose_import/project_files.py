@@ -3,36 +3,42 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
 from pathlib import Path
 
 from common.errors import Conflict
+from common.model.compose_import import ComposeImport
 from common.projectfiles.gitignore import IgnoreRules
-from common.projectfiles.listing import DIRECTORY, Listing, as_valid_unicode, relative_name, scan_path
+from common.projectfiles.listing import (
+    DIRECTORY,
+    FileEntry,
+    Listing,
+    encode_listing,
+    scan_path,
+)
 from common.projectfiles.merge import DeliveredFiles
+from common.projectfiles.node_files import describe_missing_files
 from worker.runtime.syscalls import open_directory
 from worker.volumes.project_record import DeliveryRecord, write_record
 from worker.volumes.project_tree import ProjectTree, read_manifest, scan_image
 
-_MAX_LISTED_FILES = 5
+
+def check_read_only_path(record: ComposeImport, source: str, image_root: Path) -> None:
+    """Raise Conflict unless the uploaded checkout has the node's files."""
+    if problem := describe_missing_files(source, _list_read_only_files(record, source), scan_image(image_root)):
+        raise Conflict(problem)
 
 
-def check_read_only_path(source: str, image_root: Path, copied: Sequence[str]) -> None:
-    """Raise Conflict unless the checkout has the node's files, which are often certificates or production settings.
+def encode_read_only_files(record: ComposeImport) -> dict[str, dict[str, FileEntry]]:
+    """List the read-only paths for a client's plan, which uploads nothing."""
+    return {source: encode_listing(_list_read_only_files(record, source)) for source in record.read_only_paths}
 
-    `copied` lists the paths that become volumes.
-    """
+
+def _list_read_only_files(record: ComposeImport, source: str) -> Listing:
     if not os.path.exists(source):
-        return
-    checkout = scan_image(image_root)
+        return {}
+    copied = (path for volume in record.volumes for path in volume.sources.values())
     nested = [path.removeprefix(f"{source}/") for path in copied if path.startswith(f"{source}/")]
-    files = _without_directories(scan_path(source, excluded=nested).listing)
-    names = [name for name, entry in files.items() if name not in checkout or checkout[name].content != entry.content]
-    if names:
-        raise Conflict(
-            f"your checkout lacks the node's version of {format_files(source, names)}: copy it into the project, or "
-            f"mount {source} by its absolute path"
-        )
+    return _without_directories(scan_path(source, excluded=nested).listing)
 
 
 def list_tracked_files(image_root: Path) -> Listing:
@@ -53,12 +59,6 @@ def adopt_files(volume: Path, checkout: Listing) -> list[str]:
         different = {name: entry for name, entry in existing.items() if name not in equal}
         write_record(root, DeliveryRecord(files=DeliveredFiles(written=equal, offered=different, unverified={*equal})))
     return [*different]
-
-
-def format_files(directory: str, names: Sequence[str]) -> str:
-    paths = sorted(as_valid_unicode(f"{directory}/{relative_name(name)}").removesuffix("/") for name in names)
-    listed = ", ".join(paths[:_MAX_LISTED_FILES])
-    return listed if len(paths) <= _MAX_LISTED_FILES else f"{listed} and {len(paths) - _MAX_LISTED_FILES} more"
 
 
 def _without_directories(listing: Listing) -> Listing:

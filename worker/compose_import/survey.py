@@ -3,26 +3,38 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import posixpath
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from operator import itemgetter
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from common.compose.service_names import SERVICE_KEY_LABEL
 from common.errors import InvalidArgument, ShoalError
-from common.model.compose_import import DOCKER_ENGINE, SHOAL_ENGINE, ComposeContainer, ComposeMount, FoundComposeProject
+from common.model.compose_import import (
+    DOCKER_ENGINE,
+    FENCE_LABEL,
+    SHOAL_ENGINE,
+    ComposeContainer,
+    ComposeMount,
+    ComposeNetwork,
+    FoundComposeProject,
+)
 from common.protocol.compose_import_api import digest_value
 from common.settings import DaemonSettings
 from common.specs.bind_mounts import can_hold_data, is_within, normalize_host_path
 from common.text.image_reference import parse_reference
+from worker.compose_import.configuration import digest_variables, list_container_settings, list_image_settings
 from worker.compose_import.engine import (
     CONFIG_HASH_LABEL,
     PROJECT_LABEL,
     ComposeEngine,
     Document,
+    EngineAbsent,
     connect_engine,
     health_of,
     is_one_off,
@@ -30,10 +42,14 @@ from worker.compose_import.engine import (
     project_filter,
     restart_policy_of,
 )
+from worker.compose_import.host_references import find_host_references
 from worker.engine.container.container import Container
+from worker.host.docker_roots import find_docker_roots
 
-DOCKER_VOLUMES = Path("/var/lib/docker/volumes")
 SURVEY_TIMEOUT = 10.0  # seconds for dockerd
+_DIRECTORY_LABEL = "com.docker.compose.project.working_dir"
+_ENV_FILES_LABEL = "com.docker.compose.project.environment_file"  # only set for --env-file
+_NETWORK_STATE_FIELDS = ("Id", "Created", "Containers", "Status")
 _MAX_SECRET_SIZE = 1 << 20  # bytes
 _ANONYMOUS_NAME = re.compile("[0-9a-f]{64}")  # Docker labels such volumes only since version 23
 
@@ -47,24 +63,59 @@ async def find_projects(settings: DaemonSettings, own: Iterable[Container], name
             projects.append(project)
     if is_system_daemon(settings):
         project = await _survey_docker(connect_engine(settings, DOCKER_ENGINE), name)
-        if project.containers or project.volumes:
+        if project.containers or project.volumes or project.is_incomplete:
             projects.append(project)
     return projects
 
 
+async def list_docker_projects(settings: DaemonSettings) -> dict[str, list[str]]:
+    """Return the services of each of Docker's projects. Raises ShoalError."""
+    if not is_system_daemon(settings) or not await asyncio.to_thread(_is_dockerd_running):
+        return {}
+    engine = connect_engine(settings, DOCKER_ENGINE)
+    services: dict[str, set[str]] = {}
+    filters = json.dumps({"label": [PROJECT_LABEL, SERVICE_KEY_LABEL, CONFIG_HASH_LABEL]})
+    for entry in await engine.get("/containers/json", all="1", filters=filters):
+        services.setdefault(entry["Labels"][PROJECT_LABEL], set()).add(entry["Labels"][SERVICE_KEY_LABEL])
+    return {name: sorted(keys) for name, keys in services.items()}
+
+
 async def _survey_docker(engine: ComposeEngine, name: str) -> FoundComposeProject:
-    obstacle = "dockerd is not running: start it"
+    roots = await asyncio.to_thread(find_docker_roots)
     if await asyncio.to_thread(_is_dockerd_running):  # otherwise, a connection could make systemd start it
         try:
             async with asyncio.timeout(SURVEY_TIMEOUT):
-                return await _survey(engine, name)
+                project = await _survey(engine, name)
+                if project.containers or project.volumes:
+                    return project
+                surveyed = (await engine.get("/info"))["DockerRootDir"]
+            roots = await asyncio.to_thread(_without_directory, roots, surveyed)
+        except EngineAbsent:
+            pass  # the process is a rootless dockerd, or runs in a container
         except TimeoutError:
-            obstacle = "dockerd does not respond: try again"
+            return FoundComposeProject(obstacles=["dockerd does not respond: try again"], is_incomplete=True)
         except ShoalError as error:
-            obstacle = error.message
-    directories = await asyncio.to_thread(sorted, DOCKER_VOLUMES.glob(f"{name}_*/_data"))
-    volumes = [ComposeMount(volume=directory.parent.name, source=str(directory)) for directory in directories]
-    return FoundComposeProject(volumes=volumes, obstacles=[obstacle])
+            return FoundComposeProject(obstacles=[error.message], is_incomplete=True)
+    return await asyncio.to_thread(survey_docker_roots, roots, name)
+
+
+def _without_directory(paths: list[Path], directory: str) -> list[Path]:
+    return [path for path in paths if path.resolve() != Path(directory).resolve()]
+
+
+def survey_docker_roots(roots: Iterable[Path], name: str) -> FoundComposeProject:
+    """Search the data directories of engines that cannot be queried. Blocking. Raises OSError."""
+    label = f'"{PROJECT_LABEL}":"{name}"'.encode()
+    for root in roots:
+        directories = sorted(root.glob(f"volumes/{name}_*/_data"))
+        volumes = [ComposeMount(volume=directory.parent.name, source=str(directory)) for directory in directories]
+        has_containers = any(label in file.read_bytes() for file in root.glob("containers/*/config.v2.json"))
+        if volumes or has_containers:
+            obstacle = (
+                f"{root} has the project, but its dockerd is not running: start it (rootless Docker is unsupported)"
+            )
+            return FoundComposeProject(volumes=volumes, obstacles=[obstacle], is_incomplete=has_containers)
+    return FoundComposeProject()
 
 
 def _is_dockerd_running() -> bool:
@@ -81,13 +132,69 @@ async def _survey(engine: ComposeEngine, name: str) -> FoundComposeProject:
     labeled = (await engine.get("/volumes", filters=project_filter(name)))["Volumes"] or ()
     volumes = [volume for volume in map(_describe_volume, labeled) if volume.volume and not volume.is_anonymous]
 
-    obstacles = [*filter(None, map(_describe_bad_state, documents))]
-    if documents:
-        obstacles += _find_outside_users(documents, await engine.get("/containers/json"))
-        options = (await engine.get("/info")).get("SecurityOptions") or ()
-        if engine.name == DOCKER_ENGINE and {"name=userns", "name=rootless"}.intersection(options):
-            obstacles.append("Docker remaps user IDs, so files would get the wrong owners: copy the volumes with tar")
-    return FoundComposeProject(engine=engine.name, containers=containers, volumes=volumes, obstacles=obstacles)
+    if not documents:
+        return FoundComposeProject(engine=engine.name, volumes=volumes)
+
+    everything = await engine.get("/containers/json", all="1")
+    ids = {document["Id"] for document in documents}
+    others = [entry for entry in everything if entry["Id"] not in ids and not _is_finished_one_off(entry)]
+    obstacles = [*filter(None, map(_describe_bad_state, documents)), *_find_outside_users(documents, others)]
+    options = (await engine.get("/info")).get("SecurityOptions") or ()
+    if engine.name == DOCKER_ENGINE and {"name=userns", "name=rootless"}.intersection(options):
+        obstacles.append("Docker remaps user IDs, so files would get the wrong owners: copy the volumes with tar")
+
+    used = {network for each in containers for network in each.networks} - {"bridge", "host", "none"}
+    networks = [network for network in await engine.get("/networks") if network["Name"] in used]
+    if any(FENCE_LABEL in (network.get("Labels") or ()) for network in networks):
+        obstacles.append(
+            "it was imported before, so Docker's data may be outdated: run `shoal up` without --import, or first return "
+            "to Compose as in docs/guides/from-docker.md"
+        )
+
+    labels = max(documents, key=itemgetter("Created"))["Config"]["Labels"]
+    directory = labels.get(_DIRECTORY_LABEL, "")
+    return FoundComposeProject(
+        engine=engine.name,
+        containers=containers,
+        volumes=volumes,
+        obstacles=obstacles,
+        networks=[_describe_network(engine, name, network, others) for network in networks],
+        directory=directory,
+        env_files=[*filter(None, labels.get(_ENV_FILES_LABEL, "").split(","))],
+        host_references=await asyncio.to_thread(find_host_references, _list_search_terms(name, directory, containers)),
+    )
+
+
+def _is_finished_one_off(entry: Document) -> bool:
+    return entry["State"] != "running" and is_one_off({"Config": {"Labels": entry.get("Labels") or {}}})
+
+
+def _describe_network(engine: ComposeEngine, project: str, network: Document, others: list[Document]) -> ComposeNetwork:
+    name = network["Name"]
+    neighbors = [other for other in others if name in _network_names(other)]
+    # Another project that is down may refer to a network with a custom name.
+    is_own = (network.get("Labels") or {}).get(PROJECT_LABEL) == project and name.startswith(f"{project}_")
+    is_private = is_own and not neighbors and network["Scope"] == "local" and engine.name == DOCKER_ENGINE
+    definition = {field: value for field, value in network.items() if field not in _NETWORK_STATE_FIELDS}
+    return ComposeNetwork(
+        name=name,
+        subnets=sorted(pool["Subnet"] for pool in network["IPAM"].get("Config") or () if pool.get("Subnet")),
+        is_internal=network["Internal"],
+        neighbors=sorted(map(_listed_name, neighbors)),
+        has_running_neighbors=any(other["State"] == "running" for other in neighbors),
+        definition=json.dumps(definition) if is_private else "",
+    )
+
+
+def _list_search_terms(project: str, directory: str, containers: list[ComposeContainer]) -> set[str]:
+    terms = {directory, f"-p {project}", f"--project-name {project}", f"COMPOSE_PROJECT_NAME={project}"}
+    terms.add(re.sub("^/(root|home/[^/]+)/", "~/", directory))
+    for container in containers:
+        terms.add(container.name)
+        for mount in container.volumes:
+            if not mount.read_only and can_hold_data(mount.source):
+                terms.update((mount.source, mount.volume))
+    return terms
 
 
 def _container_number(document: Document) -> int:
@@ -97,10 +204,11 @@ def _container_number(document: Document) -> int:
 
 async def _describe_container(engine: ComposeEngine, document: Document) -> ComposeContainer:
     config = document["Config"]
-    image = await engine.get(f"/images/{document['Image']}/json")
-    environment = config.get("Env") or ()
-    from_image = {*((image.get("Config") or {}).get("Env") or ())}.intersection(environment)
-    pairs = (entry.partition("=") for entry in environment)
+    # The containerd image store drops an image that loses its name to a build or a pull, even if a container runs it.
+    own_image = await engine.find(f"/images/{document['Image']}/json")
+    image = own_image or await engine.find(f"/images/{config['Image']}/json") or {}
+    variables = digest_variables(config)
+    settings = list_container_settings(document)
     mounts = [mount for mount in document["Mounts"] if mount["Type"] in ("bind", "volume")]
     return ComposeContainer(
         id=document["Id"],
@@ -108,16 +216,24 @@ async def _describe_container(engine: ComposeEngine, document: Document) -> Comp
         service=config["Labels"].get(SERVICE_KEY_LABEL, ""),
         hostname=config["Hostname"],
         image=config["Image"],
-        image_id=document["Image"],
+        image_id=image.get("Id", ""),
+        has_lost_image=own_image is None,
         image_digest=_find_registry_digest(config["Image"], image),
         is_running=document["State"]["Running"],
         restart_policy=restart_policy_of(document),
         restart_attempts=document["HostConfig"]["RestartPolicy"].get("MaximumRetryCount", 0),
-        variables={name: digest_value(value.encode()) for name, equals, value in pairs if equals},
-        image_variables=sorted(entry.partition("=")[0] for entry in from_image),
+        variables=variables,
+        image_variables=_list_equal_keys(variables, digest_variables(image.get("Config") or {})),
+        settings=settings,
+        image_settings=_list_equal_keys(settings, list_image_settings(image)),
+        networks=sorted(_network_names(document)),
         volumes=[await _describe_mount(engine, mount) for mount in mounts],
         published_ports=dict(_list_published_ports(document)),
     )
+
+
+def _list_equal_keys(first: dict[str, str], second: dict[str, str]) -> list[str]:
+    return sorted(key for key, _ in first.items() & second.items())
 
 
 def _find_registry_digest(name: str, image: Document) -> str:
@@ -179,28 +295,28 @@ def _describe_bad_state(document: Document) -> str:
     return ""
 
 
-def _find_outside_users(documents: list[Document], running: list[Document]) -> Iterator[str]:
-    """Name the running containers of other projects that would be left with outdated data, or without their backend."""
-    ids = {document["Id"] for document in documents}
+def _find_outside_users(documents: list[Document], others: list[Document]) -> Iterator[str]:
+    """Name the running containers of other projects that would be left with outdated data."""
     volumes = {mount.get("Name") for document in documents for mount in document["Mounts"]} - {None, ""}
     written = [path for document in documents for path in _written_project_paths(document)]
-    active = (document for document in documents if document["State"]["Running"])
-    networks = {name for document in active for name in _network_names(document)}
 
-    for other in running:
+    for other in others:
         mounts = other.get("Mounts") or ()
         shared = [f"volume {mount['Name']}" for mount in mounts if mount.get("Name") in volumes]
         shared += [mount["Source"] for mount in mounts if is_within(mount.get("Source", ""), written)]
-        shared += [f"network {name}" for name in sorted(networks & _network_names(other))]
-        if shared and other["Id"] not in ids:
-            yield f"container {other['Names'][0].removeprefix('/')} of another project also uses {shared[0]}: stop it first"
+        if shared and other["State"] in ("running", "paused", "restarting"):
+            yield f"container {_listed_name(other)} of another project also uses {shared[0]}: stop it first"
+
+
+def _listed_name(entry: Document) -> str:
+    return str((entry["Names"] or [entry["Id"]])[0]).removeprefix("/")
 
 
 def _written_project_paths(document: Document) -> list[str]:
-    directory = document["Config"]["Labels"].get("com.docker.compose.project.working_dir", "/")
+    directory = document["Config"]["Labels"].get(_DIRECTORY_LABEL, "/")
     sources = (mount["Source"] for mount in document["Mounts"] if mount["Type"] == "bind" and mount["RW"])
     return [source for source in sources if can_hold_data(source) and is_within(source, [directory])]
 
 
 def _network_names(document: Document) -> set[str]:
-    return {*(document["NetworkSettings"].get("Networks") or ())} - {"bridge", "host", "none"}
+    return {*(document["NetworkSettings"].get("Networks") or ())}

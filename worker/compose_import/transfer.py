@@ -14,6 +14,7 @@ from common.protocol.compose_import_api import ImportReport
 from common.text.sizes import format_size
 from worker.compose_import.containers import ComposeContainers
 from worker.compose_import.copying import PathCopy
+from worker.compose_import.fence import ComposeFence
 from worker.compose_import.host import ImportHost
 
 REPORT_INTERVAL = 1.0  # seconds
@@ -29,6 +30,7 @@ class ProjectTransfer:
         self._host = host
         self._record = record
         self._containers = ComposeContainers(host.connect_engine(record), record)
+        self._fence = ComposeFence(host.connect_engine(record), record)
         self._requested: set[str] = set()
         self._finished: set[str] = set()
         self._changed = ChangeSignal()
@@ -76,10 +78,12 @@ class ProjectTransfer:
             await self._copy_until_converged(copies)
             await self._finish_and_wait(COPYING, SWITCHING)
 
+            await self._fence.create_placeholders()
             await self._containers.check_unchanged()
             await self._record_served_ports()
             self.has_begun_stop = True
             await self._containers.stop()
+            await self._fence.block_networks()
             await self._run_pass(copies, is_final=True)
             await self._containers.check_still_stopped()
         self._finished.add(SWITCHING)

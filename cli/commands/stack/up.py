@@ -16,6 +16,7 @@ import click
 from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_INTERRUPTED, CliError, SilentExit
 from cli.compose.find import ComposeProject, ProjectLoader, find_service_key
+from cli.compose.server_env import ServerEnvFiles
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.typed import read_options
@@ -23,7 +24,13 @@ from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.stack.addresses import print_service_addresses
 from cli.stack.build_flags import BuildFlags
-from cli.stack.compose_import import add_import_steps, confirm_import, follow_import, has_active_import
+from cli.stack.compose_import import (
+    add_import_steps,
+    confirm_import,
+    follow_import,
+    format_unaccepted_differences,
+    has_active_import,
+)
 from cli.stack.database_ports import confirm_new_database_ports, warn_about_database_ports
 from cli.stack.failure_report import format_failure_report
 from cli.stack.logs import StackLogs
@@ -144,7 +151,8 @@ def up(session: CliSession, /, **given: Any) -> None:
     client = session.client
     node = DeployTargetNode(client)
     with prefetch_deploy_state(node, loader):
-        project = load_and_announce_project(session, loader)
+        server_env = ServerEnvFiles(client, loader) if options.import_project else None
+        project = load_and_announce_project(session, loader, server_env)
         watched_service = find_service_key(project.compose, options.exit_code_from)
         options = options._replace(names=tuple(project.options.services), exit_code_from=watched_service)
         options.warn_about_ignored()
@@ -156,14 +164,16 @@ def up(session: CliSession, /, **given: Any) -> None:
             return
 
         confirm_new_database_ports(client, project, yes=options.yes)
-        if options.import_project:
+        accepted: list[str] = []
+        if server_env:
             if has_active_import(client, project.name):
                 follow_import(client, project.name)
                 return
-            _preview_import(node, project, options)
+            accepted = _preview_import(node, project, options)
+            server_env.store()
 
         watcher = _create_watch_session(client, project, builds=not options.no_build) if options.watch else None
-        deployed = _build_and_deploy(node, project, options)
+        deployed = _build_and_deploy(node, project, options, accepted)
 
     if options.import_project:
         deployed.lines.finish()
@@ -196,19 +206,22 @@ def _apply_options(client: DaemonClient, project: ComposeProject, options: UpOpt
     return project
 
 
-def _preview_import(node: DeployTargetNode, project: ComposeProject, options: UpOptions) -> None:
+def _preview_import(node: DeployTargetNode, project: ComposeProject, options: UpOptions) -> list[str]:
+    """Show the plan, and return the differences that the user accepts."""
     preview = _compute_plan(node, project, options.build_flags)
     if not options.as_json:
         _print_plan(preview, project, as_json=False, show_values=False)
         sys.stdout.flush()
-        confirm_import(yes=options.yes)
+    return confirm_import(preview, yes=options.yes, can_prompt=not options.as_json)
 
 
 def _selected_services(project: ComposeProject) -> list[str]:
     return list(project.only or project.compose["services"])
 
 
-def _build_and_deploy(node: DeployTargetNode, project: ComposeProject, options: UpOptions) -> _Deployed:
+def _build_and_deploy(
+    node: DeployTargetNode, project: ComposeProject, options: UpOptions, accepted_differences: list[str]
+) -> _Deployed:
     services = _selected_services(project)
     lines = StatusLines(services, quiet=options.as_json)
     started_at = time.time()
@@ -219,6 +232,8 @@ def _build_and_deploy(node: DeployTargetNode, project: ComposeProject, options: 
         "Source": source,
         "RenewVolumes": options.renew_anon_volumes,
     }
+    if accepted_differences:
+        body["AcceptedDifferences"] = accepted_differences
     if options.force_recreate:
         body["Recreate"] = [*(options.names or services)]
     deploy = partial(deploy_project, node, project, no_recreate=options.no_recreate, no_start=options.no_start)
@@ -349,7 +364,8 @@ def plan(
     loader = ProjectLoader(project_options_from(session, given))
     node = DeployTargetNode(session.client)
     with prefetch_deploy_state(node, loader):
-        project = load_and_announce_project(session, loader)._replace(import_choice=import_choice)
+        server_env = ServerEnvFiles(session.client, loader) if import_project else None
+        project = load_and_announce_project(session, loader, server_env)._replace(import_choice=import_choice)
         confirm_project_origin(session.client, project, prompt=False)
         result = _compute_plan(node, project, BuildFlags())
     _print_plan(result, project, as_json=as_json, show_values=show_values)
@@ -363,7 +379,7 @@ def _compute_plan(node: DeployTargetNode, project: ComposeProject, flags: BuildF
     plan = plan_without_building(node, project, flags)
     warn_about_database_ports(node.client, project)
     if project.import_choice == IMPORT_PROJECT:
-        plan = add_import_steps(node.client, plan)
+        plan = add_import_steps(node.client, project, plan)
     if sources := find_variable_sources(project):
         plan["Variables"] = sources
     return plan
@@ -376,4 +392,4 @@ def _print_plan(plan: Plan, project: ComposeProject, *, as_json: bool, show_valu
         print(json.dumps(plan, indent=2, ensure_ascii=False))
         return
     print_plan_notes(plan)
-    print(*format_variable_sources(plan), *format_deploy_plan(plan), sep="\n")
+    print(*format_variable_sources(plan), *format_deploy_plan(plan), *format_unaccepted_differences(plan), sep="\n")

@@ -8,7 +8,13 @@ from collections import Counter
 from common.compose.names import STACK_LABEL
 from common.ids import random_hex_id
 from common.model import ContainerSpec, ServiceSpec
-from common.model.compose_import import SHOAL_ENGINE, ComposeMount, FoundComposeProject, ImportedVolume
+from common.model.compose_import import (
+    SHOAL_ENGINE,
+    ComposeMount,
+    FoundComposeProject,
+    ImportDifference,
+    ImportedVolume,
+)
 from common.model.shared import Mount
 from common.project_paths import display_path, is_files_image, path_of_volume
 from common.protocol.compose_import_api import digest_value
@@ -21,13 +27,15 @@ def container_spec_of(spec: ServiceSpec) -> ContainerSpec:
 
 
 class MountMatcher:
-    """Computes its results on construction. `obstacles` lists the data that the stack would not get."""
+    """Computes its results on construction. `obstacles` explains what the stack would not get, and `lost` names such data."""
 
     def __init__(self, prepared: PreparedDeployment, project: FoundComposeProject) -> None:
         self.volumes: dict[str, ImportedVolume] = {}
         self.read_only_paths: dict[str, str] = {}
         self.used_in_place: set[str] = set()
         self.obstacles: list[str] = []
+        self.lost: set[str] = set()
+        self.differences: list[ImportDifference] = []
         self._prepared = prepared
         self._project = project
         self._content_digests = {*map(digest_value, prepared.deployment.contents.values())}
@@ -38,6 +46,7 @@ class MountMatcher:
             slots[container.service] += 1
             if container.service in prepared.services:
                 self._match_container(container.service, slots[container.service], container.volumes)
+                self._compare_access(container.service, container.volumes)
         self._match_unmounted_volumes()
         for volume in self.volumes.values():
             self._drop_nested_sources(volume)
@@ -56,13 +65,36 @@ class MountMatcher:
             elif old.volume or can_hold_data(old.source):
                 self._reject_mount(key, old)
 
+    def _compare_access(self, key: str, mounts: list[ComposeMount]) -> None:
+        spec = container_spec_of(self._prepared.services[key])
+        old = {mount.target: mount for mount in mounts}
+        new = {posixpath.normpath(mount.target): mount for mount in spec.mounts if mount.type != "tmpfs"}
+        files = _secret_and_config_targets(spec)
+
+        changes = [f"the content of {target} is new, or cannot be compared" for target in sorted(files - old.keys())]
+        removed = sorted(old.keys() - new.keys() - files)
+        changes += [f"the mount at {target} is removed" for target in removed if not old[target].is_anonymous]
+        for target, mount in new.items():
+            if target not in old:
+                is_nested_path = is_within(target, old) and path_of_volume(self._prepared.name, mount.source)
+                if not is_nested_path:
+                    changes.append(f"a mount at {target} is added")
+            elif mount.read_only != old[target].read_only:
+                changes.append(f"{target} becomes {'read-only' if mount.read_only else 'writable'}")
+            elif mount_host_path(mount) not in ("", old[target].source):
+                changes.append(f"{target} changes from {old[target].source} to {mount_host_path(mount)}")
+        self.differences += [ImportDifference(text=f"service {key}: {change}") for change in changes]
+
     def _match_mount(self, key: str, old: ComposeMount, new: Mount) -> None:
         if not old.volume and not can_hold_data(old.source):
             return
         is_same_volume = bool(old.volume) and old.volume == new.source
         if mount_host_path(new) == old.source:
             if not old.read_only:
-                self.used_in_place.add(old.source)
+                self.used_in_place.add(_describe(old))
+            if old.volume:
+                text = f"service {key}: `docker compose down -v` or a prune would delete its data in {old.source}"
+                self.differences.append(ImportDifference(text=text))
         elif is_same_volume and (self._project.engine == SHOAL_ENGINE or (old.is_remote and not _is_local_volume(new))):
             self.used_in_place.add(f"volume {old.volume}")
         elif new.type == "image" and is_files_image(new.source) and old.read_only:
@@ -133,6 +165,8 @@ class MountMatcher:
         self.obstacles.append(f"{volume.title} would replace both {first} and {second}: use the file that Compose runs")
 
     def _reject_mount(self, key: str, old: ComposeMount) -> None:
+        if not old.read_only:
+            self.lost.add(_describe(old))
         if old.is_remote:
             remedy = "declare it with the driver_opts that `docker volume inspect` shows (plugins are not supported)"
         else:

@@ -19,10 +19,13 @@ from common.model.compose_import import (
     ComposeImport,
     FoundComposeProject,
 )
-from common.model.feature_gates import COMPOSE_IMPORTS
+from common.model.feature_gates import IMPORT_FENCES
+from common.projectfiles.deployed import DeployedPaths
 from common.specs.project_mounts import mounted_images
 from manager.stacks.compose_import.checks import find_obstacles, has_data, has_same_image_name
+from manager.stacks.compose_import.differences import find_differences
 from manager.stacks.compose_import.mounts import MountMatcher, container_spec_of
+from manager.stacks.compose_import.networks import find_network_obstacles
 from manager.stacks.overlay_view import UncommittedChangesView
 from manager.stacks.plan import DeployRejected
 from manager.stacks.planner import PlannedDeploy, plan_deploy
@@ -36,6 +39,7 @@ from manager.state.vault import Vault
 from manager.state.volume_lineage import find_reported_copies
 from manager.state.volumes import find_volume_placement
 from manager.store.base import PutObject, StoreView
+from manager.validation.normalization import uses_traefik_labels
 from manager.validation.operations import check_not_being_imported
 from manager.validation.version_skew import check_managers_support
 
@@ -43,7 +47,7 @@ from manager.validation.version_skew import check_managers_support
 def check_nothing_left_behind(view: StoreView, prepared: PreparedDeployment) -> None:
     """Raise Conflict, with the user's choices, if a deploy without an import would hide or duplicate a Compose project."""
     name = prepared.name
-    for project in prepared.deployment.compose_projects:
+    for project in _list_possible_projects(view, prepared):
         if project.engine == SHOAL_ENGINE:
             raise Conflict(
                 f"project {name} has containers that `docker compose` created on {_locate(view, project)}. Run "
@@ -55,6 +59,11 @@ def check_nothing_left_behind(view: StoreView, prepared: PreparedDeployment) -> 
             problem = (
                 f"would start without the data that {_locate(view, project)} has for it ({summarize_names(missing)})"
             )
+        elif project.is_incomplete and not _was_imported(view, name):
+            raise Conflict(
+                f"cannot check whether {_locate(view, project)} has data for project {name}: {project.obstacles[0]}. "
+                "To deploy without any such data, run `shoal up --start-empty`"
+            )
         elif project.is_running:
             problem = f"is already running in {_locate(view, project)}"
         else:
@@ -65,15 +74,44 @@ def check_nothing_left_behind(view: StoreView, prepared: PreparedDeployment) -> 
         )
 
 
+def describe_possible_projects(view: StoreView, prepared: PreparedDeployment) -> Iterator[str]:
+    """Yield notes about projects that do not stop a first deploy. A checkout's directory can have any name."""
+    if prepared.deployment.import_choice != ASK_ABOUT_IMPORT:
+        return
+    for project in prepared.deployment.compose_projects:
+        node = view.get(Node, project.node_id)
+        if node and project.is_unreachable and IMPORT_FENCES not in node.description.features:
+            yield f"cannot check node {node_name(node)}, which runs an earlier release, for a Docker Compose project"
+    for name, services in prepared.deployment.other_projects.items():
+        if {*services} == prepared.services.keys() and not _was_imported(view, name):
+            yield (
+                f"WARNING: Docker's project {name} has the same services, and this stack starts without its data. To "
+                f"import it, add `name: {name}` to the compose file, and run `shoal up --import`"
+            )
+
+
+def _list_possible_projects(view: StoreView, prepared: PreparedDeployment) -> Iterator[FoundComposeProject]:
+    """Skip the unreachable nodes that have reported no Docker."""
+    for project in prepared.deployment.compose_projects:
+        node = view.get(Node, project.node_id)
+        if node and (node.description.has_docker or not project.is_unreachable):
+            yield project
+
+
+def _was_imported(view: StoreView, name: str) -> bool:
+    earlier = find_import(view, name)
+    return earlier is not None and earlier.state == IMPORTED
+
+
 def _find_missing_data(view: StoreView, prepared: PreparedDeployment, project: FoundComposeProject) -> list[str]:
-    earlier = find_import(view, prepared.name)
-    if earlier and earlier.state == IMPORTED:
+    if _was_imported(view, prepared.name):
         return []
-    volumes = MountMatcher(prepared, project).volumes.values()
+    mounts = MountMatcher(prepared, project)
+    volumes = mounts.volumes.values()
     named = [volume.name for volume in volumes if not volume.service]
     if named and all(_has_volume(view, name) and not _is_being_removed(view, name) for name in named):
         return []  # the stack has been deployed before
-    return sorted(volume.title for volume in volumes)
+    return sorted({volume.title for volume in volumes} | mounts.lost)
 
 
 def without_imported_ports(owners: Mapping[str, str], deployment: Deployment, node_id: str) -> dict[str, str]:
@@ -83,12 +121,24 @@ def without_imported_ports(owners: Mapping[str, str], deployment: Deployment, no
     return {port: owner for port, owner in owners.items() if port not in freed}
 
 
-def plan_import(view: StoreView, prepared: PreparedDeployment, vault: Vault) -> PlannedDeploy:
+def plan_import(
+    view: StoreView, prepared: PreparedDeployment, vault: Vault, *, is_dry_run: bool = False
+) -> PlannedDeploy:
     """Plan a deploy whose services stay stopped and unpublished, with the record of their import. Raises ShoalError."""
     project = _select_project(view, prepared)
     node = require_object(view, Node, project.node_id)
     mounts = MountMatcher(prepared, project)
-    obstacles = [*find_obstacles(prepared, project, node), *mounts.obstacles]
+    specs = {key: replace(spec, traefik=uses_traefik_labels(view, spec)) for key, spec in prepared.services.items()}
+    obstacles = [
+        *find_obstacles(prepared, project, node),
+        *mounts.obstacles,
+        *find_network_obstacles(view, prepared, specs, project),
+    ]
+    differences = find_differences(prepared, specs, project, mounts)
+    accepted = {*prepared.deployment.accepted_differences}
+    unaccepted = [each.text for each in differences if each.needs_acceptance and each.text not in accepted]
+    if unaccepted and not (obstacles or is_dry_run):
+        obstacles = [*unaccepted, "to accept these differences, run `shoal up --import` with a current client"]
     if obstacles:
         lines = "".join(f"\n  {obstacle}" for obstacle in dict.fromkeys(obstacles))
         raise Conflict(f"cannot import project {prepared.name} from {_locate(view, project)}:{lines}")
@@ -106,7 +156,9 @@ def plan_import(view: StoreView, prepared: PreparedDeployment, vault: Vault) -> 
     changes += [PutObject(_hold_service(service, key, project)) for key, service in services.items()]
     changes.append(store_import(view, replace(record, state=PREPARING, changed_at=view.now)))
     notes = [*planned.plan.notes, *_describe_limits(prepared, project, mounts)]
-    return PlannedDeploy(replace(planned.plan, notes=notes, compose_import=record), changes)
+    notes += [each.text for each in differences if not each.needs_acceptance]
+    plan = replace(planned.plan, notes=notes, compose_import=replace(record, unaccepted=unaccepted))
+    return PlannedDeploy(plan, changes)
 
 
 def _select_project(view: StoreView, prepared: PreparedDeployment) -> FoundComposeProject:
@@ -114,7 +166,7 @@ def _select_project(view: StoreView, prepared: PreparedDeployment) -> FoundCompo
     deployment = prepared.deployment
     if caller.current_caller().role != caller.ADMIN:
         raise Forbidden("importing a Docker Compose project requires the admin role")
-    check_managers_support(view, COMPOSE_IMPORTS, "imports from Docker Compose")
+    check_managers_support(view, IMPORT_FENCES, "fencing an imported Compose project")
     check_not_being_imported(view, name)
     if prepared.translated.errors:
         raise DeployRejected(prepared.translated.errors)
@@ -123,11 +175,16 @@ def _select_project(view: StoreView, prepared: PreparedDeployment) -> FoundCompo
     if view.find(Service, "stack", name) or find_stack(view, name):
         raise Conflict(f"stack {name} already exists: omit --import to update it, or remove it with `shoal down` first")
 
-    projects = [project for project in deployment.compose_projects if project.containers] or deployment.compose_projects
+    possible = [*_list_possible_projects(view, prepared)]
+    projects = [project for project in possible if project.containers] or possible[:1]
     if not projects:
+        failures = "".join(
+            f"\n  cannot check {_locate(view, each)}: {summarize_names(each.obstacles)}"
+            for each in deployment.compose_projects
+        )
         raise Conflict(
-            f"no reachable node has a Compose project named {name}: pass the name that `docker compose ls --all` shows "
-            "with -p. A node that runs version 0.2.0 must be upgraded first"
+            f"no reachable node has a Compose project named {name} (Docker has: "
+            f"{', '.join(deployment.other_projects) or 'none'}): set the top-level `name` in the compose file{failures}"
         )
     if len(projects) > 1:
         places = " and ".join(sorted(_locate(view, project) for project in projects))
@@ -202,9 +259,18 @@ def _build_record(
     images = {image for spec in specs.values() for image in (spec.image, *mounted_images(spec.mounts))}
     volumes = stack_volume_names(prepared.services.values(), prepared.name)
     volumes |= {volume.name for volume in mounts.volumes.values() if not volume.service}
+    path_of_image = {each.image: path for path, each in DeployedPaths(prepared.deployment.project).contents().items()}
     order = _rank_by_dependencies(prepared)
     containers = [
-        replace(each, variables={}, image_variables=[], volumes=[], start_order=order.get(each.service, 0))
+        replace(
+            each,
+            variables={},
+            image_variables=[],
+            settings={},
+            image_settings=[],
+            volumes=[],
+            start_order=order.get(each.service, 0),
+        )
         for each in project.containers
     ]
     return ComposeImport(
@@ -218,7 +284,10 @@ def _build_record(
         volumes=[*mounts.volumes.values()],
         kept_images=kept,
         pulled_images=sorted(images - kept.keys()),
+        fenced_networks=project.private_networks,
+        placeholders=project.containers_without_fence,
         read_only_paths=mounts.read_only_paths,
+        checkout_paths={source: path_of_image.get(image, "") for source, image in mounts.read_only_paths.items()},
         new_volumes=sorted(name for name in volumes if _is_known_to_be_absent(view, name)),
     )
 

@@ -139,6 +139,9 @@ def _finish_when_started(view: StoreView, record: ComposeImport, report: ImportR
     wait = "" if _find_failure(view, record) else _describe_unready_service(view, record)
     if (wait or not report.is_done) and not _has_timed_out(view, record):
         return _show_progress(view, record, wait or report.error)
+    if record.placeholders and not report.is_done:
+        names = ", ".join(record.placeholders)
+        record = replace(record, notes=[*record.notes, f"WARNING: Docker can still start {names}: {report.error}"])
     released = (replace(service, import_node="") for service in _services(view, record))
     return [_end(view, record, IMPORTED), *map(PutObject, released)]
 

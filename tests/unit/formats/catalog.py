@@ -321,6 +321,7 @@ MESSAGES: dict[str, Any] = {
     "reference query": common.protocol.references.ReferenceQuery,
     "project files check request": common.protocol.project_files_api.CheckFilesRequest,
     "project files check response": common.protocol.project_files_api.CheckFilesResponse,
+    "compose env files": common.protocol.compose_import_api.ProjectEnvFiles,
     "compose import report": common.protocol.compose_import_api.ImportReport,
     "backup site request": common.protocol.backup_api.BackupSiteRequest,
     "backup site response": common.protocol.backup_api.BackupSite,

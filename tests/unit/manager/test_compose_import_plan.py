@@ -9,7 +9,14 @@ from common.auth import caller
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import Conflict, Forbidden, ShoalError
 from common.model import Deployment, Node, PinnedImage, Service, Volume
-from common.model.compose_import import SHOAL_ENGINE, STARTING, ComposeContainer, ComposeMount, FoundComposeProject
+from common.model.compose_import import (
+    SHOAL_ENGINE,
+    STARTING,
+    ComposeContainer,
+    ComposeMount,
+    ComposeNetwork,
+    FoundComposeProject,
+)
 from common.protocol.compose_import_api import ImportReport, digest_value
 from manager.stacks.compose_import.planning import check_nothing_left_behind, plan_import
 from manager.stacks.compose_import.transitions import abandon_import, advance_import
@@ -26,6 +33,7 @@ VAULT = Vault(bytes(32))
 RUNNING_DIGEST = "sha256:" + "1" * 64
 PGDATA = ComposeMount(target="/data", source="/docker/pgdata", volume="blog_pgdata")
 ANONYMOUS = ComposeMount(target="/cache", source="/docker/abc", volume="abc", is_anonymous=True)
+NETWORK = ComposeNetwork(name="blog_default", subnets=["172.18.0.0/16"], definition='{"Name": "blog_default"}')
 DEPLOY = {"labels": {COMPOSE_MODE_LABEL: "true"}}
 
 
@@ -39,11 +47,15 @@ def new_cluster(*volumes):
 
 
 def compose_project(*, is_running=True, **db_fields):
-    base = ComposeContainer(is_running=is_running, restart_policy="always")
+    base = ComposeContainer(
+        is_running=is_running, restart_policy="always", image_id="sha256:web", networks=["blog_default"]
+    )
     web = replace(base, id="w", name="blog-web-1", service="web", image="web:1", published_ports={"80/tcp": 80})
     db = replace(base, id="d", name="blog-db-1", service="db", hostname="abc123", volumes=[PGDATA])
     db = replace(db, image="postgres", image_id="sha256:id", image_digest=RUNNING_DIGEST)
-    return FoundComposeProject(node_id="two", containers=[replace(db, **db_fields), web], volumes=[PGDATA])
+    return FoundComposeProject(
+        node_id="two", containers=[replace(db, **db_fields), web], volumes=[PGDATA], networks=[NETWORK]
+    )
 
 
 def prepare(found=None, *, db=None, pgdata=None, choice="import"):
@@ -117,13 +129,16 @@ def test_volume_on_shoal_is_neither_copied_nor_deleted_by_a_revert():
         ({}, {"image": "postgres:18"}, "has data from postgres, but would run postgres:18"),
         ({}, {"volumes": []}, "would lose volume blog_pgdata at /data"),
         ({}, {"volumes": ["/srv/db:/data"]}, "would lose volume blog_pgdata"),
-        ({}, {"networks": ["proxy"]}, "is on network proxy"),
+        ({}, {"networks": ["proxy"]}, "networks change from blog_default to proxy"),
+        ({}, {"volumes": ["pgdata:/data", "/srv:/srv"]}, "a mount at /srv is added"),
+        ({"volumes": [replace(PGDATA, read_only=True)]}, {}, "/data becomes writable"),
+        ({"has_lost_image": True}, {}, "gets the current postgres"),
+        ({"image_id": ""}, {}, "--force-recreate"),
+        ({"networks": ["none"]}, {"network_mode": "none"}, "blog-db-1 is removed after the import"),
         ({}, {"network_mode": "host"}, "is on network host"),
         ({}, {"deploy": {**DEPLOY, "placement": {"constraints": ["node.id==one"]}}}, "excludes the node"),
         ({"image": "cloudflare/cloudflared"}, {"image": "cloudflare/cloudflared"}, "runs a tunnel"),
         ({"service": "other"}, {}, "has no service other"),
-        ({"variables": {"KEY": digest_value(b"server")}}, {"environment": {"KEY": "laptop"}}, "other values for KEY"),
-        ({"variables": {"KEY": digest_value(b"server")}}, {}, "other values for KEY"),
         ({"volumes": [replace(PGDATA, is_remote=True)]}, {}, "plugins are not supported"),
         ({"volumes": [ANONYMOUS]}, {"deploy": {**DEPLOY, "replicas": 0}}, "has no replica 1"),
         ({"volumes": [ANONYMOUS, replace(ANONYMOUS, target="/b")]}, {}, "separate copies"),
@@ -174,10 +189,61 @@ def test_only_admins_can_import():
 
 def test_stopped_project_is_published_without_a_test():
     cluster = new_cluster()
-    prepared = prepare(compose_project(is_running=False), db={"volumes": ["pgdata:/data", "/srv/logs:/logs"]})
+    prepared = prepare(
+        compose_project(is_running=False, volumes=[PGDATA, ComposeMount(target="/logs", source="/srv/logs")]),
+        db={"volumes": ["pgdata:/data", "/srv/logs:/logs"]},
+    )
     cluster.commit(*plan_import(cluster.view, prepared, VAULT).changes)
     for _ in range(3):
         cluster.commit(*advance_import(cluster.view, active_imports(cluster.view)[0], ImportReport(is_done=True)))
     cluster.advance(10)
     assert active_imports(cluster.view)[0].state == STARTING
     assert [cluster.running(service.id)[0].node_id for service in cluster.view.all(Service)] == ["two", "two"]
+
+
+def test_only_the_accepted_differences_are_imported():
+    view = new_cluster().view
+    found = replace(compose_project(), host_references={"/etc/crontab": ["blog-db-1"]})
+    plan = plan_import(view, prepare(found), VAULT, is_dry_run=True).plan
+    assert any("subnet changes from 172.18.0.0/16" in note for note in plan.notes)
+
+    def accept(project):
+        prepared = prepare(project)
+        deployment = replace(prepared.deployment, accepted_differences=plan.compose_import.unaccepted)
+        return plan_import(view, prepared._replace(deployment=deployment), VAULT)
+
+    assert accept(found).changes
+    with pytest.raises(Conflict, match="/etc/nginx/site mentions /docker/pgdata"):
+        accept(replace(found, host_references={"/etc/nginx/site": ["/docker/pgdata"]}))
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_project_behind_a_shared_proxy_needs_an_entrance(is_running):
+    shared = ComposeNetwork(name="proxy", neighbors=["traefik"], has_running_neighbors=True)
+    prepared = prepare(replace(compose_project(is_running=is_running), networks=[NETWORK, shared]))
+    prepared.services["web"] = replace(prepared.services["web"], endpoint_spec=None)
+    with pytest.raises(Conflict, match=r"proxy \(traefik\).*--labels traefik"):
+        plan_import(new_cluster().view, prepared, VAULT, is_dry_run=True)
+
+
+def test_failed_survey_stops_a_first_deploy_unless_the_node_has_no_docker():
+    cluster = new_cluster()
+    failed = FoundComposeProject(node_id="two", obstacles=["timeout"], is_incomplete=True)
+    unreachable = replace(failed, is_unreachable=True)
+    with pytest.raises(Conflict, match=r"cannot check.*timeout"):
+        check_nothing_left_behind(cluster.view, prepare(failed, choice="ask"))
+    check_nothing_left_behind(cluster.view, prepare(failed, choice="start empty"))
+    check_nothing_left_behind(cluster.view, prepare(unreachable, choice="ask"))
+
+    node = cluster.view.get(Node, "two")
+    cluster.commit(PutObject(replace(node, description=replace(node.description, has_docker=True))))
+    with pytest.raises(Conflict, match="cannot check"):
+        check_nothing_left_behind(cluster.view, prepare(unreachable, choice="ask"))
+
+
+def test_second_clone_on_the_server_does_not_start_empty():
+    found = compose_project(is_running=False, volumes=[ComposeMount(target="/data", source="/srv/blog/data")])
+    with pytest.raises(Conflict, match="/srv/blog/data"):
+        check_nothing_left_behind(
+            new_cluster().view, prepare(found, db={"volumes": ["/clone/data:/data"]}, choice="ask")
+        )

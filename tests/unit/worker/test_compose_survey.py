@@ -1,0 +1,72 @@
+"""Tests how a node compares a Compose project with a stack, and what it finds on the host."""
+
+import pytest
+
+from common.model.compose_import import ComposeContainer, FoundComposeProject
+from worker.compose_import.configuration import digest_variables, list_container_settings, with_differences
+from worker.compose_import.host_references import find_host_references
+from worker.compose_import.survey import survey_docker_roots
+from worker.host.docker_roots import find_docker_roots
+
+SERVICE = {"image": "app", "command": "serve s3cret", "environment": {"KEY": "s3cret"}, "ports": ["127.0.0.1:8002:80"]}
+CONFIG = {"Hostname": "abc", "Cmd": ["serve", "s3cret"], "Env": ["KEY=s3cret", "PATH=/bin"]}
+HOST_CONFIG = {
+    "PortBindings": {"80/tcp": [{"HostIp": "127.0.0.1", "HostPort": "8002"}]},
+    "RestartPolicy": {"Name": "unless-stopped"},
+    "ShmSize": 64 << 20,
+}
+
+
+@pytest.mark.parametrize(
+    ("service", "host_config", "text", "needs_acceptance"),
+    [
+        ({"ports": ["3000:80"]}, {}, "PortBindings changes from 127.0.0.1:8002->80/tcp to 0.0.0.0:3000->80/tcp", True),
+        ({"command": "serve admin"}, {}, "Cmd gets another value", True),
+        ({"environment": {"KEY": "laptop"}}, {}, "Env.KEY gets another value", True),
+        ({"environment": {}}, {}, "Env.KEY is removed", True),
+        ({"environment": {"KEY": "s3cret", "DEBUG": "1"}}, {}, "Env.DEBUG is added", True),
+        ({"privileged": True}, {}, "Privileged changes from the default to True", True),
+        ({}, {"FutureField": "on"}, "FutureField changes from on to the default", True),
+        ({}, {"Memory": 100, "MemorySwap": 200}, "Memory changes from 100 to the default", False),
+    ],
+)
+def test_each_difference_is_reported_alone(service, host_config, text, needs_acceptance):
+    settings = list_container_settings({"Id": "abcdef", "Config": CONFIG, "HostConfig": HOST_CONFIG | host_config})
+    container = ComposeContainer(
+        service="web", settings=settings, variables=digest_variables(CONFIG), image_variables=["PATH"]
+    )
+    found = with_differences(
+        FoundComposeProject(containers=[container]), "api", {"services": {"web": SERVICE | service}}
+    )
+    [difference] = found.differences
+    assert (difference.text, difference.needs_acceptance) == (f"service web: {text}", needs_acceptance)
+    assert "s3cret" not in repr(found)
+
+
+def write_files(root, files):
+    for name, text in files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
+
+
+@pytest.mark.parametrize("root", ["mnt/docker", "home/anna/.local/share/docker"])
+def test_project_is_found_without_its_dockerd(tmp_path, root):
+    files = {
+        "etc/docker/daemon.json": '{"data-root": "/mnt/docker"}',
+        f"{root}/containers/1/config.v2.json": '{"Config":{"Labels":{"com.docker.compose.project":"blog"}}}',
+    }
+    write_files(tmp_path, files)
+    assert survey_docker_roots(find_docker_roots(tmp_path), "blog").is_incomplete
+    assert survey_docker_roots(find_docker_roots(tmp_path), "blo") == FoundComposeProject()
+
+
+def test_host_files_that_mention_the_project_are_found(tmp_path):
+    mentioning = {
+        "etc/nginx/sites-enabled/blog": "alias /srv/blog/media/;",
+        "etc/systemd/system/multi-user.target.wants/compose@blog.service": "WorkingDirectory=/srv/%i",
+        "opt/backup": "#!/bin/sh\ndocker exec blog-db-1 pg_dump",
+    }
+    others = {"var/spool/cron/crontabs/root": "# cd /srv/blog\n@daily /opt/backup /srv/blog-staging"}
+    write_files(tmp_path, mentioning | others)
+    found = find_host_references({"/srv/blog", "blog-db-1"}, tmp_path)
+    assert found.keys() == {str(tmp_path / name) for name in mentioning}
