@@ -38,12 +38,17 @@ def measure_downtime(size: int) -> float:
         site = ComposeSite(servers, servers.hosts[0])
         site.install_docker()
         site.start(describe_project())
-        options = f"-h 127.0.0.1 -U postgres -i -I dtg -F {_FILL_FACTOR} -s {round(size / _BYTES_PER_SCALE)}"
-        site.shell(f"docker compose exec -T db {postgres_program('pgbench')} {options} postgres", timeout=_TIMEOUT)
-        site.query(_UPDATE_RULE.format(pages=size // _PAGE_SIZE))
-        site.query("checkpoint")
+        fill_database(site, size)
         servers.laptop.shoal("cluster", "create", servers.address(site.host))
 
         with site.visitors():
             servers.laptop.shoal("up", "--import", "--wait", timeout=_TIMEOUT)
         return max(later - earlier for earlier, later in pairwise(sorted(site.acknowledged.values())))
+
+
+def fill_database(site: ComposeSite, size: int) -> None:
+    """Add `size` bytes of tables, of which each visit updates a random page."""
+    options = f"-h 127.0.0.1 -U postgres -i -I dtg -F {_FILL_FACTOR} -s {round(size / _BYTES_PER_SCALE)}"
+    site.shell(f"docker compose exec -T db {postgres_program('pgbench')} {options} postgres", timeout=_TIMEOUT)
+    site.query(_UPDATE_RULE.format(pages=size // _PAGE_SIZE))
+    site.query("checkpoint")

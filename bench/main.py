@@ -1,6 +1,6 @@
 """Implements the command line of bench/run.
 
-Each NAME is a module of this package whose `main()` returns or yields BenchResults. `--nodes` and `--tasks` are passed to those that
+Each NAME is a module of this package whose `main()` returns or yields BenchResults. The size options are passed to those that
 accept them.
 """
 
@@ -41,6 +41,7 @@ BENCHMARKS = (
     "app_failover",
     "move",
     "compose_import",
+    "server_move",
     "recover",
     "data_loss",
     "replication_cost",
@@ -77,7 +78,7 @@ def main(arguments: Sequence[str]) -> int:
         print(f"bench/run requires {', '.join(absent)}: run `packaging/setup bench` first.", file=sys.stderr)
         return 1
     log_to_stderr()
-    sizes = {name: value for name in ("nodes", "tasks") if (value := getattr(given, name)) is not None}
+    sizes = {name: value for name in ("nodes", "tasks", "megabytes") if (value := getattr(given, name)) is not None}
     format_figure = format_json_line if given.json else format_table_row
     for number in _STOP_SIGNALS:
         signal.signal(number, _exit_after_cleanup)
@@ -85,7 +86,8 @@ def main(arguments: Sequence[str]) -> int:
         print(TABLE_HEADER, flush=True)
     for name in names:
         measure = importlib.import_module(f"bench.{name}").main
-        figures = measure(**sizes) if inspect.signature(measure).parameters else measure()
+        accepted = sizes.keys() & inspect.signature(measure).parameters.keys()
+        figures = measure(**{size: sizes[size] for size in accepted})
         with closing(figures) if isinstance(figures, Generator) else nullcontext():
             for figure in figures:
                 print(format_figure(figure), flush=True)
@@ -114,4 +116,5 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--json", action="store_true", help="Print one JSON object per result")
     parser.add_argument("--nodes", type=int, help="Number of simulated nodes")
     parser.add_argument("--tasks", type=int, help="Number of simulated tasks")
+    parser.add_argument("--megabytes", type=int, help="Size of the database of server_move")
     return parser

@@ -18,6 +18,7 @@ _PROGRAMS_BY_BENCHMARK = {
     "remote_up": (*_LAB_PROGRAMS, "ssh", "curl", "mkfs.ext4"),
     "follow": (*_LAB_PROGRAMS, "git", "curl", "ss"),
     "compose_import": (*_LAB_PROGRAMS, "ssh", "curl", "pgbench", "mkfs.ext4", "mkfs.xfs"),
+    "server_move": (*_LAB_PROGRAMS, "ssh", "curl", "pgbench", "mkfs.ext4", "mkfs.xfs", "haproxy"),
     "failover": (*_LAB_PROGRAMS, "etcd", "haproxy"),
     "app_failover": (*_LAB_PROGRAMS, "curl", "pgbench"),
     "pull": (*_NODE_PROGRAMS, "docker-registry", "skopeo", "curl", "mkfs.ext4"),

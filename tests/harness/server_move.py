@@ -1,0 +1,110 @@
+"""Follows docs/guides/move-server.md with two PostgreSQL sites behind a real Traefik, for its test and its benchmark."""
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from examples.lab.host import Host
+from tests.harness.compose_site import TIMEOUT, ComposeSite, describe_project
+from tests.harness.conda import find_or_install_program
+from tests.harness.images import archive, busybox_layer, layer
+from tests.harness.manual import Reader, parse_blocks
+from tests.harness.servers import Servers, bare_servers
+from tests.harness.wait import until
+
+GUIDE = "docs/guides/move-server.md"
+_DISK_SIZE = 24 << 30  # bytes
+_TRAEFIK = {
+    "image": "traefik",
+    "pull_policy": "never",
+    "command": [
+        "/traefik",
+        "--global.checkNewVersion=false",
+        "--providers.docker.exposedByDefault=false",
+        "--providers.docker.network=proxy",
+        "--entryPoints.web.address=:80",
+        "--entryPoints.websecure.address=:443",
+    ],
+    "restart": "always",
+    "ports": ["80:80", "443:443"],
+    "volumes": ["/run/docker.sock:/var/run/docker.sock:ro"],
+    "networks": ["proxy"],
+}
+_NETWORKS = {"proxy": {"external": True}}
+
+
+class ServerMove:
+    """Starts the sites under Docker on construction."""
+
+    def __init__(self, servers: Servers) -> None:
+        self.servers = servers
+        self.old, self.new = servers.hosts
+        self._start_traefik()
+        self.blog = self._start_site("blog")
+        self.wiki = self._start_site("wiki")
+        self._point_dns_at(self.old)
+
+    def follow_guide(self) -> None:
+        """Move both sites under writes, and power off the old server. Fails if an acknowledged write is lost."""
+        laptop = self.servers.laptop
+        addresses = {"203.0.113.1": self.old.ip, "203.0.113.2": self.new.ip}
+        reader = Reader(self.servers.lab, GUIDE, str(laptop.directory), laptop.command, addresses)
+        [fallback] = (block.text for block in parse_blocks(GUIDE) if "docker run" in block.text)
+
+        with self.blog.visitors(), self.wiki.visitors():
+            reader.run_block("cluster create")
+            self.blog.shell(fallback.replace("203.0.113.2", self.new.ip))
+            reader.run_block("--import", {"--import": "--import --yes", "(cd wiki": "# (cd wiki"})
+            self._wait_for_sites()
+            reader.run_block("--import", {"--import": "--import --yes", "(cd blog": "# (cd blog"})
+            self._wait_for_sites()
+
+            self._point_dns_at(self.new)
+            reader.run_block("cluster remove", {"--uninstall": "--uninstall --yes"})
+            self.old.kill()
+
+    def _wait_for_sites(self) -> None:
+        for site in (self.blog, self.wiki):
+            until(site.visit, f"{site.name} serves through Traefik", timeout=TIMEOUT, every=0.5)
+
+    def _start_traefik(self) -> None:
+        edge = ComposeSite(self.servers, self.old, "edge")
+        edge.install_docker(newest=True)
+        program = Path(find_or_install_program("traefik", "traefik")).read_bytes()
+        for name, files in {"traefik": layer({"traefik": program}), "busybox": busybox_layer()}.items():
+            (self.old.root / "tmp/image.tar").write_bytes(archive([files], [f"{name}:latest"], {"Env": ["PATH=/bin"]}))
+            edge.shell("docker load -i /tmp/image.tar")
+        project = {"services": {"traefik": _TRAEFIK}, "networks": _NETWORKS}
+        (self.old.root / "root/edge/compose.yaml").write_text(json.dumps(project))
+        edge.shell("docker network create proxy; docker compose up -d")
+
+    def _start_site(self, name: str) -> ComposeSite:
+        project = describe_project() | {"name": name, "networks": _NETWORKS}
+        web = project["services"]["web"]
+        del web["ports"]
+        web["expose"] = [80]
+        web["networks"] = ["default", "proxy"]
+        web["labels"] = {
+            "traefik.enable": "true",
+            f"traefik.http.routers.{name}.rule": "Host(`${DOMAIN}`)",
+            f"traefik.http.routers.{name}.tls": "true",
+        }
+
+        site = ComposeSite(self.servers, self.old, name)
+        site.checkout = self.servers.laptop.directory / name
+        site.url = f"https://{name}.internal"
+        site.shell(f"echo DOMAIN={name}.internal >.env")
+        site.start(project)
+        return site
+
+    def _point_dns_at(self, host: Host) -> None:
+        for site in (self.blog, self.wiki):
+            site.curl_options = ("--insecure", "--resolve", f"{site.name}.internal:443:{host.ip}")
+
+
+@contextmanager
+def server_move() -> Iterator[ServerMove]:
+    with TemporaryDirectory(dir="/var/tmp") as disks, bare_servers(2, disk=_DISK_SIZE, disks=disks) as servers:
+        yield ServerMove(servers)
