@@ -47,6 +47,7 @@ class Plan(TypedDict):
     Steps: list[Step]
     Revision: NotRequired[int]
     Notes: NotRequired[list[str]]
+    IndirectRestarts: NotRequired[dict[str, int]]  # the notes explain them
     NoStart: NotRequired[bool]
     Import: NotRequired[dict[str, Any]]  # a ComposeImport
     Variables: NotRequired[dict[str, str]]  # the source of each, added by the client
@@ -68,6 +69,7 @@ def format_deploy_plan(plan: Plan) -> list[str]:
     counts = Counter(action for action, _ in steps)
     summary = ", ".join(f"{counts[action]} {label}" for action, label in _ACTION_SUMMARIES.items() if counts[action])
     restarts = sum(step.get("Restarts", 0) for action, step in steps if action != _RERUN)
+    restarts += sum(plan.get("IndirectRestarts", {}).values())
     return [line for action, step in ordered for line in _format_step(action, step)] + [
         f"{summary}; {restarts or 'no'} running task{'' if restarts == 1 else 's'} will restart"
     ]

@@ -51,8 +51,10 @@ from manager.stacks.revisions import (
     untracked_services,
     with_kept_contents,
 )
+from manager.stacks.rollback import find_directly_updated_services
 from manager.stacks.rollback_variables import RollbackVariables
 from manager.stacks.services import VolumeMismatch
+from manager.stacks.side_effects import with_side_effects
 from manager.stacks.translate import prepare_deployment
 from manager.stacks.variables import read_stored_variables, update_variables
 from manager.state import audit
@@ -171,7 +173,7 @@ class StacksApi(Endpoints):
         )
 
     async def roll_back(self, request: web.Request) -> web.Response:
-        """Roll back to revision `to`, by default the last one that succeeded."""
+        """Roll back to revision `to`, by default the last one that succeeded. After a `service update`, that is the current one."""
         name, to, author = (
             request.match_info["name"],
             http.query_int(request, "to"),
@@ -183,7 +185,15 @@ class StacksApi(Endpoints):
             stack = find_stack(view, name)
             if stack is None:
                 raise NotFound(_explain_missing_history(view, name), ("stack", name))
-            number = default_rollback_revision(stack) if to is None else to
+            if to is not None:
+                return plan_revision(view, stack, to)
+            if updated := find_directly_updated_services(view, stack):
+                planned = plan_revision(view, stack, stack.current_revision.number)
+                if any(step.restart_causes and step.name in updated for step in planned.plan.steps):
+                    return planned
+            return plan_revision(view, stack, default_rollback_revision(stack))
+
+        def plan_revision(view: StoreView, stack: Stack, number: int) -> PlannedDeploy:
             revision = get_stack_revision(stack, number)
             variables = RollbackVariables(view, stack, revision, self._context.vault, author)
             prepared = prepare_deployment(name, variables.deployment)._replace(spared=untracked_services(view, stack))
@@ -239,6 +249,7 @@ class StacksApi(Endpoints):
         def build_changes(view: StoreView) -> tuple[Sequence[Change], DeployPlan]:
             planned = check_port_conflicts(view, build(view), self._context.node_id, owners)
             confinement.authorize_changes(view, planned.changes, caller.current_caller())
+            planned = with_side_effects(view, planned)
             return ((), add_capacity_errors_to_plan(view, planned)) if dry_run else (planned.changes, planned.plan)
 
         try:

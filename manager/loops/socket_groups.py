@@ -14,7 +14,7 @@ from manager.loops.base import Requeue
 from manager.scheduling.scheduler.filters import DiskPressureFilter, is_schedulable, node_filters_for_task
 from manager.scheduling.scheduler.pins import find_node_affinity, without_excluded_services
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
-from manager.state.colocation import Link, find_group, find_socket_watchers
+from manager.state.colocation import ColocationGroup, Link, find_group, find_socket_watchers
 from manager.state.group_locations import find_data_nodes, find_socket_group_node
 from manager.state.slots import awaits_dependencies, service_mode_name, should_task_run, shut_down_task
 from manager.state.volumes import pinned_volume_names
@@ -56,9 +56,9 @@ class SocketGroupLoop:
         self._stacks |= {service.id: key for service in group.services}
 
         group = without_excluded_services(view, group)
-        node_id = find_socket_group_node(view, group, {})
-        if not node_id or len(find_data_nodes(view, group.services)) > 1:
-            return []  # moving tasks would not bring the group together
+        node_id = _find_destination(view, group)
+        if not node_id:
+            return []
         tasks = (self._find_task_to_move(view, service, node_id) for service in group.services)
         return [shut_down_task(task) for task in tasks if task]
 
@@ -79,6 +79,26 @@ class SocketGroupLoop:
             return False
         filters = (*node_filters_for_task(task, service.spec.task_template), DiskPressureFilter())
         return all(filter.accepts_node(load) for filter in filters)
+
+
+def find_misplaced_tasks(view: StoreView, stack: str) -> list[Task]:
+    """Return the stack's tasks that this loop moves, if they fit on their group's node."""
+    watchers = find_socket_watchers(view, stack)
+    if not watchers:
+        return []
+    group = without_excluded_services(view, find_group(view, watchers[0], [Link.SOCKET]))
+    node_id = _find_destination(view, group)
+    misplaced: list[Task] = []
+    for service in group.services if node_id else ():
+        tasks = filter(should_task_run, view.find(Task, "service", service.id))
+        misplaced += (task for task in tasks if task.node_id != node_id and _is_free_to_move(view, service, task))
+    return misplaced
+
+
+def _find_destination(view: StoreView, group: ColocationGroup) -> str:
+    if len(find_data_nodes(view, group.services)) > 1:
+        return ""  # moving tasks would not bring the group together
+    return find_socket_group_node(view, group, {})
 
 
 def _is_settled(service: Service, tasks: Iterable[Task]) -> bool:

@@ -8,30 +8,24 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from common.model import Service, Task, TaskState
+from common.model import Service, Task
 from common.model.service_policy import START_FIRST
 from manager.scheduling.scheduler.filters import NodeFilterPipeline, is_schedulable, node_filters_for_task
 from manager.scheduling.scheduler.placement import build_spread_tree, spread_labels
 from manager.scheduling.scheduler.resources import claim_generic_resources
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, task_reservation
-from manager.stacks.overlay_view import UncommittedChangesView
+from manager.stacks.overlay_view import view_after_changes
 from manager.stacks.plan import DeployPlan, DeployPlanStep
 from manager.stacks.planner import PlannedDeploy
 from manager.state.policy import service_policy
 from manager.state.slots import desired_replicas, new_task, should_task_run
 from manager.state.specs import host_mode_ports
-from manager.store.base import DeleteObject, StoreView
+from manager.store.base import StoreView
 
 
 def add_capacity_errors_to_plan(view: StoreView, deploy: PlannedDeploy) -> DeployPlan:
     """Return the plan with a scheduling error on each service whose new tasks do not fit. Global services are not checked."""
-    planned = UncommittedChangesView(view)
-    for change in deploy.changes:
-        object = change.object
-        if isinstance(change, DeleteObject) or (isinstance(object, Task) and object.desired_state is TaskState.REMOVE):
-            planned.delete(object)
-        else:
-            planned.put(object)
+    planned = view_after_changes(view, deploy.changes)
     changed = ((step.name, _changed_service(planned, step)) for step in deploy.plan.steps)
     services = {name: service for name, service in changed if service is not None}
     restarted = {step.name for step in deploy.plan.steps if step.restarts}

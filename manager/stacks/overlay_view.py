@@ -7,7 +7,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
-from manager.store.base import StoredObject, StoreView, T
+from common.model import Task, TaskState
+from manager.store.base import Change, DeleteObject, StoredObject, StoreView, T
 from manager.store.indices import indices_of
 from manager.store.tables import ObjectTable
 
@@ -87,3 +88,15 @@ class UncommittedChangesView:
     def _without_shadowed(self, kind: type, objects: Iterable[Any]) -> list[Any]:
         hidden = self._shadowed[kind].objects if kind in self._shadowed else ()
         return [object for object in objects if object.id not in hidden]
+
+
+def view_after_changes(view: StoreView, changes: Iterable[Change]) -> UncommittedChangesView:
+    """Return the state after the changes, without the tasks that they remove."""
+    planned = UncommittedChangesView(view)
+    for change in changes:
+        object = change.object
+        if isinstance(change, DeleteObject) or (isinstance(object, Task) and object.desired_state is TaskState.REMOVE):
+            planned.delete(object)
+        else:
+            planned.put(object)
+    return planned

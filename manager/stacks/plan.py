@@ -35,10 +35,16 @@ class DeployPlanStep(Spec, frozen=True, kw_only=True):
     scheduling_error: str = msgspec.field(name="Trouble", default="")
 
 
+class PlannedMove(Spec, frozen=True, kw_only=True):
+    volume: str
+    node: str
+
+
 class DeployPlan(Spec, frozen=True, kw_only=True, omit_defaults=False):
     """The steps of a deploy. `revision` is the stack's revision after the deploy, even if nothing changes.
 
     `no_start` confirms the deployment's field of that name, which earlier releases ignore.
+    `indirect_restarts` counts, by service name, the tasks that restart although their own definition is unchanged.
     """
 
     name: str
@@ -47,6 +53,8 @@ class DeployPlan(Spec, frozen=True, kw_only=True, omit_defaults=False):
     steps: list[DeployPlanStep] = []
     notes: list[str] = []
     no_start: bool = False
+    moves: list[PlannedMove] = []
+    indirect_restarts: dict[str, int] = {}
     restored_variables: list[str] | msgspec.UnsetType = msgspec.UNSET  # stored values that a rollback changes
     compose_import: ComposeImport | msgspec.UnsetType = msgspec.field(name="Import", default=msgspec.UNSET)
 

@@ -9,8 +9,9 @@ from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
-from common.model import Revision, Service, ServiceSpec
+from common.model import Revision, Service, ServiceSpec, Stack
 from common.model.feature_gates import DEPLOY_PROGRESS
+from common.model.stack import REACHED_STATES, STABLE
 from manager.stacks.object_plan import ObjectDeployPlan
 from manager.stacks.plan import DeployPlanStep
 from manager.stacks.spec_diff import FieldChange
@@ -34,6 +35,19 @@ def find_migrations(revision: Revision, specs: Mapping[str, ServiceSpec]) -> set
     for spec in specs.values():
         keys.difference_update(each.service for each in spec.depends_on if each.condition == "healthy")  # a server
     return {key for key in keys if key in specs and not specs[key].schedule}
+
+
+def find_directly_updated_services(view: StoreView, stack: Stack) -> set[str]:
+    """Return the names of the services that have a newer version than the current revision's, if that succeeded and was not rejected."""
+    records = stack.current_revision.progress.values()
+    if any(each.state not in REACHED_STATES for each in records):
+        return set()
+    names = set()
+    for record in records:
+        service = view.get(Service, record.service_id)
+        if service and record.state == STABLE and service.spec_version.index != record.spec_version:
+            names.add(service.spec.name)
+    return names
 
 
 def find_skipped_migrations(view: StoreView, specs: Mapping[str, ServiceSpec]) -> set[str]:

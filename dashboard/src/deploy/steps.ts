@@ -30,6 +30,7 @@ export interface Plan {
   Changed: boolean;
   Steps: PlanStep[];
   Notes: string[];
+  IndirectRestarts?: Record<string, number>;
 }
 
 export interface ComposeError {
@@ -62,7 +63,8 @@ export function summarizePlan(plan: Plan): string {
     steps.filter((step) => step.Action === action).length,
     label,
   ]);
-  const restarts = steps.reduce((sum, step) => sum + (step.Action === "again" ? 0 : (step.Restarts ?? 0)), 0);
+  const indirect = Object.values(plan.IndirectRestarts ?? {}).reduce((sum, count) => sum + count, 0);
+  const restarts = steps.reduce((sum, step) => sum + (step.Action === "again" ? 0 : (step.Restarts ?? 0)), indirect);
   const parts = counts.filter(([number]) => number).map(([number, label]) => `${number} ${label}`);
   return `${parts.join(", ")}; ${restarts ? formatCount(restarts, "running task") : "no running task"} ${restarts > 1 ? "restart" : "restarts"}.`;
 }
