@@ -7,8 +7,9 @@ epoch orders the copies of one lineage: it increases whenever the primary change
 from __future__ import annotations
 
 from collections.abc import Iterable
+from datetime import datetime
 
-from common.model.base import Spec
+from common.model.base import EPOCH, Spec
 from common.model.volume_placement import VolumePlacement
 
 VOLUME, REPLICA, DELETED = "volume", "replica", "deleted"
@@ -23,6 +24,7 @@ class VolumeCopy(Spec, frozen=True, kw_only=True):
     - `restored`: a user restored it from a backup, and the node has not used it as a primary since.
     - `empty`: it has no files. Only volumes that were never placed are checked.
     - `handed_to`: the ID of the node that received all of its data for a move, until the volume is used again.
+    - `taken_at`, `logical_time`: as in VolumeState, for a replica that no primary has contacted since the daemon started.
     """
 
     kind: str = VOLUME
@@ -31,6 +33,8 @@ class VolumeCopy(Spec, frozen=True, kw_only=True):
     restored: bool = False
     empty: bool = False
     handed_to: str = ""
+    taken_at: datetime = EPOCH
+    logical_time: datetime = EPOCH
 
     def belongs_to(self, lineage: str) -> bool:
         """Return whether this is data of `lineage`. Any data matches an unknown lineage, and so does data from an earlier release."""

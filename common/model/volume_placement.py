@@ -77,6 +77,19 @@ class VolumeMoveReport(Spec, frozen=True, kw_only=True):
         return self.target == placement.move_target and self.since == placement.since
 
 
+class DivergedReplica(Spec, frozen=True, kw_only=True):
+    """Describes a replica that was set aside because it has writes that the primary lacks (worker/volumes/history.py).
+
+    `lineage` is the primary's, while `epoch` and `number` are those of the replica's snapshot.
+    `forked_at` is the time of the last snapshot that both have, or EPOCH.
+    """
+
+    lineage: str = ""
+    epoch: int = 0
+    number: int = 0
+    forked_at: datetime = EPOCH
+
+
 class VolumeState(Spec, frozen=True, kw_only=True):
     """Holds a node's report about a volume. If all fields are defaults, the node has no data for it.
 
@@ -85,6 +98,7 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     - `logical_time`: orders the snapshot instead of `taken_at` after the primary's clock was set back; otherwise EPOCH.
     - `size`: in bytes.
     - `preserved_volumes`: the names of volumes that hold data from an earlier epoch.
+    - `diverged_replicas`: those of them that were replicas with newer data than the primary, by name.
     - `backed_up_at`: the start of the last successful backup.
     - `backup_started_at`, `backup_percent`: the start of the running backup (EPOCH if none) and its progress, in steps of 10.
     - `error`: from the last replication or backup.
@@ -109,6 +123,7 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     sync_seconds: int = 0
     move: VolumeMoveReport | None = None
     logical_time: datetime = EPOCH
+    diverged_replicas: dict[str, DivergedReplica] = {}
 
     def snapshot_order(self) -> tuple[int, datetime]:
         """Return a key that sorts replicas from the oldest data to the newest."""
@@ -123,6 +138,7 @@ class VolumeLoss(Spec, frozen=True, kw_only=True):
     - `epoch`: the placement epoch of the abandoned data.
     - `replica_taken_at`: the snapshot time of the replica that was promoted, or EPOCH if there was none.
     - `from_backup`: a backup with that snapshot time took the place of a replica.
+    - `diverged_replica`: the name of that set-aside volume, if the abandoned data was a replica. `epoch` is then 0.
     """
 
     at: datetime = EPOCH
@@ -132,6 +148,7 @@ class VolumeLoss(Spec, frozen=True, kw_only=True):
     epoch: int = 0
     replica_taken_at: datetime = EPOCH
     from_backup: bool = False
+    diverged_replica: str = ""
 
 
 class VolumePlacement(Object, frozen=True, kw_only=True):
@@ -152,7 +169,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `revert_to`: a set-aside volume on the next primary that replaces the current data. It is cleared once that node uses it.
     - `pending_removal`: the volume is being removed from all nodes.
     - `released`: tasks may start with an empty volume on another node (manager/loops/reprovision.py).
-    - `losses`: the unacknowledged data losses, oldest first (manager/state/volume_losses.py).
+    - `losses`: the unacknowledged data losses, oldest first (manager/state/volume_losses.py). Nodes do not receive them.
     - `former_mounts`: the service key, target and subpath of a project volume's mounts when its stack was last removed.
     - `writer_images`: the Docker Official Images that last wrote to it, with their digests. Nodes do not receive them.
     - `owner`: set for an anonymous volume, which has a placement only while it moves (manager/loops/slot_volume_moves.py).

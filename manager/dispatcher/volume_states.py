@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from common.aio.timeouts import wait_event
 from common.model import Node, VolumePlacement, VolumeState
 from manager.state.lookup import node_name
+from manager.state.volume_losses import record_diverged_replicas
 from manager.store.base import PutObject, Store, StoreView
 from manager.store.retry import commit_batch
 
@@ -76,7 +77,7 @@ def volume_placement_changes(view: StoreView, batch: Mapping[StateKey, VolumeSta
             if state != VolumeState() or node_id == placement.primary:
                 states[node_id] = state
     return [
-        PutObject(replace(by_name[name], states=states))
+        PutObject(record_diverged_replicas(view, replace(by_name[name], states=states), by_name[name].states))
         for name, states in updated.items()
         if states != by_name[name].states
     ]
@@ -92,5 +93,6 @@ def _normalize_state(view: StoreView, state: VolumeState) -> VolumeState:
     return replace(
         state,
         preserved_volumes=state.preserved_volumes[:MAX_SET_ASIDE_NAMES],
+        diverged_replicas=dict(islice(state.diverged_replicas.items(), MAX_SET_ASIDE_NAMES)),
         error=_OBJECT_ID_PATTERN.sub(name, state.error[:MAX_ERROR_LENGTH]),
     )

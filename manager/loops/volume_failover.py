@@ -47,7 +47,7 @@ from manager.state.group_locations import find_socket_group_volumes
 from manager.state.lookup import node_name
 from manager.state.slots import should_task_run, shut_down_task
 from manager.state.specs import task_spec
-from manager.state.volume_lineage import changed_volume_names, describe_placement_conflict
+from manager.state.volume_lineage import changed_volume_names, describe_placement_conflict, find_replica_states
 from manager.state.volume_losses import record_volume_loss
 from manager.state.volumes import (
     NO_ELIGIBLE_NODE,
@@ -355,7 +355,7 @@ def _fail_over(view: StoreView, placement: VolumePlacement, node_id: str) -> Vol
     cause = _describe_primary_failure(view, placement)
     recorded = placement
     if not _has_final_sync(view, placement, node_id):
-        recorded = record_volume_loss(view, placement, cause, placement.states[node_id].taken_at)
+        recorded = record_volume_loss(view, placement, cause, find_replica_states(view, placement)[node_id].taken_at)
     states = {placement.primary: VolumeState(epoch=placement.epoch), **placement.states}
     promoted = volume_moves.promote_replica(replace(recorded, states=states), node_id)
     if not placement.move_target:
@@ -370,7 +370,9 @@ def _has_final_sync(view: StoreView, placement: VolumePlacement, node_id: str) -
     if primary is None or primary.status.shutdown is None:
         return False
     final_sync = primary.status.shutdown.final_syncs.get(placement.spec.name)
-    return has_current_replica(placement, node_id) and placement.states[node_id].taken_at == final_sync
+    return (
+        has_current_replica(placement, node_id) and find_replica_states(view, placement)[node_id].taken_at == final_sync
+    )
 
 
 def _describe_primary_failure(view: StoreView, placement: VolumePlacement) -> str:

@@ -53,7 +53,7 @@ def find_reported_copies(view: StoreView, name: str) -> list[ReportedCopy]:
 def find_replica_states(view: StoreView, placement: VolumePlacement) -> dict[str, VolumeState]:
     """Return the states of the complete replicas that can replace the primary, by node ID. Other lineages are excluded."""
     return {
-        id: state
+        id: _correct_replica_state(state, copies_on_node(node, placement.spec.name))
         for id, state in placement.states.items()
         if id != placement.primary and state.taken_at != EPOCH and not placement.chosen
         if (node := view.get(Node, id))
@@ -62,6 +62,14 @@ def find_replica_states(view: StoreView, placement: VolumePlacement) -> dict[str
             for copy in copies_on_node(node, placement.spec.name)
         )
     }
+
+
+def _correct_replica_state(state: VolumeState, copies: Iterable[VolumeCopy]) -> VolumeState:
+    """Prefer the snapshot in the node's description. A node with a restored disk is ready before its state is updated."""
+    for copy in copies:
+        if copy.taken_at != EPOCH:
+            return replace(state, epoch=copy.epoch, taken_at=copy.taken_at, logical_time=copy.logical_time)
+    return state
 
 
 # -- volumes without a primary

@@ -7,12 +7,14 @@ acknowledges it. Every report (`service ps`, `volume ls`, `doctor`, events, noti
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from datetime import datetime
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from common.model import EPOCH, Node, VolumeLoss, VolumePlacement
+from common.model import EPOCH, Node, VolumeLoss, VolumePlacement, VolumeState
+from common.model.volume_placement import DivergedReplica
 from manager.state.lookup import node_name
 from manager.store.base import StoreView
 
@@ -50,6 +52,44 @@ def record_volume_loss(
     return replace(placement, losses=[*placement.losses, loss][-MAX_LOSSES:])
 
 
+def record_diverged_replicas(
+    view: StoreView, placement: VolumePlacement, previous: Mapping[str, VolumeState]
+) -> VolumePlacement:
+    """Return the placement with a loss for each diverged replica that the `previous` states did not list."""
+    for node_id, state in placement.states.items():
+        for name, replica in state.diverged_replicas.items():
+            is_known = name in previous.get(node_id, VolumeState()).diverged_replicas
+            if not is_known and replica.lineage == placement.lineage and (node := view.get(Node, node_id)):
+                placement = _record_diverged_replica(view, placement, node, name, replica)
+    return placement
+
+
+def _record_diverged_replica(
+    view: StoreView, placement: VolumePlacement, node: Node, name: str, replica: DivergedReplica
+) -> VolumePlacement:
+    """Record one loss per incident, which names the newest of the replicas."""
+    losses = []
+    for known in placement.losses:
+        other = placement.states.get(known.node_id, VolumeState()).diverged_replicas.get(known.diverged_replica)
+        if other is None or other.forked_at != replica.forked_at or known.node_id == node.id:
+            losses.append(known)
+        elif (other.number, known.node_id) > (replica.number, node.id):
+            return placement
+
+    loss = VolumeLoss(
+        at=view.now,
+        cause=f"its primary had older data than the replica on node {node_name(node)}, as after a disk is restored",
+        node_id=node.id,
+        node_name=node_name(node),
+        replica_taken_at=replica.forked_at,
+        diverged_replica=name,
+    )
+    # A revert selects the last loss, and a failed primary has at least the data of its replicas.
+    position = next((index for index, known in enumerate(losses) if known.epoch == replica.epoch), len(losses))
+    losses.insert(position, loss)
+    return replace(placement, losses=losses[-MAX_LOSSES:])
+
+
 def acknowledge_volume_losses(placement: VolumePlacement) -> VolumePlacement:
     """Return the placement without its losses, and without the report of a move that a failover interrupted."""
     return replace(placement, losses=[], abort_reason="") if placement.losses else placement
@@ -64,6 +104,10 @@ def find_abandoned_data(view: StoreView, placement: VolumePlacement, loss: Volum
 
     The node sets its data aside under the first later epoch that it learns of. A node that joined again has only kept its name.
     """
+    if loss.diverged_replica:
+        replica = SetAsideVolume(loss.node_id, loss.diverged_replica)
+        return replica if replica in list_set_aside_volumes(placement) else None
+
     candidates = [
         (int(match[1]), aside)
         for aside in list_set_aside_volumes(placement)
@@ -76,6 +120,9 @@ def find_abandoned_data(view: StoreView, placement: VolumePlacement, loss: Volum
 def describe_volume_loss(view: StoreView, placement: VolumePlacement, loss: VolumeLoss) -> str:
     """Describe which data the volume continued with, why, and where the missing data is."""
     name, location = placement.spec.name, _describe_abandoned_data(view, placement, loss)
+    if loss.diverged_replica:
+        since = "" if loss.replica_taken_at == EPOCH else f" after {loss.replica_taken_at:{_TIME_FORMAT}}"
+        return f"volume {name} lost writes{since}, because {loss.cause}; those writes are {location}"
     if loss.replica_taken_at != EPOCH:
         taken = f"{loss.replica_taken_at:{_TIME_FORMAT}}"
         source = "backup" if loss.from_backup else "replica"
@@ -98,7 +145,7 @@ def _describe_abandoned_data(view: StoreView, placement: VolumePlacement, loss: 
     if node.status.state != "ready":
         return f"on {loss.node_name}, which is down"
     state = placement.states.get(loss.node_id)
-    is_being_set_aside = state is not None and state.epoch == loss.epoch and state.taken_at == EPOCH
+    is_being_set_aside = state is not None and 0 < state.epoch == loss.epoch and state.taken_at == EPOCH
     return f"on {loss.node_name}" if is_being_set_aside else f"no longer on {loss.node_name}"
 
 

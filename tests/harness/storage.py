@@ -32,8 +32,12 @@ def erase_lineages(volumes: Path, *, keep_epochs: bool) -> None:
     """Rewrite a node's volume records as versions before 0.2.0 stored them, or without `keep_epochs`, as the first releases did."""
     if not keep_epochs:
         shutil.rmtree(volumes / ".copies", ignore_errors=True)
+    for path in volumes.glob("*/history.json"):
+        path.unlink()
     for path in (*volumes.glob("*/home.json"), *volumes.glob(".copies/*/copy.json")):
         record = {
-            key: value for key, value in json.loads(path.read_text()).items() if key not in ("lineage", "restored_at")
+            key: value
+            for key, value in json.loads(path.read_text()).items()
+            if key not in ("lineage", "restored_at", "history", "diverged")
         }
         path.write_text(json.dumps(record)) if keep_epochs and record["number"] else path.unlink()

@@ -31,11 +31,13 @@ from worker.membership.membership import NodeMembership
 from worker.peers.client import PeerClient
 from worker.peers.server import PeerServer
 from worker.storage.backups.from_replica import ReplicaBackupClient, ReplicaBackupServer
+from worker.storage.backups.retention import select_expired_snapshots
 from worker.storage.replication import delivery, replica_store, replicator, schedule, steps, sync
 from worker.storage.replication.manifest import BLOCK_SIZE
 from worker.storage.replication.replicator import VolumeReplicator
 from worker.storage.replication.steps import SEGMENT_SIZE
 from worker.storage.replication.sync import VolumeSync
+from worker.volumes.history import MAX_TIMELINES
 from worker.volumes.local import LocalVolumeStore
 
 TCP_REPAIR = 19  # from linux/tcp.h; closing such a socket sends no packet
@@ -157,6 +159,47 @@ async def test_revert_reinstates_set_aside_data_and_keeps_the_current_data(testb
     assert (file_a.read_text(), node_a.volumes.epochs()) == ("before the failover", {"data": 3})
     await eventually(lambda: node_b.replicator.volume_states()["data"].preserved_volumes == ["data.before-3"])
     assert (Path(node_b.volumes.get("data.before-3").mountpoint) / "file").read_text() == "after the failover"
+
+
+@pytest.mark.parametrize("is_still_replica", [True, False])
+async def test_replica_is_set_aside_if_its_primary_was_restored(
+    testbed: ReplicationTestbed, is_still_replica: bool
+) -> None:
+    node_a, node_b = await testbed.add_node("a"), await testbed.add_node("b")
+    file = Path((await node_a.volumes.create("data")).mountpoint) / "file"
+    testbed.set_placement("data", "a", "b", closed=True)
+    for text in ("last week", "this week"):
+        file.write_text(text)
+        await node_a.replicator.run_final_sync("data", "b")
+        shutil.copytree(file.parents[1], testbed.directory / text)
+
+    shutil.rmtree(file.parents[1])
+    shutil.copytree(testbed.directory / "last week", file.parents[1])
+    for _ in range(MAX_TIMELINES):  # it counts on
+        await node_a.volumes.record_snapshot("data", EPOCH)
+    replicas = ["b"] if is_still_replica else []
+    testbed.set_placement("data", "a", *replicas, lineage=node_a.volumes.ensure_identity("data").lineage)
+
+    await eventually(lambda: "data.before-1" in node_b.replicator.volume_states()["data"].diverged_replicas)
+    assert Path(node_b.volumes.get("data.before-1").mountpoint, "file").read_text() == "this week"
+
+
+async def test_retention_keeps_the_backup_whose_writes_a_restored_disk_lacks(testbed: ReplicationTestbed) -> None:
+    node = await testbed.add_node("a")
+    directory = Path((await node.volumes.create("data")).mountpoint).parent
+    target = Target(name="disk", repository=str(testbed.directory / "repository"), key="key")
+
+    async def back_up() -> None:
+        assert [message async for message in node.backups.back_up("data", target, tag=node.backups.cluster_tag)]
+
+    await back_up()
+    shutil.copytree(directory, testbed.directory / "snapshot")
+    await back_up()
+    shutil.copytree(testbed.directory / "snapshot", directory, dirs_exist_ok=True)
+    await back_up()
+
+    snapshots = await node.backups.repository(target).list_snapshots("data")
+    assert select_expired_snapshots(snapshots, node.backups.cluster_tag, {"last": 1}) == [snapshots[0].id]
 
 
 async def test_promotion_deletes_the_empty_volume_of_a_global_service(testbed: ReplicationTestbed) -> None:

@@ -13,6 +13,7 @@ import msgspec
 
 from common.ids import random_hex_id
 from common.model import VolumePlacement
+from common.model.volume_placement import DivergedReplica
 
 EPOCH_FILE = "home.json"
 TRANSITION_DIR = "volume"  # holds a volume inside its replica's directory during promotion or demotion
@@ -49,7 +50,7 @@ class VolumeHandover(msgspec.Struct, frozen=True):
 class VolumeEpochRecord(msgspec.Struct, frozen=True, kw_only=True):
     """Holds the identity of a volume's data (see `VolumeIdentity`).
 
-    - `original_name`: set if the volume was set aside.
+    - `original_name`: set if the volume was set aside. `diverged`: set if it was a replica with newer data than the primary.
     - `handover`: a completed handover, until the volume is used again.
     - `restored_at`: when a user restored this data, until the node becomes its primary.
     """
@@ -59,6 +60,7 @@ class VolumeEpochRecord(msgspec.Struct, frozen=True, kw_only=True):
     handover: VolumeHandover | None = msgspec.field(name="given", default=None)
     lineage: str = ""
     restored_at: datetime | None = None
+    diverged: DivergedReplica | None = None
 
 
 def new_lineage_id() -> str:

@@ -4,6 +4,7 @@ A volume is a directory under <root>/volumes, or a file system mounted there whi
 
     volumes/<name>/volume.json   the volume's definition
     volumes/<name>/home.json     the lineage and epoch of its data, once it was placed, backed up or restored
+    volumes/<name>/history.json  the snapshots that its data descends from, once it was replicated or backed up
     volumes/<name>/_data/        the data, or the mount point
     volumes/.copies/             replicas of other nodes' volumes, owned by worker/storage/replication
 
@@ -23,7 +24,7 @@ from typing import Any
 import msgspec
 import structlog
 
-from common.aio.shielded_thread import await_shielded
+from common.aio.shielded_thread import await_shielded, run_in_thread_shielded
 from common.errors import Conflict, InvalidArgument, NoSpace, NotFound
 from common.fs.durable import fsync_directory, write_file_atomically
 from common.ids import check_name, random_hex_id
@@ -47,6 +48,7 @@ from worker.volumes.epoch_record import (
     new_lineage_id,
     read_epoch_record,
 )
+from worker.volumes.history import HistoryPoint, VolumeHistory, read_volume_history, write_volume_history
 from worker.volumes.options import mount_volume, validate_volume_options
 from worker.volumes.pool.layout import BALLAST_DIR, RECOVERED_FILES_DIR
 from worker.volumes.pool.projects import report_pool_usage_in
@@ -65,6 +67,7 @@ class LocalVolumeStore:
         self._volumes: dict[str, VolumeInfo] = {}
         self._list_cache: Sequence[VolumeInfo] | None = None  # reset when a volume is added or removed
         self._epoch_records: dict[str, VolumeEpochRecord] = {}
+        self._last_snapshots: dict[str, HistoryPoint] = {}  # that this process has recorded
         self._primary_epochs: Mapping[str, int] = {}
         self._established: Collection[str] = ()  # primaries whose lineage the managers have recorded
         self._deleted_lineages: dict[str, str] = {}
@@ -170,6 +173,9 @@ class LocalVolumeStore:
                     lineage=lineage or new_lineage_id(),
                     restored_at=datetime.now(UTC),
                 )
+                # The restore supersedes whatever the replaced volume did.
+                history = self.read_history(name) if name in self.epochs() else VolumeHistory(first_epoch=record.epoch)
+                await _write_history(staging, history)
                 if set_aside and name in self._volumes:
                     await await_shielded(self._replace_volume(name, labels or {}, record, staging))
                 else:
@@ -265,6 +271,24 @@ class LocalVolumeStore:
             self._write_epoch_record(name, record)
         return VolumeIdentity(record.lineage, record.epoch)
 
+    def read_history(self, name: str) -> VolumeHistory:
+        return read_volume_history(self._directory / self.get(name).name)
+
+    async def record_snapshot(self, name: str, taken_at: datetime) -> VolumeHistory:
+        """Durably add a snapshot to the volume's history, and return that history.
+
+        On a full disk, the snapshot counts as the previous one, so that the volume can still be moved and backed up.
+        """
+        async with self._locks[name]:
+            previous = self.read_history(name)
+            history = previous.add_snapshot(taken_at, self._last_snapshots.get(name))
+            try:
+                await _write_history(self._directory / name, history)
+            except NoSpace:
+                return previous
+            self._last_snapshots[name] = history.points[-1]
+            return history
+
     def _new_record(self, name: str) -> VolumeEpochRecord | None:
         epoch = 0 if name in self._established else self._primary_epochs.get(name, 0)
         return VolumeEpochRecord(epoch=epoch, lineage=new_lineage_id()) if epoch else None
@@ -304,13 +328,14 @@ class LocalVolumeStore:
         self._epoch_records[name] = record
 
     async def create_from_replica(
-        self, name: str, content: Path, labels: Mapping[str, str], record: VolumeEpochRecord
+        self, name: str, content: Path, labels: Mapping[str, str], record: VolumeEpochRecord, history: VolumeHistory
     ) -> None:
         """Atomically create a volume from `content`, a replica's data directory under `replicas_dir`. Raises Conflict."""
         async with self._locks[name]:
             self._require_name_free(name)
             staging = content.with_name(TRANSITION_DIR)
             await asyncio.to_thread(staging.mkdir, exist_ok=True)
+            await _write_history(staging, history)
             if content.exists():
                 os.rename(content, staging / "_data")
             await self._create(name, {}, dict(labels), record, staging)
@@ -353,6 +378,7 @@ class LocalVolumeStore:
         async with self._locks[name], self._locks[aside]:
             self._require_name_free(name)
             self._require_idle(aside)
+            await _write_history(self._directory / aside, VolumeHistory(first_epoch=epoch))
             self._rename(self.get(aside), name)
             self.record_epoch(name, epoch)
 
@@ -511,6 +537,7 @@ class LocalVolumeStore:
             os.rename(self._directory / name, trash)
             del self._volumes[name]
             self._populated.discard(name)
+            self._last_snapshots.pop(name, None)
             if (record := self._epoch_records.pop(name, None)) and record.epoch and not record.original_name:
                 self._deleted_lineages[name] = record.lineage
             self._list_cache = None
@@ -562,6 +589,11 @@ class LocalVolumeStore:
         self._events.publish("volume", action, name, {"driver": "local", **attributes})
         if action in ("create", "destroy"):
             self.changed.set()
+
+
+async def _write_history(directory: Path, history: VolumeHistory) -> None:
+    with translate_disk_full("the volume"):
+        await run_in_thread_shielded(write_volume_history, directory, history)
 
 
 def _create_data_dir(directory: Path) -> None:

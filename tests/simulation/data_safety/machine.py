@@ -28,6 +28,7 @@ from worker.storage.replication.replicator import VolumeReplicator
 from worker.storage.replication.schedule import SLOW_SYNC_INTERVAL
 from worker.storage.replication.sync import VolumeSyncResult
 from worker.volumes.base import labels_for_replica
+from worker.volumes.history import VolumeHistory
 from worker.volumes.local import LocalVolumeStore
 
 VOLUME = "shop_data"
@@ -57,7 +58,9 @@ class DirectReplicator(VolumeReplicator):
         self, placement: VolumePlacement, node_ids: Sequence[str], *, blocks_services: bool = False
     ) -> VolumeSyncResult:
         info, failed = self._volumes.get(VOLUME), {}
+        history = self._volumes.read_history(VOLUME)
         metadata = ReplicaMetadata(
+            history=await self._volumes.record_snapshot(VOLUME, self.clock()),
             id=random_hex_id()[:16],
             lineage=self._volumes.ensure_identity(VOLUME).lineage,
             epoch=placement.epoch,
@@ -68,14 +71,19 @@ class DirectReplicator(VolumeReplicator):
             try:
                 if (peer := self.find_peer(id)) is None:
                     raise Unavailable("the node is unreachable")
-                await peer.receive(self._node_id(), Path(info.mountpoint), metadata)
+                await peer.receive(self._node_id(), Path(info.mountpoint), metadata, history)
             except ShoalError as error:
                 failed[id] = error
         return VolumeSyncResult(metadata.taken_at, 0, failed, None)
 
-    async def receive(self, sender: str, source: Path, metadata: ReplicaMetadata) -> None:
+    async def _fetch_primary_history(self, placement: VolumePlacement) -> VolumeHistory:
+        if (peer := self.find_peer(placement.primary)) is None:
+            raise Unavailable("the node is unreachable")
+        return peer.roles.find_history(VOLUME)
+
+    async def receive(self, sender: str, source: Path, metadata: ReplicaMetadata, history: VolumeHistory) -> None:
         self.require_primary(VOLUME, sender)
-        await self.begin_sync(VOLUME, metadata.lineage)
+        await self.begin_sync(VOLUME, metadata.lineage, history)
         if self._placements[VOLUME].epoch != metadata.epoch:
             raise Unavailable("the primary has changed")
         shutil.rmtree(data := self._replica_store.data_dir(VOLUME), ignore_errors=True)
@@ -111,6 +119,10 @@ class SimulatedMachine:
     @property
     def rows_path(self) -> Path:
         return Path(self.volumes.get(VOLUME).mountpoint) / ROWS_FILE
+
+    def read_stored_rows(self) -> set[int]:
+        """Return the rows in any volume or replica on the disk."""
+        return {int(row) for path in self.disk.rglob(ROWS_FILE) for row in path.read_text().split()}
 
     def describe(self, base: NodeDescription) -> NodeDescription:
         return self._task_volumes.describe(self._remover.describe(replace(base, from_backup=False)))

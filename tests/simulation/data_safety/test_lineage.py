@@ -278,3 +278,41 @@ def test_choose_rejects_requests_that_would_discard_data_needlessly(world: World
             choose_volume(world.view, VOLUME, request)
     with pytest.raises(NotFound, match="no such volume: typo"):
         choose_volume(world.view, "typo", ChooseVolumeRequest(node=primary))
+
+
+@pytest.mark.parametrize("is_manager", [False, True])
+@pytest.mark.parametrize("copies", [1, 2])
+def test_revert_recovers_the_writes_that_a_restored_primary_lacks(world: World, copies: int, is_manager: bool) -> None:
+    primary, *_ = start_database(world, copies)
+    world.snapshot_disk(primary)
+    world.insert_row(2)
+    world.wait(80)
+    world.restore_disk(primary, is_manager=is_manager)
+    world.wait(80)
+    assert database(world) == (primary, {1})
+    assert len(world.list_losses()) == 1
+
+    world.insert_row(3)
+    world.wait(80)
+    assert world.revert()
+    world.wait(80)
+    assert world.read_rows() == {1, 2}
+    assert world.read_stored_rows() == {1, 2, 3}
+    assert not world.list_losses()
+
+
+def test_restored_replica_is_not_promoted_over_a_newer_one(world: World) -> None:
+    primary, restored, other = start_database(world, copies=2)
+    world.snapshot_disk(restored)
+    world.insert_row(2)
+    world.wait(80)
+    world.crash(other)
+    world.wait(80)  # the replica that will be restored reports the newest snapshot
+    world.crash(primary)
+    world.wait(FAILOVER_AFTER / 2)
+    world.crash(restored)
+    world.boot(other)
+    world.wait(FAILOVER_AFTER / 2)
+    world.restore_disk(restored)
+    world.wait(FAILOVER_TIME)
+    assert database(world) == (other, {1, 2})

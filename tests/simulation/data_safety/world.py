@@ -98,6 +98,12 @@ class RestorableSimulation(Simulation):
         self._machine.restore(restored.index, restored.state)
         self.change_leader()
 
+    def roll_back(self, content: ClusterBackupContent) -> None:
+        """Restart the only manager from an earlier copy of its disk. Unlike after `restore`, nothing marks the state as old."""
+        self._machine = StoreStateMachine()
+        self._machine.restore(content.revision, content.state)
+        self.change_leader()
+
 
 class SimulatedDatabaseCluster:
     nodes = ("a", "b", "c")
@@ -111,6 +117,7 @@ class SimulatedDatabaseCluster:
         }
         self._connected: set[str] = set()  # machines that have sent their description to this leader
         self._backup: VolumeBackup | None = None
+        self._states_at_snapshots: dict[str, ClusterBackupContent] = {}  # by machine
         self._cluster_backup: ClusterBackupContent | None = None
 
     @property
@@ -407,6 +414,27 @@ class SimulatedDatabaseCluster:
         shutil.rmtree(self.machines[node].disk, ignore_errors=True)
         return True
 
+    def snapshot_disk(self, node: str) -> bool:
+        disk = self.machines[node].disk
+        _replace_tree(disk, disk.with_suffix(".snapshot"))
+        self._states_at_snapshots[node] = self.cluster.capture()
+        return True
+
+    def restore_disk(self, node: str, *, is_manager: bool = False) -> bool:
+        """Restart the node from its last disk snapshot. If it `is_manager`, the cluster state returns to that time too."""
+        if node not in self._states_at_snapshots:
+            return False
+        self.crash(node)
+        disk = self.machines[node].disk
+        _replace_tree(disk.with_suffix(".snapshot"), disk)
+        if is_manager:
+            self.cluster.roll_back(self._states_at_snapshots[node])
+            self._connected.clear()
+        return self.boot(node)
+
+    def read_stored_rows(self) -> set[int]:
+        return {row for machine in self.machines.values() for row in machine.read_stored_rows()}
+
     def outage(self) -> bool:
         for name in self.nodes:
             self.crash(name)
@@ -441,3 +469,8 @@ def simulated_database_cluster(seed: int) -> Iterator[SimulatedDatabaseCluster]:
 async def _remove_tree_in_process(*paths: Path) -> None:
     for path in paths:
         shutil.rmtree(path, ignore_errors=True)
+
+
+def _replace_tree(source: Path, destination: Path) -> None:
+    shutil.rmtree(destination, ignore_errors=True)
+    shutil.copytree(source, destination)

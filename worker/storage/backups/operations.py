@@ -33,6 +33,7 @@ from worker.storage.backups.selection import (
 from worker.storage.backups.snapshots import (
     CLUSTER_TAG_PREFIX,
     BackupSnapshot,
+    format_history_tags,
     format_snapshot_tags,
     group_by_lineage,
     lineage_start_time,
@@ -135,16 +136,26 @@ class BackupOperations:
         if show_key:
             yield {"stream": _NEW_KEY_NOTICE.format(place=target.location, key=target.key)}
         created_at = original_creation_time(self.volumes.get(name))
-        tags = format_snapshot_tags(self.volumes.ensure_identity(name), created_at, self.backup_id)
-        tags += [tag] if tag else []
+        identity = self.volumes.ensure_identity(name)
+        tags = format_snapshot_tags(identity, created_at, self.backup_id)
+        existing: list[BackupSnapshot] = []
+        if tag:  # only scheduled snapshots expire others
+            tags.append(tag)
+            existing = await self.repository(target).list_snapshots(name)
+
         if tag and self.back_up_from_replica:
+            history_tags = format_history_tags(self.volumes.read_history(name), identity.lineage, existing)
             try:
-                async with aclosing(self.back_up_from_replica(name, target, tags)) as messages:
+                async with aclosing(self.back_up_from_replica(name, target, [*tags, *history_tags])) as messages:
                     async for message in messages:
                         yield message
                 return
             except ShoalError as error:
                 log.info("no usable replica, backing up the volume on its primary", volume=name, reason=error.message)
+        if tag:
+            history = await self.volumes.record_snapshot(name, datetime.now(UTC))
+            tags += format_history_tags(history, identity.lineage, existing)
+
         yield progress_message(name, "Copying")
         staging = stage_volume_for_backup(self.volumes, self.quiescer, name, self.backup_hooks, target.location)
         async with staging as staged:

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 
 from common.clock import is_in_future
 from common.errors import Conflict
-from worker.storage.backups.snapshots import BackupSnapshot, find_stale_snapshots
+from worker.storage.backups.snapshots import BackupSnapshot, find_stale_snapshots, format_lacks_tag
 
 MAX_LOCK_RETRIES = 5
 LOCK_RETRY_DELAY = 20.0  # seconds
@@ -20,7 +20,8 @@ def select_expired_snapshots(snapshots: Sequence[BackupSnapshot], tag: str, keep
     """Return the IDs of a volume's snapshots that have the cluster's `tag` and that `keep` does not retain.
 
     Only the newest snapshot's lineage expires, because another lineage may be the only copy of a lost volume. The snapshots of a
-    former primary are counted separately, so that they never displace those of its successor.
+    former primary are counted separately, so that they never displace those of its successor. A snapshot is also retained
+    while the newest one lacks its writes.
     """
     scheduled = [snapshot for snapshot in snapshots if tag in snapshot.tags]
     if not (keep and scheduled):
@@ -29,6 +30,7 @@ def select_expired_snapshots(snapshots: Sequence[BackupSnapshot], tag: str, keep
     stale = find_stale_snapshots(members)
     retained = _select_retained([item for item in members if item.id in stale], keep)
     retained |= _select_retained([item for item in members if item.id not in stale], keep)
+    retained |= {item.id for item in members if format_lacks_tag(item) in members[-1].tags}
     return [snapshot.id for snapshot in members if snapshot.id not in retained]
 
 

@@ -7,6 +7,8 @@
     created-TIME   when the lineage started, in Unix seconds
     empty          the volume had no files
     after-ID       this snapshot was taken after snapshot ID, whose time lay in the future
+    point-ID-N     the timeline and number in the volume's history (worker/volumes/history.py)
+    lacks-ID       snapshot ID has writes that the volume had lost, so this snapshot does not replace it
 
 A cluster's ID in these tags is its backup ID, which gets a new suffix with each recovery.
 
@@ -26,6 +28,7 @@ from msgspec.structs import replace
 
 from common.model.cluster_backups import BACKUP_ID_SEPARATOR
 from worker.volumes.epoch_record import VolumeIdentity
+from worker.volumes.history import HistoryPoint, VolumeHistory
 
 CLUSTER_TAG_PREFIX = "cluster-"
 EMPTY_TAG = "empty"
@@ -33,6 +36,7 @@ _AFTER_TAG_PREFIX = "after-"
 _ORIGIN_TAG = re.compile(r"(?:cluster|origin)-(.+)")
 _LINEAGE_TAG = re.compile(r"lineage-([0-9a-f]{1,64})")
 _EPOCH_TAG = re.compile(r"epoch-([0-9]{1,15})")
+_POINT_TAG = re.compile(r"point-([0-9a-f]{1,64}-[0-9]{1,15})")
 _CREATED_TAG = re.compile(r"created-([0-9]{1,11})")
 
 
@@ -110,6 +114,26 @@ def assign_snapshot_lineages(snapshots: Iterable[BackupSnapshot]) -> list[Backup
 def format_ordering_tags(existing: Iterable[BackupSnapshot], now: datetime) -> list[str]:
     """Return the tags that mark a new snapshot as newer than the `existing` ones, whichever of them had the wrong clock."""
     return [_after_tag(snapshot) for snapshot in existing if snapshot.time > now]
+
+
+def format_history_tags(history: VolumeHistory, lineage: str, existing: Iterable[BackupSnapshot]) -> list[str]:
+    """Return the tags that place a new snapshot in `history`, and that name the last one of each timeline that it lacks."""
+    lacking: dict[str, BackupSnapshot] = {}
+    for snapshot in existing:
+        timeline, _, number = _find_tag(_POINT_TAG, snapshot.tags).partition("-")
+        if not timeline or snapshot.lineage != lineage:
+            continue
+        if not history.includes(HistoryPoint(timeline, int(number)), snapshot.epoch or 0):
+            lacking[timeline] = snapshot
+
+    tags = [format_lacks_tag(snapshot) for snapshot in lacking.values()]
+    if head := history.head:
+        tags.append(f"point-{head.timeline}-{head.number}")
+    return tags
+
+
+def format_lacks_tag(snapshot: BackupSnapshot) -> str:
+    return f"lacks-{snapshot.id[:12]}"
 
 
 def _after_tag(snapshot: BackupSnapshot) -> str:

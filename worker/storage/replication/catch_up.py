@@ -27,6 +27,7 @@ from worker.storage.replication.child_client import SEGMENTS_DIR, ReplicationHel
 from worker.storage.replication.delivery import ReplicaSegmentUploader, ReplicaTransfer, VolumeReplicaClient
 from worker.storage.replication.index import index_path, open_volume_index, read_index_summary
 from worker.storage.replication.replica_store import ReplicaMetadata
+from worker.volumes.history import VolumeHistory
 
 CATCH_UP_DIR = "catch-up"
 _SHORT_ROUND_DURATION = 2.0  # seconds
@@ -66,13 +67,13 @@ class ReplicaCatchUp:
         if not self._outcome.done():
             self._outcome.set_result(outcome)
 
-    async def run(self, lineage: str, request_sync: Callable[[], None]) -> bool:
+    async def run(self, lineage: str, history: VolumeHistory, request_sync: Callable[[], None]) -> bool:
         """Send the backlog, wait for a sync, and commit. Return False if that sync failed. Raises TRANSFER_ERRORS."""
         try:
             with translate_disk_full("volume replication"):
                 self._directory.parent.mkdir(mode=0o700, exist_ok=True)
                 self._directory.mkdir()
-                await self._send_backlog(await self._plan_first_round(lineage))
+                await self._send_backlog(await self._plan_first_round(lineage, history))
             self._has_sent_backlog = True
             request_sync()
 
@@ -84,9 +85,9 @@ class ReplicaCatchUp:
         finally:
             await remove_tree(self._directory)
 
-    async def _plan_first_round(self, lineage: str) -> VolumeScanJob:
+    async def _plan_first_round(self, lineage: str, history: VolumeHistory) -> VolumeScanJob:
         node = self.transfer.node
-        state = await self.transfer.begin(lineage)
+        state = await self.transfer.begin(lineage, history)
         self._held_snapshot = state.id
         index = self._directory / "index"
         await self._copy_volume_index(index)

@@ -17,6 +17,7 @@ from common.model import EPOCH
 from worker.peers.client import PeerClient
 from worker.storage.replication.receiver import REPLICATION_PATH, ReplicaStateResponse
 from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaSyncCommit
+from worker.volumes.history import VolumeHistory
 
 TRANSFER_ERRORS = (aiohttp.ClientError, TimeoutError, OSError, ShoalError)
 _RESPONSE_TIMEOUT = 30.0  # seconds for a node to respond or accept the next chunk
@@ -38,11 +39,12 @@ class VolumeReplicaClient:
         self._address = address
         self._path = f"{REPLICATION_PATH}{volume}"
 
-    async def get_state(self, lineage: str) -> ReplicaStateResponse:
-        """Return which snapshot the replica holds. Its ID is "" if there is no complete snapshot of `lineage`."""
+    async def get_state(self, lineage: str, history: VolumeHistory) -> ReplicaStateResponse:
+        """Return which snapshot the replica holds. Its ID is "" if there is no complete snapshot that `history` includes."""
+        params = {"lineage": lineage, "history": msgspec.json.encode(history).decode()}
         async with (
             asyncio.timeout(_RESPONSE_TIMEOUT),
-            self._request("GET", self._path, params={"lineage": lineage}) as response,
+            self._request("GET", self._path, params=params) as response,
         ):
             try:
                 return msgspec.json.decode(await response.read(), type=ReplicaStateResponse)
@@ -106,9 +108,9 @@ class ReplicaTransfer:
         self._passes: list[int] = []  # the number of each pass's last segment
         self._earlier_segments = 0
 
-    async def begin(self, lineage: str) -> ReplicaStateResponse:
+    async def begin(self, lineage: str, history: VolumeHistory) -> ReplicaStateResponse:
         """Return the node's state. The node discards any uncommitted transfer."""
-        state = await self.node.get_state(lineage)
+        state = await self.node.get_state(lineage, history)
         self.logical_time = state.logical_time
         return state
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from common.model.volume_copy import DELETED, REPLICA, VolumeCopy
 from worker.storage.replication.replica_store import ReplicaMetadata, VolumeReplicaStore
 from worker.volumes.base import ANONYMOUS_LABEL
@@ -26,10 +28,16 @@ class VolumeInventory:
         if volume := self._describe_volume(name):
             copies.append(volume)
         if replica := self._replicas.get(name):
-            copies.append(describe_replica(replica))
+            copies.append(self._describe_replica(name, replica))
         if lineage := self._volumes.deleted_lineages().get(name):
             copies.append(VolumeCopy(kind=DELETED, lineage=lineage))
         return copies
+
+    def _describe_replica(self, name: str, replica: ReplicaMetadata) -> VolumeCopy:
+        copy = describe_replica(replica)
+        if self._replicas.was_contacted(name):
+            return copy
+        return replace(copy, taken_at=replica.taken_at, logical_time=replica.logical_time)
 
     def _describe_volume(self, name: str) -> VolumeCopy | None:
         if name not in self._volumes.names():

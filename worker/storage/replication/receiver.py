@@ -20,6 +20,7 @@ from worker.engine.container.waiters import RecurringEvent
 from worker.peers.server import PeerRoute
 from worker.storage.replication.manifest import FINGERPRINT_KEY_SIZE
 from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaSyncCommit, VolumeReplicaStore
+from worker.volumes.history import VolumeHistory
 
 REPLICATION_PATH = "/shoal/v1/copies/"
 _VOLUME_PATH = REPLICATION_PATH + "{name}"
@@ -39,13 +40,13 @@ class ReplicaStateResponse(msgspec.Struct):
 class VolumeReplicaReceiver:
     """Handles sync requests from primaries.
     `get_placement` returns a volume's placement if this node should hold a replica of it, otherwise None. `begin_sync` takes a volume
-    name and the primary's lineage, and returns the snapshot that the sync starts from.
+    name and the primary's lineage and history, and returns the snapshot that the sync starts from.
     """
 
     replica_store: VolumeReplicaStore
     get_placement: Callable[[str], VolumePlacement | None]
     placements_changed: RecurringEvent[None]
-    begin_sync: Callable[[str, str], Awaitable[ReplicaMetadata | None]]
+    begin_sync: Callable[[str, str, VolumeHistory | None], Awaitable[ReplicaMetadata | None]]
     on_commit: Callable[[], None]
 
     def routes(self) -> Sequence[PeerRoute]:
@@ -74,7 +75,7 @@ class VolumeReplicaReceiver:
                 ) is None or placement.primary != peer.node_id:
                     await self.placements_changed.next_occurrence()
         name = self._authorize(request, peer)
-        metadata = await self.begin_sync(name, request.query.get("lineage", ""))
+        metadata = await self.begin_sync(name, request.query.get("lineage", ""), _parse_history(request))
         if metadata is None:
             return http.json_response(ReplicaStateResponse(""))
         return http.json_response(ReplicaStateResponse(metadata.id, max(metadata.taken_at, metadata.logical_time)))
@@ -123,6 +124,17 @@ class VolumeReplicaReceiver:
             await self.replica_store.commit(name, request.match_info["run"], commit)
         self.on_commit()
         return http.empty_response()
+
+
+def _parse_history(request: web.Request) -> VolumeHistory | None:
+    """Return the primary's history, or None if it runs an earlier release."""
+    try:
+        history: VolumeHistory | None = msgspec.json.decode(
+            request.query.get("history", "null"), type=VolumeHistory | None
+        )
+    except msgspec.MsgspecError as error:
+        raise InvalidArgument(f"invalid volume history: {error}") from None
+    return history
 
 
 def require_volume_primary(name: str, placement: VolumePlacement | None, node_id: str) -> None:

@@ -35,6 +35,7 @@ from worker.storage.replication.index import index_path, read_index_summary
 from worker.storage.replication.shadow_policy import can_use_shadows, remove_shadows, shadow_generation_dir
 from worker.storage.replication.steps import require_free_space
 from worker.volumes.epoch_record import TRANSITION_DIR
+from worker.volumes.history import VolumeHistory
 from worker.volumes.pool.projects import report_pool_usage_in
 
 _DATA_DIR, _METADATA_FILE, _SYNC_DIR_PREFIX, _COMMIT_FILE = "data", "copy.json", "run-", "commit.json"
@@ -52,6 +53,7 @@ class ReplicaMetadata(msgspec.Struct, frozen=True, kw_only=True):
     labels: dict[str, str] = {}
     lineage: str = ""  # empty if the primary runs an earlier release
     logical_time: datetime = EPOCH  # see VolumeState
+    history: VolumeHistory = VolumeHistory()
 
 
 class ReplicaSyncCommit(msgspec.Struct, frozen=True, kw_only=True):

@@ -38,6 +38,7 @@ from worker.storage.replication.catch_up_group import CatchUpGroup
 from worker.storage.replication.change_check import compute_tree_signature
 from worker.storage.replication.child_client import ReplicationHelperPool
 from worker.storage.replication.delivery import TRANSFER_ERRORS, VolumeReplicaClient, describe_errors
+from worker.storage.replication.history_query import create_history_route, fetch_primary_history
 from worker.storage.replication.memory_workspace import MemoryWorkspaces
 from worker.storage.replication.move_readiness import move_phase_after_sync
 from worker.storage.replication.primary_state import PrimaryVolumeState
@@ -56,6 +57,7 @@ from worker.storage.replication.shadow_policy import (
 from worker.storage.replication.slots import hold_slot_for
 from worker.storage.replication.sync import VolumeSync, VolumeSyncResult
 from worker.volumes.epoch_record import VolumeHandover
+from worker.volumes.history import VolumeHistory
 from worker.volumes.local import LocalVolumeStore
 
 _SIZE_POLL_INTERVAL = 600.0  # seconds
@@ -120,9 +122,10 @@ class VolumeReplicator:
         self._sync_slots = asyncio.Semaphore(max(1, (os.cpu_count() or 1) // 2))
 
     def routes(self) -> Sequence[PeerRoute]:
-        return VolumeReplicaReceiver(
+        receiver = VolumeReplicaReceiver(
             self._replica_store, self._replica_placement, self._placements_changed, self.begin_sync, self.changed.set
-        ).routes()
+        )
+        return [*receiver.routes(), create_history_route(self.roles.find_history)]
 
     def set_desired(self, placements: Mapping[str, VolumePlacement], tasks: Mapping[str, Task]) -> None:
         """Apply this node's assignments. The keys of `placements` are ignored. `tasks`, keyed by ID, declare the volumes' hooks."""
@@ -156,6 +159,8 @@ class VolumeReplicator:
         record, replica = self._volumes.epoch_records().get(name), self._replica_store.get(name)
         load_error = self._volumes.load_errors().get(name) or self._replica_store.load_errors.get(name, "")
         state = VolumeState(preserved_volumes=aside, error=self._primaries[name].describe_errors() or load_error)
+        diverged = {volume: found for volume in aside if (found := self._volumes.epoch_records()[volume].diverged)}
+        state = replace(state, diverged_replicas=diverged)
         if replica is not None:
             restarted = not self._replica_store.was_contacted(name)
             return replace(
@@ -236,9 +241,12 @@ class VolumeReplicator:
         placement = self._own_placement(name)
         return placement is not None and bool(placement.replicas or placement.move_target)
 
-    async def begin_sync(self, name: str, lineage: str) -> ReplicaMetadata | None:
+    async def begin_sync(self, name: str, lineage: str, history: VolumeHistory | None) -> ReplicaMetadata | None:
         """Prepare this node's replica for a sync of `lineage`, and return the snapshot that it holds. Raises Conflict."""
-        return await self.roles.prepare_replica(self._placements[name], lineage)
+        return await self.roles.prepare_replica(self._placements[name], lineage, history)
+
+    async def _fetch_primary_history(self, placement: VolumePlacement) -> VolumeHistory | None:
+        return await fetch_primary_history(self._peers, placement)
 
     async def _release_volume(self, name: str) -> None:
         await self._quiescer.wait_for_stopping_tasks(name, self._tasks)
@@ -359,8 +367,7 @@ class VolumeReplicator:
         joining = catch_ups.awaiting_sync() if catch_ups else {}
         nodes = [self._replica_client(placement, id) for id in node_ids if id not in joining]
         return VolumeSync(
-            self._volumes.get(name),
-            self._volumes.ensure_identity(name).lineage,
+            self._volumes,
             self._quiescer,
             self._helpers,
             placement,
@@ -387,7 +394,8 @@ class VolumeReplicator:
         node_id = catch_up.transfer.node.id
         try:
             async with self._peers.keep_open():
-                if not await catch_up.run(self._volumes.ensure_identity(name).lineage, state.wakeup.set):
+                lineage = self._volumes.ensure_identity(name).lineage
+                if not await catch_up.run(lineage, self._volumes.read_history(name), state.wakeup.set):
                     return  # the sync has reported its failure
         except Exception as error:  # noqa: BLE001 (one replica must not stop the others)
             reason = describe_errors(error) if isinstance(error, TRANSFER_ERRORS) else describe_failure(error)
@@ -627,7 +635,10 @@ class VolumeReplicator:
             if self._placements.get(name) is placement:
                 if is_reconciled:
                     return
-                await asyncio.sleep(_RETRY_DELAY)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_RETRY_DELAY):
+                        while self._placements.get(name) is placement:
+                            await self._placements_changed.next_occurrence()
 
     async def apply_placement(self, placement: VolumePlacement) -> None:
         """Make one attempt to bring the volume's local data in line with its placement. Raises ShoalError, OSError."""
@@ -635,10 +646,19 @@ class VolumeReplicator:
         if placement.primary != self._node_id():
             await self.ensure_demoted(name)
             if not self._is_replica_node(placement):
-                await self.roles.drop_replica(placement)
+                await self._drop_replica(placement)
+            if self._primaries[name].error:
+                self._record_error(name, "")
         elif self.roles.needs_promotion(placement):
             await self.roles.promote(placement)
             self._record_error(name, "")
+
+    async def _drop_replica(self, placement: VolumePlacement) -> None:
+        history = None
+        if self.roles.needs_primary_history(placement):
+            history = await self._fetch_primary_history(placement)
+        if self._placements.get(placement.spec.name) is placement:  # the volume may have failed over to this replica
+            await self.roles.drop_replica(placement, history)
 
     async def _poll_caches(self) -> None:
         """Stop tracking the volumes that are no longer replicated from this node, and remove shadows that only take up space."""

@@ -1,6 +1,6 @@
 """Changes the role of a volume's data on this node: promotes it, demotes it, sets it aside or deletes it.
 
-Data is deleted or overwritten only if it was handed over, or is a replica that later data of the same lineage supersedes.
+Data is deleted or overwritten only if it was handed over, or is a replica that the primary's history includes.
 Anything else is set aside.
 """
 
@@ -13,10 +13,12 @@ from pathlib import Path
 
 import structlog
 
+from common.aio.shielded_thread import await_shielded
 from common.errors import Conflict, Unavailable
 from common.ids import random_hex_id
 from common.model import VolumePlacement
 from common.model.volume_copy import DELETED, REPLICA, VOLUME, VolumeCopy, awaits_adoption, select_primary_copy
+from common.model.volume_placement import DivergedReplica
 from worker.host.locks import KeyedLocks
 from worker.storage.replication.change_check import compute_tree_signature
 from worker.storage.replication.inventory import VolumeInventory, describe_replica
@@ -25,6 +27,7 @@ from worker.storage.replication.replica_store import ReplicaMetadata, VolumeRepl
 from worker.storage.replication.sync import VolumeSyncResult
 from worker.volumes.base import labels_for_replica
 from worker.volumes.epoch_record import VolumeEpochRecord, new_lineage_id
+from worker.volumes.history import VolumeHistory
 from worker.volumes.local import LocalVolumeStore
 from worker.volumes.pool.space import free_bytes
 
@@ -150,15 +153,29 @@ class VolumeRoles:
             await self._volumes.vacate_name(name, placement.epoch)
 
     async def _convert_replica(self, name: str, to: str, replica: ReplicaMetadata, record: VolumeEpochRecord) -> None:
-        await self._volumes.create_from_replica(to, self._replicas.data_dir(name), replica.labels, record)
+        # Earlier releases store no history, so their replicas are ordered only by epoch.
+        history = replica.history if replica.history.head else VolumeHistory(first_epoch=record.epoch)
+        await self._volumes.create_from_replica(to, self._replicas.data_dir(name), replica.labels, record, history)
         await self._replicas.delete(name)
 
-    async def _set_replica_aside(self, placement: VolumePlacement, replica: ReplicaMetadata) -> None:
+    async def _set_replica_aside(
+        self, placement: VolumePlacement, replica: ReplicaMetadata, diverged: DivergedReplica | None = None
+    ) -> None:
         name = placement.spec.name
         aside = self._volumes.choose_set_aside_name(name, placement.epoch)
-        record = VolumeEpochRecord(epoch=replica.epoch, lineage=replica.lineage, original_name=name)
+        record = VolumeEpochRecord(epoch=replica.epoch, lineage=replica.lineage, original_name=name, diverged=diverged)
         await self._convert_replica(name, aside, replica, record)
         log.warning("set aside a replica that the current data does not supersede", volume=name, aside=aside)
+
+    def find_history(self, name: str) -> VolumeHistory:
+        """Return the history of this node's newest copy, which may still await its promotion. Raises Unavailable."""
+        replica = self._replicas.get(name)
+        epoch = self._volumes.epochs().get(name, 0)
+        if replica is not None and replica.epoch > epoch:
+            return replica.history
+        if not epoch:
+            raise Unavailable(f"this node has no data of volume {name}", ("volume", name))
+        return self._volumes.read_history(name)
 
     # -- on other nodes
 
@@ -195,6 +212,7 @@ class VolumeRoles:
                 epoch=record.epoch,
                 taken_at=handover.at,
                 size=size,
+                history=volumes.read_history(name),
                 labels=labels_for_replica(volumes.get(name)),
             )
             await self._replicas.convert_volume_to_replica(name, metadata, lambda path: volumes.move_out(name, path))
@@ -206,22 +224,37 @@ class VolumeRoles:
             return last_sync.snapshot_id
         return random_hex_id()[:16]
 
-    async def prepare_replica(self, placement: VolumePlacement, lineage: str) -> ReplicaMetadata | None:
-        """Allow a sync of `lineage`, and return the snapshot that it starts from. Raises Conflict if the replica is newer."""
+    async def prepare_replica(
+        self, placement: VolumePlacement, lineage: str, history: VolumeHistory | None
+    ) -> ReplicaMetadata | None:
+        """Allow a sync of `lineage`, and return the snapshot that it starts from. Raises Conflict if its epoch is later.
+
+        A replica that the primary's `history` does not include is set aside.
+        """
         name = placement.spec.name
         async with self._replicas.locks[name]:
             replica = await self._replicas.prepare_for_sync(name)
             self._volumes.expire_restore(name)
             if replica is not None and not describe_replica(replica).belongs_to(lineage):
-                await self._set_replica_aside(placement, replica)
+                await self._set_replica_aside(placement, replica, _find_forgotten_lineage(replica, lineage, placement))
                 return await self._replicas.prepare_for_sync(name)
             if replica is not None and replica.epoch > placement.epoch and placement.tracks_lineage:
                 raise Conflict(
                     f"this node's replica of volume {name} is newer than the primary's data", ("volume", name)
                 )
+            if replica is not None and (diverged := _find_divergence(replica, history)):
+                await await_shielded(self._set_replica_aside(placement, replica, diverged))
+                return await self._replicas.prepare_for_sync(name)
             return replica
 
-    async def drop_replica(self, placement: VolumePlacement) -> None:
+    def needs_primary_history(self, placement: VolumePlacement) -> bool:
+        """Return whether `drop_replica` could delete writes that the primary lacks."""
+        replica = self._replicas.get(placement.spec.name)
+        if replica is None or replica.history.head is None or placement.pending_removal or placement.retired:
+            return False
+        return replica.lineage == placement.lineage
+
+    async def drop_replica(self, placement: VolumePlacement, history: VolumeHistory | None) -> None:
         """Remove the replica of a node that is no longer a replica node, unless the managers may still need it."""
         name = placement.spec.name
         if name not in self._replicas.get_all():
@@ -233,7 +266,31 @@ class VolumeRoles:
             elif placement.unverified or (replica.lineage and placement.tracks_lineage and not placement.lineage):
                 return
             elif not describe_replica(replica).belongs_to(placement.lineage):
-                await self._set_replica_aside(placement, await self._replicas.recover(name) or replica)
-            elif replica.epoch <= placement.epoch:
+                diverged = _find_forgotten_lineage(replica, placement.lineage, placement)
+                await self._set_replica_aside(placement, await self._replicas.recover(name) or replica, diverged)
+            elif replica.epoch > placement.epoch:
+                return
+            elif diverged := _find_divergence(replica, history):
+                await self._set_replica_aside(placement, await self._replicas.recover(name) or replica, diverged)
+            else:
                 await self._replicas.delete(name)
         self._on_change()
+
+
+def _find_divergence(replica: ReplicaMetadata, history: VolumeHistory | None) -> DivergedReplica | None:
+    """Describe the replica if it has writes that the primary's `history` lacks. Earlier releases record no history."""
+    head = replica.history.head
+    if history is None or head is None or history.includes(head, replica.epoch):
+        return None
+    forked_at = history.find_fork_time(replica.history)
+    return DivergedReplica(lineage=replica.lineage, epoch=replica.epoch, number=head.number, forked_at=forked_at)
+
+
+def _find_forgotten_lineage(
+    replica: ReplicaMetadata, lineage: str, placement: VolumePlacement
+) -> DivergedReplica | None:
+    """Describe a replica of another lineage, unless the managers replaced that lineage, which starts a later epoch."""
+    head = replica.history.head
+    if head is None or replica.epoch < placement.epoch:
+        return None
+    return DivergedReplica(lineage=lineage, epoch=replica.epoch, number=head.number)

@@ -53,7 +53,8 @@ from worker.storage.replication.replica_store import ReplicaMetadata
 from worker.storage.replication.scan_plan import FilesystemChanges
 from worker.storage.replication.schedule import VolumeSyncCost
 from worker.storage.replication.shadow_policy import can_use_shadows, remove_shadows, shadow_generation_dir
-from worker.volumes.base import VolumeInfo, labels_for_replica
+from worker.volumes.base import labels_for_replica
+from worker.volumes.local import LocalVolumeStore
 
 SPOOL_DIR = "spool"
 _STRAGGLER_TIMEOUT = 2.0  # seconds for the other nodes to report their state, once a current replica has
@@ -108,8 +109,7 @@ class VolumeSync:
 
     def __init__(
         self,
-        info: VolumeInfo,
-        lineage: str,
+        volumes: LocalVolumeStore,
         quiescer: VolumeQuiescer,
         helpers: ReplicationHelperPool,
         placement: VolumePlacement,
@@ -122,6 +122,9 @@ class VolumeSync:
         start_catch_up: Callable[[VolumeReplicaClient], None] | None = None,
         joining: Sequence[ReplicaCatchUp] = (),
     ) -> None:
+        info = volumes.get(placement.spec.name)
+        self._volumes = volumes
+        self._volume_history = volumes.read_history(info.name)
         self._history = history
         self._tracks_changes = not blocks_services and work_dir is None
         self._replica_ids = {*placement.replicas, placement.move_target}
@@ -131,7 +134,7 @@ class VolumeSync:
         self._helpers = helpers
         self._name = placement.spec.name
         self._spec = placement.spec
-        self._lineage = lineage
+        self._lineage = volumes.ensure_identity(info.name).lineage
         self._epoch = placement.epoch
         self._transfers = {node.id: ReplicaTransfer(node) for node in nodes}
         self._start_catch_up = start_catch_up
@@ -186,6 +189,8 @@ class VolumeSync:
             result = previous._replace(taken_at=started, is_idle=True)
         else:
             result = await self._scan_and_send(await self._prepare_scan(key), signature)
+        if not result.is_idle or self._joining or self._volume_history.head is None:
+            self._volume_history = await self._volumes.record_snapshot(self._name, result.taken_at)
         await self._commit(self._build_metadata(result.snapshot_id, result.taken_at, result.size))
         await self._hand_over_index(result.snapshot_id)
         self._history.last_result = result._replace(failed=self.failed, is_idle=result.is_idle and not self.failed)
@@ -268,6 +273,7 @@ class VolumeSync:
             id=id,
             lineage=self._lineage,
             epoch=self._epoch,
+            history=self._volume_history,
             taken_at=taken_at,
             size=size,
             labels=dict(self._labels),
@@ -281,7 +287,7 @@ class VolumeSync:
 
         async def query(node_id: str, deadline: asyncio.Timeout) -> None:
             try:
-                states[node_id] = await self._transfers[node_id].begin(self._lineage)
+                states[node_id] = await self._transfers[node_id].begin(self._lineage, self._volume_history)
             except TRANSFER_ERRORS as error:
                 self.failed[node_id] = error
                 return
