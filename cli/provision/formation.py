@@ -173,6 +173,7 @@ def init_cluster(
     }
     _enter_cluster(daemon, "/swarm/init", request)
     wait_until(lambda: list_nodes(daemon)[0].is_reachable_manager, "the manager to restart", report)
+    daemon.post("/shoal/v1/cluster/balance", {"Stateless": True})
 
 
 def _enter_cluster(daemon: DaemonClient, path: str, request: dict[str, Any]) -> None:

@@ -307,6 +307,8 @@ class Cluster(Object, frozen=True, kw_only=True):
     - `places_all_volumes`: volumes of all services get placements, not only those deployed by `shoal up`.
     - `shared_paths`: the host directories that have the same content on all nodes, and therefore pin no task.
     - `auto_rebalance`: tasks are rebalanced when a node becomes available.
+    - `auto_rebalance_stateless`: the same, but only for tasks that move unnoticed. `cluster create` enables this.
+    - `rebalancing_stateless_only`: the running rebalance has that limit.
     - `rebalancing_since`: the start of the running rebalance, or None once it has finished.
     - `network_keys`: the number of requested key rotations for encrypted networks.
     - `removed_nodes`: the certificate expiry of each node that was removed with a valid certificate (manager/auth/ca/removal.py).
@@ -343,6 +345,8 @@ class Cluster(Object, frozen=True, kw_only=True):
     places_all_volumes: bool = field(name="Homes", default=False)
     shared_paths: list[str] = []
     auto_rebalance: bool = field(name="Rebalances", default=False)
+    auto_rebalance_stateless: bool = False
+    rebalancing_stateless_only: bool = False
     rebalancing_since: datetime | None = field(name="Rebalancing", default=None)
     web: WebConfig = WebConfig()
     backup_plan: ClusterBackupPlan | None = None

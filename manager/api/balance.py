@@ -27,11 +27,12 @@ class RebalanceRequest(Spec, frozen=True, kw_only=True):
     """A request to start or configure rebalancing.
 
     `now` moves tasks until the cluster is balanced. `always` enables rebalancing whenever a node joins or recovers, and None leaves
-    that setting unchanged.
+    that setting unchanged. `stateless` enables it only for the tasks that move unnoticed.
     """
 
     now: bool = False
     always: bool | None = None
+    stateless: bool = False
 
 
 class RebalanceApi(Endpoints):
@@ -43,7 +44,7 @@ class RebalanceApi(Endpoints):
         view = self._context.view
         cluster = next(iter(view.all(Cluster)))
         response: serializers.Json = {
-            "Always": cluster.auto_rebalance,
+            "Always": cluster.auto_rebalance or cluster.auto_rebalance_stateless,
             "UnderWay": cluster.rebalancing_since is not None,
         }
         if http.query_bool(request, "plan"):
@@ -58,11 +59,16 @@ class RebalanceApi(Endpoints):
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             cluster = next(iter(view.all(Cluster)))
-            always = cluster.auto_rebalance if body.always is None else body.always
-            if body.now or always:
+            if body.now or body.always:
                 check_managers_support(view, REBALANCING, "rebalancing")
-            started_at = view.now if body.now else cluster.rebalancing_since
-            changed = replace(cluster, auto_rebalance=always, rebalancing_since=started_at)
+
+            changed = cluster
+            if body.always is not None:
+                changed = replace(changed, auto_rebalance=body.always, auto_rebalance_stateless=False)
+            if body.stateless:
+                changed = replace(changed, auto_rebalance_stateless=True)
+            if body.now:
+                changed = replace(changed, rebalancing_since=view.now, rebalancing_stateless_only=False)
             return [PutObject(changed)] if changed != cluster else [], None
 
         return await self._commit_and_respond(build)

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from common.clock import pending_deadline
 from common.ids import random_object_id
 from common.model import Cluster, Node, Service, Task, TaskState
-from common.model.feature_gates import REBALANCING
+from common.model.feature_gates import PLANNED_SHUTDOWNS, REBALANCING
 from manager.loops.base import Requeue, TaskCreatingLoop
 from manager.scheduling.scheduler.balance import plan_rebalance_moves
 from manager.scheduling.scheduler.filters import is_schedulable
@@ -73,12 +73,7 @@ class TaskRebalancer(TaskCreatingLoop):
         if cluster is None:
             return []
         if key == NODES:
-            automatic = (
-                cluster.auto_rebalance
-                and cluster.rebalancing_since is None
-                and not find_outdated_manager(view, REBALANCING)
-            )
-            return [PutObject(replace(cluster, rebalancing_since=view.now + AUTO_REBALANCE_DELAY))] if automatic else []
+            return [*_schedule_automatic_rebalance(view, cluster)]
         steps = [step for task in [*self._moving.values()] for step in self._advance_move(view, task)]
         if self._moving:
             return [*steps, Requeue(MOVES, view.now + POLL_INTERVAL)]
@@ -87,11 +82,16 @@ class TaskRebalancer(TaskCreatingLoop):
             return []
         if view.now < cluster.rebalancing_since:
             return [Requeue(MOVES, cluster.rebalancing_since)]
-        return [*self._start_moves(view)] or [PutObject(replace(cluster, rebalancing_since=None))]
+        return [*self._start_moves(view, cluster)] or [PutObject(replace(cluster, rebalancing_since=None))]
 
-    def _start_moves(self, view: StoreView) -> Iterator[Change]:
+    def _start_moves(self, view: StoreView, cluster: Cluster) -> Iterator[Change]:
         moves = plan_rebalance_moves(
-            view, self._usage.node_loads(view), MAX_CONCURRENT_MOVES, self._failed_services, concurrent=True
+            view,
+            self._usage.node_loads(view),
+            MAX_CONCURRENT_MOVES,
+            self._failed_services,
+            concurrent=True,
+            stateless_only=cluster.rebalancing_stateless_only,
         )
         for service, old, node_id in moves:
             task = new_task(service, self._new_id(), slot=old.slot, node_id=node_id)
@@ -114,6 +114,15 @@ class TaskRebalancer(TaskCreatingLoop):
             yield shut_down_task(old)
         elif old_active and view.now > task.created_at + STARTUP_TIMEOUT:
             yield remove_task(task)
+
+
+def _schedule_automatic_rebalance(view: StoreView, cluster: Cluster) -> Iterator[Change]:
+    if cluster.rebalancing_since is not None or not (cluster.auto_rebalance or cluster.auto_rebalance_stateless):
+        return
+    stateless_only = not cluster.auto_rebalance
+    if not find_outdated_manager(view, PLANNED_SHUTDOWNS if stateless_only else REBALANCING):
+        start = view.now + AUTO_REBALANCE_DELAY
+        yield PutObject(replace(cluster, rebalancing_since=start, rebalancing_stateless_only=stateless_only))
 
 
 def _is_stable(view: StoreView, task: Task) -> bool:

@@ -164,7 +164,10 @@ def _was_starting(view: StoreView, dependency: Service, task: Task, deployed_at:
     return task.created_at <= ready_at
 
 
-def _reports_readiness(service: Service, task: Task) -> bool:
+def has_health_check(service: Service) -> bool:
     healthcheck = (service.spec.task_template.container_spec or ContainerSpec()).healthcheck
-    has_health_check = healthcheck is not None and healthcheck.test not in (None, [], ["NONE"])
-    return has_health_check or (is_exposed(service.spec) and task.status.closed_ports is None)
+    return healthcheck is not None and healthcheck.test not in (None, [], ["NONE"])
+
+
+def _reports_readiness(service: Service, task: Task) -> bool:
+    return has_health_check(service) or (is_exposed(service.spec) and task.status.closed_ports is None)

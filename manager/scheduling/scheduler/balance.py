@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
+from datetime import timedelta
 from itertools import count, islice
 from operator import attrgetter
 from typing import NamedTuple
@@ -24,11 +25,15 @@ from manager.scheduling.scheduler.filters import DiskPressureFilter, is_schedula
 from manager.scheduling.scheduler.pins import find_node_affinity
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.scheduling.scheduler.usage import NodeLoad, task_reservation
-from manager.state.policy import service_policy
+from manager.state.policy import is_exposed, service_policy
 from manager.state.slots import awaits_dependencies, desired_replicas, service_mode_name
+from manager.state.specs import route_ports
+from manager.state.task_failure import has_health_check
+from manager.state.update_order import starts_replacement_first
 from manager.store.base import StoreView
 
 _STATELESS_MOUNT_TYPES = ("tmpfs", "image")
+MAX_DISPLACED_AGE = timedelta(hours=1)
 
 
 class TaskMove(NamedTuple):
@@ -40,24 +45,32 @@ class TaskMove(NamedTuple):
 
 
 def plan_rebalance_moves(
-    view: StoreView, loads: Iterable[NodeLoad], limit: int, exclude: Collection[str] = (), *, concurrent: bool = False
+    view: StoreView,
+    loads: Iterable[NodeLoad],
+    limit: int,
+    exclude: Collection[str] = (),
+    *,
+    concurrent: bool = False,
+    stateless_only: bool = False,
 ) -> list[TaskMove]:
     """Return up to `limit` moves.
     `loads` covers all nodes, and `exclude` lists the IDs of services to skip. With `concurrent`, each service is limited to its update
-    parallelism.
+    parallelism. With `stateless_only`, a task moves only if neither its clients nor its application would notice.
     """
     simulation = SimulatedNodeLoads(loads)
     services = sorted(view.all(Service), key=lambda service: service.spec.name)
     movable = [service for service in services if service.id not in exclude and not unmovable_reason(service)]
+    tasks = (each for service in movable for each in _find_sensitive_tasks(view, service))
+    kept = {task.id for task in tasks} if stateless_only else set()
     moves: list[TaskMove] = []
     for even_totals in (False, True):
         while True:
             before = len(moves)
             for service in movable:
                 parallelism = _update_parallelism(service) if concurrent else 0
-                moved = {move.task.id for move in moves}
+                skipped = kept | {move.task.id for move in moves}
                 moves += islice(
-                    _plan_service_moves(view, service, simulation, moved, even_totals), parallelism or limit
+                    _plan_service_moves(view, service, simulation, skipped, even_totals), parallelism or limit
                 )
                 if len(moves) >= limit:
                     return moves[:limit]
@@ -66,6 +79,21 @@ def plan_rebalance_moves(
             if len(moves) == before:
                 break
     return moves
+
+
+def _find_sensitive_tasks(view: StoreView, service: Service) -> Iterator[Task]:
+    """Yield the tasks that only a user's request may move.
+
+    That leaves servers without data, whose readiness is checked and whose updates overlap tasks anyway. A single replica may keep
+    state in its memory or its container, so it qualifies only if it has just been moved.
+    """
+    is_checked_server = bool(route_ports(service.spec)) or (is_exposed(service.spec) and has_health_check(service))
+    has_siblings = (desired_replicas(service.spec.mode) or 0) > 1
+    for task in view.find(Task, "service", service.id):
+        was_displaced = bool(task.replaces) and view.now - task.created_at < MAX_DISPLACED_AGE
+        is_stateless = task.status.stateless and (has_siblings or was_displaced)
+        if not (is_checked_server and is_stateless and starts_replacement_first(view, service, task)):
+            yield task
 
 
 def unmovable_reason(service: Service) -> str:
@@ -172,10 +200,10 @@ class ServiceSpread:
 
 
 def _plan_service_moves(
-    view: StoreView, service: Service, simulation: SimulatedNodeLoads, moved: Collection[str], even_totals: bool
+    view: StoreView, service: Service, simulation: SimulatedNodeLoads, skipped: Collection[str], even_totals: bool
 ) -> Iterator[TaskMove]:
     movable = (task for task in view.find(Task, "service", service.id) if _is_movable(service, task))
-    tasks = {task.id: task for task in movable if task.id not in moved and not is_task_pinned(view, service, task)}
+    tasks = {task.id: task for task in movable if task.id not in skipped and not is_task_pinned(view, service, task)}
     while move := _best_move(service, simulation, tasks.values(), even_totals):
         simulation.move(move.task, simulation.loads[move.node_id], task_reservation(service.spec.task_template))
         del tasks[move.task.id]

@@ -1,0 +1,200 @@
+"""Tests what leaves a node whose host shuts down, what stays, and what returns afterward."""
+
+from datetime import timedelta
+
+import pytest
+from msgspec.structs import replace
+
+from common.model import Cluster, EndpointSpec, Node, PortConfig, ServiceMode, ServiceSpec, TaskState, UpdateConfig
+from common.model.node import EngineDescription
+from common.model.service import Placement, Replicated, Reservation, ResourceRequirements
+from common.model.volume_placement import MOVE_BLOCKED
+from common.model.web import WebRoute
+from common.protocol.wire import ShutdownReport
+from manager.dispatcher.node_shutdown import with_shutdown_report
+from manager.scheduling.scheduler.evacuation import list_pending_evacuations
+from manager.store.base import PutObject
+from tests.simulation.cluster import Simulation, template
+from tests.simulation.volumes import SimulatedVolume, volume_service_spec
+
+NODES = ("a", "b", "c")
+WEB = ServiceSpec(name="web", task_template=template(), web=[WebRoute(host="shop.example.com", port=80)])
+THREE_REPLICAS = ServiceMode(replicated=Replicated(replicas=3))
+
+
+def edit_node(sim: Simulation, id: str, part: str, **fields: object) -> None:
+    node = sim.view.get(Node, id)
+    sim.commit(PutObject(replace(node, **{part: replace(getattr(node, part), **fields)})))
+
+
+def report_shutdown(sim: Simulation, id: str, *, can_wait: bool = True, **fields: object) -> None:
+    report = ShutdownReport(can_wait=can_wait, **fields)
+    sim.commit(PutObject(with_shutdown_report(sim.view, sim.view.get(Node, id), report)))
+    sim.settle()
+
+
+def boot(sim: Simulation, id: str) -> None:
+    edit_node(sim, id, "status", state="ready", shutdown=None)
+
+
+def deploy_volume(sim: Simulation, spec: ServiceSpec) -> SimulatedVolume:
+    sim.create("db", spec)
+    volume = SimulatedVolume(sim)
+    volume.run_round()
+    volume.run_round()
+    return volume
+
+
+@pytest.fixture
+def sim() -> Simulation:
+    simulation = Simulation()
+    simulation.is_stateless = True
+    for id in NODES:
+        simulation.add_node(id)
+        edit_node(simulation, id, "spec", role="manager")
+    return simulation
+
+
+def test_volume_and_replica_exchange_their_nodes(sim: Simulation) -> None:
+    volume = deploy_volume(sim, volume_service_spec(copies="1"))
+    before = volume.placement
+    report_shutdown(sim, before.primary)
+    assert list_pending_evacuations(sim.view, before.primary) == ["volume data"]
+
+    for _ in range(4):
+        volume.run_round()
+    assert volume.writers() == {*before.replicas}
+    assert volume.placement.replicas == [before.primary]
+    assert not list_pending_evacuations(sim.view, before.primary)
+
+
+@pytest.mark.parametrize("obstacle", ["no replica", "local port", "no capacity", "no quorum", "old manager", "blocked"])
+def test_volume_stays_without_delaying_the_shutdown(sim: Simulation, obstacle: str) -> None:
+    spec = volume_service_spec(copies="0" if obstacle == "no replica" else "1")
+    resources = ResourceRequirements(reservations=Reservation(nano_cpus=3 * 10**9))
+    spec = replace(spec, task_template=replace(spec.task_template, resources=resources))
+    if obstacle == "local port":
+        port = PortConfig(target_port=5432, published_port=5432, publish_mode="host")
+        spec = replace(spec, endpoint_spec=EndpointSpec(ports=[port]))
+    volume = deploy_volume(sim, spec)
+    before = volume.placement
+    running = sim.running("db")
+    bystander = min({*NODES} - {before.primary, *before.replicas})
+    match obstacle:
+        case "no capacity":
+            sim.create("web", replace(WEB, task_template=template(resources=resources), mode=THREE_REPLICAS))
+        case "no quorum":
+            report_shutdown(sim, bystander)
+        case "old manager":
+            edit_node(sim, bystander, "description", features=[], engine=EngineDescription(engine_version="old"))
+        case "blocked":
+            volume.move_phase = MOVE_BLOCKED
+
+    report_shutdown(sim, before.primary)
+    volume.run_round()
+    assert not list_pending_evacuations(sim.view, before.primary)
+
+    report_shutdown(sim, before.primary, can_wait=False)
+    assert sim.running("db") == running
+    assert volume.placement.replicas == before.replicas
+    assert not volume.placement.move_target
+
+
+def test_move_is_canceled_if_its_target_shuts_down_too(sim: Simulation) -> None:
+    volume = deploy_volume(sim, volume_service_spec(copies="1"))
+    before = volume.placement
+    report_shutdown(sim, before.primary)
+    volume.run_round()
+    assert volume.placement.closed
+
+    report_shutdown(sim, before.replicas[0])
+    for id in NODES:
+        boot(sim, id)
+    volume.run_round()
+    assert volume.writers() == {before.primary}
+    assert not volume.placement.move_target
+    assert not volume.placement.abort_reason
+
+
+@pytest.mark.parametrize("lag", [0, 1])
+def test_failover_reports_a_loss_only_if_the_replica_lacks_the_final_sync(sim: Simulation, lag: int) -> None:
+    volume = deploy_volume(sim, volume_service_spec(copies="1"))
+    before = volume.placement
+    taken_at = before.states[before.replicas[0]].taken_at + timedelta(seconds=lag)
+    report_shutdown(sim, before.primary, can_wait=False, final_syncs={"data": taken_at})
+    sim.set_node(before.primary, state="down")
+    sim.advance(70)
+    assert volume.writers() == {*before.replicas}
+    assert len(volume.placement.losses) == lag
+
+
+def test_task_that_fits_nowhere_else_keeps_running(sim: Simulation) -> None:
+    sim.create("web", replace(WEB, task_template=template(placement=Placement(constraints=["node.id==a"]))))
+    sim.advance(10)
+    report_shutdown(sim, "a")
+    sim.advance(10)
+    assert sim.tasks("web") == sim.running("web")
+    assert not list_pending_evacuations(sim.view, "a")
+
+
+def test_swarm_task_returns_to_its_volume_if_its_status_overtakes_the_registration(sim: Simulation) -> None:
+    sim.create("db", replace(volume_service_spec(), labels={}))
+    sim.advance(10)
+    [task] = sim.running("db")
+    edit_node(sim, task.node_id, "description", volumes=["data"])
+    report_shutdown(sim, task.node_id)
+    sim.report(task, TaskState.SHUTDOWN)
+    sim.advance(1)
+
+    boot(sim, task.node_id)
+    sim.advance(1)
+    assert [each.node_id for each in sim.running("db")] == [task.node_id]
+
+
+def reboot_and_rebalance(sim: Simulation, *ids: str) -> None:
+    [cluster] = sim.view.all(Cluster)
+    sim.commit(PutObject(replace(cluster, auto_rebalance_stateless=True)))
+    for id in ids:
+        report_shutdown(sim, id)
+        sim.advance(10)
+        assert not list_pending_evacuations(sim.view, id)
+        boot(sim, id)
+    sim.advance(120)
+
+
+def test_web_tasks_return_after_a_reboot_without_a_gap(sim: Simulation) -> None:
+    sim.create("web", replace(WEB, mode=THREE_REPLICAS))
+    sim.advance(10)
+    counts: list[int] = []
+    sim.interrupt = lambda: counts.append(len(sim.running("web")))
+    reboot_and_rebalance(sim, *NODES)
+    assert {task.node_id for task in sim.running("web")} == {*NODES}
+    assert min(counts) == 3
+
+
+@pytest.mark.parametrize("kind", ["worker", "stop-first", "image volume", "no readiness check"])
+def test_default_rebalancing_skips_tasks_that_a_move_could_harm(sim: Simulation, kind: str) -> None:
+    order = "stop-first" if kind == "stop-first" else "start-first"
+    spec = replace(WEB, mode=THREE_REPLICAS, update_config=UpdateConfig(order=order))
+    if kind == "worker":
+        spec = replace(spec, web=[])
+    elif kind == "no readiness check":
+        spec = replace(spec, web=[], endpoint_spec=EndpointSpec(ports=[PortConfig(target_port=80)]))
+    sim.is_stateless = kind != "image volume"
+    sim.create("web", spec)
+    sim.advance(10)
+    reboot_and_rebalance(sim, "a")
+    assert {task.node_id for task in sim.running("web")} == {"b", "c"}
+
+
+def test_default_rebalancing_moves_a_single_replica_only_after_it_was_displaced(sim: Simulation) -> None:
+    names = [f"web{number}" for number in range(6)]
+    for name in names:
+        sim.create(name, replace(WEB, name=name))
+    sim.advance(10)
+    undisturbed = {task.id for name in names for task in sim.running(name) if task.node_id != "a"}
+    reboot_and_rebalance(sim, "a")
+
+    tasks = [task for name in names for task in sim.running(name)]
+    assert sorted(task.node_id for task in tasks) == sorted(2 * NODES)
+    assert undisturbed <= {task.id for task in tasks}
