@@ -93,6 +93,7 @@ def check_replicated_volumes(state: ClusterCheckInput, node: Node) -> Iterator[D
             yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=ADD_MANAGERS_HINT)
         elif placement.primary == node.id and has_replica(view, placement):
             text = f"volume {name} would fail over after {seconds}s, and lose the writes since its last sync"
+            text += ", unless the node shuts down cleanly"
             hint = f"move it without loss: `shoal node update --availability drain {unique_node_name(view, node)}`"
             yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)
         elif loses_quorum and any(id == node.id or not is_node_ready(view, id) for id in placement_node_ids(placement)):
