@@ -39,6 +39,7 @@ BENCHMARKS = (
     "stall",
     "failover",
     "app_failover",
+    "reboot",
     "move",
     "compose_import",
     "server_move",

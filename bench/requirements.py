@@ -21,6 +21,7 @@ _PROGRAMS_BY_BENCHMARK = {
     "server_move": (*_LAB_PROGRAMS, "ssh", "curl", "pgbench", "mkfs.ext4", "mkfs.xfs", "haproxy"),
     "failover": (*_LAB_PROGRAMS, "etcd", "haproxy"),
     "app_failover": (*_LAB_PROGRAMS, "curl", "pgbench"),
+    "reboot": (*_LAB_PROGRAMS, "curl", "pgbench", "docker-registry", "skopeo", "mkfs.xfs"),
     "pull": (*_NODE_PROGRAMS, "docker-registry", "skopeo", "curl", "mkfs.ext4"),
     "serve": (*_NODE_PROGRAMS, "docker-registry", "curl", "ss"),
     "fanout": (*_LAB_PROGRAMS, "docker-registry", "skopeo", "mkfs.ext4"),

@@ -28,12 +28,19 @@ _DATABASE_SCRIPTS = {
 }
 
 
+def database_command(database: str) -> list[str]:
+    return ["sh", "-c", _DATABASE_SCRIPTS[database].replace("$", "$$")]
+
+
+def site_command(database: str) -> list[str]:
+    return ["/usr/bin/python3", "-c", Path(__file__).with_name("pooled_site_server.py").read_text(), database]
+
+
 def deploy_site(lab: ClusterLab, database: str, **replication: str) -> tuple[Host, Host]:
     """Return the database's primary and replica, once the latter holds a visit. `replication` adds settings of the volume."""
-    server = Path(__file__).with_name("pooled_site_server.py").read_text()
     services = {
-        "db": _service("worker", ["sh", "-c", _DATABASE_SCRIPTS[database].replace("$", "$$")], "data:/data"),
-        "web": _service("manager", ["/usr/bin/python3", "-c", server, database]) | {"ports": [f"{_PORT}:8000"]},
+        "db": _service("worker", database_command(database), "data:/data"),
+        "web": _service("manager", site_command(database)) | {"ports": [f"{_PORT}:8000"]},
     }
     project = {"name": "site", "services": services, "volumes": {"data": {"x-shoal": {"copies": 1, **replication}}}}
     file = lab.folder.path / "site.json"
