@@ -13,6 +13,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from common.model.task import UNKNOWN_EXIT_CODE
 from examples.lab.host import Host
 from tests.apps.application import DEFINITIONS, RECOVERY_TIMEOUT, Application
 from tests.apps.base_image import BASE_IMAGE, base_image
@@ -145,6 +146,32 @@ def test_drain(lab: ClusterLab, apps: list[Application], node: str) -> None:
         run_for_each(apps, Application.check_works)
     finally:
         lab.cluster.ask("node", "update", "--availability", "active", node)
+
+
+def list_incidents(lab: ClusterLab) -> set[str]:
+    """Return the reported data losses, the volumes that were set aside, and the tasks that died with their node."""
+    losses = {f"{volume['Name']} at {loss['At']}" for volume in list_volumes(lab) for loss in volume["Losses"]}
+    set_aside = {str(path) for host in lab.hosts for path in host.disk.glob("shoal/volumes/*.before-*")}
+    tasks = call_host_api(lab.hosts[0], "/tasks")
+    crashes = {task["ID"] for task in tasks if f"exit ({UNKNOWN_EXIT_CODE})" in task["Status"].get("Err", "")}
+    return losses | set_aside | crashes
+
+
+def test_rolling_reboot(lab: ClusterLab, apps: list[Application]) -> None:
+    wait_for_replication(lab)  # the nodes have recovered from earlier tests
+    earlier_incidents = list_incidents(lab)
+    for host in lab.hosts:
+        avoid_host(lab, apps, host.name)
+        run_for_each(apps, Application.queue_note)
+        host.shut_down(timeout=2 * RECOVERY_TIMEOUT)
+        try:
+            run_for_each(apps, Application.check_works)
+        finally:
+            host.start()
+            lab.cluster.until_ready()
+    wait_for_replication(lab)
+    run_for_each(apps, Application.check_works)
+    assert list_incidents(lab) <= earlier_incidents
 
 
 def test_reboot_of_all_nodes(lab: ClusterLab, apps: list[Application]) -> None:
