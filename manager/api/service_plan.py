@@ -31,7 +31,9 @@ class ServicePlanApi(Endpoints):
 
         def build(view: StoreView) -> tuple[Sequence[Change], DeployPlan]:
             service = require_object(view, Service, request.match_info["id"])
-            changed, related = admit_update_request(view, service, body, request, service.version.index)
+            changed, related = admit_update_request(
+                view, service, body, request, service.version.index, self._context.vault
+            )
             changes = [*related, PutObject(changed)]
             authorize_changes(view, changes, caller.current_caller())
             step = plan_service_update(view, service, changed)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 from aiohttp import web
@@ -26,11 +27,13 @@ from manager.context import Context
 from manager.loops.reaper import service_removal_changes
 from manager.loops.rollback import roll_back_service
 from manager.scheduling.scheduler.balance import unmovable_reason
+from manager.stacks.rotated_service import keep_rotated_values
 from manager.state import cluster_credentials
 from manager.state.health import ServiceHealth, assess_health, describe_service_wait
 from manager.state.lookup import require_object
 from manager.state.port_conflicts import describe_port_conflict, find_port_conflicts
 from manager.state.slots import desired_replicas, is_job, is_on_lost_node, service_mode_name
+from manager.state.vault import Vault
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.admission import admit_new_service, admit_service_update
 from manager.validation.autoscale import check_manual_scaling
@@ -104,7 +107,7 @@ class ServicesApi(Endpoints):
             auth, old_auth = registry_auth.credentials_for_update(
                 self._context.vault, service, body, request, rollback=bool(rollback)
             )
-            updated, related = admit_update_request(view, service, body, request, version)
+            updated, related = admit_update_request(view, service, body, request, version, self._context.vault)
             updated = replace(updated, credentials=auth, previous_credentials=old_auth)
             return [*related, PutObject(updated)], [
                 *spec_warnings(view, updated.spec),
@@ -128,11 +131,11 @@ class ServicesApi(Endpoints):
 
 
 def admit_update_request(
-    view: StoreView, service: Service, body: ServiceSpec, request: web.Request, version: int
+    view: StoreView, service: Service, body: ServiceSpec, request: web.Request, version: int, vault: Vault
 ) -> tuple[Service, list[Change]]:
     """Return the service after an update or rollback, and the changes to other objects, such as its default network."""
     if request.query.get("rollback"):
-        rollback = roll_back_service(view, service)
+        rollback = roll_back_service(view, service, keep_values=partial(keep_rotated_values, view, vault))
         return rollback.service, [change for change in rollback.changes if change.object is not rollback.service]
     spec = merge_client_spec(view, service.spec, body, request.headers.get("User-Agent", ""))
     check_manual_scaling(service, spec, version)

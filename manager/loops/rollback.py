@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -25,6 +25,8 @@ from manager.state.stable_version import is_unproven, rollback_spec, with_restor
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.admission import admit_rollback
 
+KeepValues = Callable[[Service, ServiceSpec], ServiceSpec]
+
 
 class UpdateFailure(NamedTuple):
     message: str
@@ -44,19 +46,25 @@ class ServiceRollback(NamedTuple):
         return [PutObject(each) for each in (self.service, *self.others, self.stack) if each]
 
 
-def roll_back_service(view: StoreView, service: Service, failure: UpdateFailure | None = None) -> ServiceRollback:
+def roll_back_service(
+    view: StoreView, service: Service, failure: UpdateFailure | None = None, *, keep_values: KeepValues | None = None
+) -> ServiceRollback:
     """Restore the service's stable or previous version, after a `failure` or at the caller's request. Raises ShoalError.
 
     The project files that the update changed are restored too, and so are the services that were updated with the same files.
+    `keep_values` adapts the target of a finished update. An unfinished one returns to exactly the version that still serves.
     """
-    return _RollbackPlanner(view, service, failure).plan()
+    return _RollbackPlanner(view, service, failure, keep_values).plan()
 
 
 class _RollbackPlanner:
-    def __init__(self, view: StoreView, service: Service, failure: UpdateFailure | None) -> None:
+    def __init__(
+        self, view: StoreView, service: Service, failure: UpdateFailure | None, keep_values: KeepValues | None
+    ) -> None:
         self._view = view
         self._service = service
         self._failure = failure
+        self._keep_values = keep_values
         self._restored: dict[str, Service] = {}
 
     def plan(self) -> ServiceRollback:
@@ -70,6 +78,8 @@ class _RollbackPlanner:
         target = rollback_spec(service)
         if target is None:
             raise InvalidArgument(f"service {service.spec.name} does not have a previous spec", ("service", service.id))
+        if self._keep_values and not is_unproven(service):
+            target = self._keep_values(service, target)
 
         # With more permissions than the update had, a deploy user could restore an admin's spec by making an update fail.
         identity = _update_author(self._view, service) if self._failure else caller.current_caller()

@@ -98,7 +98,7 @@ def _carry_settings(
     """Take over the settings of a service that differ only by rotated values, and the variables that the cluster now supplies."""
     carried = {**old}
     for key in old.keys() & _SETTINGS_WITH_VALUES:
-        carried[key] = _carry_rotations(old[key], current.get(key), rotations)
+        carried[key] = carry_rotations(old[key], current.get(key), rotations)
     if isinstance(old.get("environment"), dict) and isinstance(current.get("environment"), dict):
         for name, value in supplied:
             if name in old["environment"] and current["environment"].get(name) == value:
@@ -106,12 +106,12 @@ def _carry_settings(
     return carried
 
 
-def _carry_rotations(old: Any, current: Any, rotations: Collection[Rotation]) -> Any:
+def carry_rotations(old: Any, current: Any, rotations: Collection[Rotation]) -> Any:
     """Replace old values in a setting wherever `current` confirms the result, because a value can also occur by chance."""
     if isinstance(old, dict) and isinstance(current, dict):
-        return {key: _carry_rotations(value, current.get(key), rotations) for key, value in old.items()}
+        return {key: carry_rotations(value, current.get(key), rotations) for key, value in old.items()}
     if isinstance(old, list) and isinstance(current, list):
-        return [_carry_rotations(item, current, rotations) for item in old]
+        return [carry_rotations(item, current, rotations) for item in old]
 
     candidates = current if isinstance(current, list) else [current]
     if not isinstance(old, str) or old in candidates:

@@ -18,25 +18,24 @@ USES = [
 
 
 def release(laptop: Checkout, number: int, setting: str = USES[0], code: int = 0) -> None:
-    web = f"{{image: 'app:{number}', {setting.replace('RELEASE', f'v{number}')}}}"
+    web = f"{{image: 'app:{number}', {setting.replace('RELEASE', f'v.{number}')}}}"
     secrets = "secrets: {key: {environment: KEY}}" if "secrets" in setting else ""
     laptop.write({"compose.yaml": f"services: {{web: {web}}}\n{secrets}"})
     laptop.shoal("up --wait", code)
 
 
 @pytest.mark.parametrize("setting", USES)
-@pytest.mark.parametrize("command", ["rollback"])
+@pytest.mark.parametrize("command", ["rollback", "service rollback -d shop_web"])
 def test_rollback_keeps_a_value_that_was_deployed_with_the_code(laptop: Checkout, setting: str, command: str) -> None:
     laptop.write({"reference.env": "URL=pg://postgres:$KEY@db", ".env": "DERIVED=pg://postgres:$KEY@db"})
     laptop.shoal("env set -p shop KEY=postgres")
     release(laptop, 1, setting)
     laptop.shoal("env set KEY=rotated")
     release(laptop, 2, setting)
-    expected = json.dumps(laptop.container()).replace("app:2", "app:1").replace("v2", "v1")
+    expected = json.dumps(laptop.container()).replace("app:2", "app:1").replace("v.2", "v.1")
 
     laptop.shoal(command)
-    assert json.dumps(laptop.container()).replace("v2", "v1") == expected
-    assert 'v2"' not in json.dumps([laptop.environment(), laptop.container().get("Args")])
+    assert json.dumps(laptop.container()) == expected
     assert laptop.stored() == {"KEY": "rotated"}
 
 
@@ -84,6 +83,7 @@ def test_terminal_confirms_before_a_rotation_is_undone(laptop: Checkout, monkeyp
     laptop.shoal("env set -p shop KEY=revoked")
     release(laptop, 1)
     laptop.shoal("env set KEY=rotated --apply")
+    assert "changed only stored variables" in laptop.shoal("service rollback shop_web", 1)
     monkeypatch.setattr("cli.commands.stack.revisions.is_interactive", lambda: True)
     monkeypatch.setattr("builtins.input", decline)
     assert "restores the earlier values of KEY" in laptop.shoal("rollback", 1)
