@@ -23,6 +23,7 @@ from common.log import set_log_node
 from common.model import Cluster
 from common.model.node import RaftConfig
 from common.settings import DaemonSettings
+from manager.api.followed_name import FollowedNameApi
 from manager.api.oidc import OidcApi
 from manager.api.routes import peer_routes, routes
 from manager.api.server import create_local_app, create_peer_app, serve, serve_peers
@@ -148,6 +149,7 @@ async def _serve(
             dispatcher,
             migration,
             backup,
+            FollowedNameApi(context, daemon),
             metrics,
             tickets,
             AlertReceiversApi(context),

@@ -21,7 +21,7 @@ from common.compose.import_choice import ASK_ABOUT_IMPORT
 from common.compose.keys import require_compose_map
 from common.compose.service_names import cluster_service_name
 from common.compose.values import as_bool, as_str_list
-from common.compose.variables import StoredVariables, project_variables, stored_compose_files
+from common.compose.variables import COMMIT_VARIABLE, StoredVariables, project_variables, stored_compose_files
 from common.composefile.interpolate import UnsetCallback, ignore_unset_variable
 from common.composefile.load import (
     MergedComposeFiles,
@@ -37,15 +37,15 @@ from common.composefile.reader import ProjectFileReader
 from common.fs.local_files import to_posix_path
 
 EXIT_NO_COMPOSE_FILE = 14  # same code as Docker Compose
-_BASE_FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
+BASE_FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 OVERRIDE_FILE_NAMES = tuple(
     f"{name}.override.{end}" for name in ("compose", "docker-compose") for end in ("yml", "yaml")
 )
-COMPOSE_FILE_NAMES = (*_BASE_FILE_NAMES, *OVERRIDE_FILE_NAMES)
+COMPOSE_FILE_NAMES = (*BASE_FILE_NAMES, *OVERRIDE_FILE_NAMES)
 
 
 class ComposeProjectOptions(NamedTuple):
-    """Holds the command-line options that select a project."""
+    """Holds the command-line options that select a project. `commit` is set only for the clean checkout of a followed repository."""
 
     files: Sequence[str] = ()
     name: str = ""
@@ -54,6 +54,7 @@ class ComposeProjectOptions(NamedTuple):
     services: Sequence[str] = ()
     scales: Sequence[tuple[str, int]] = ()
     directory: str = ""
+    commit: str = ""
 
 
 class ProjectFiles(NamedTuple):
@@ -93,7 +94,7 @@ class ComposeProject(NamedTuple):
     keep_orphans: bool = False
     files: ProjectFiles = ProjectFiles()
     keeps_deployed_files: bool = False  # the command does not change the files of deployed project paths
-    files_source: str = ""  # "--file" or the source of COMPOSE_FILE; empty for the default files
+    files_source: str = ""  # "--file", "--path" or the source of COMPOSE_FILE; empty for the default files
     options: ComposeProjectOptions = ComposeProjectOptions()
     pulls_always: bool = False  # services with data follow their tags too
     import_choice: str = ASK_ABOUT_IMPORT
@@ -137,7 +138,7 @@ class ProjectLoader:
     def load(self) -> ComposeProject:
         """Load the project, omitting services that no active profile enables."""
         paths, files_source = self._find_compose_files()
-        variables = self._read_variables(paths, warn_unset_variable)
+        variables = self._with_commit(self._read_variables(paths, warn_unset_variable), paths)
         with reporting_compose_errors(EXIT_INVALID_COMPOSE):
             compose = print_compose_warnings(self._merge_files(paths, variables, interpolates=True))
         options = self._options._replace(
@@ -209,6 +210,13 @@ class ProjectLoader:
             self._reader, directory, self._stored, self._shell, self._options.env_files, on_unset
         )
 
+    def _with_commit(self, variables: ProjectVariables, paths: Sequence[str]) -> ProjectVariables:
+        from cli.stack.source import read_head_commit  # commands that only need the stack's name start faster
+
+        commit = self._options.commit or read_head_commit(project_directory(paths, self._options.directory))
+        git = {COMMIT_VARIABLE: commit} if commit else {}
+        return variables._replace(layers=variables.layers._replace(git=git))
+
     def _find_compose_files(self) -> tuple[list[str], str]:
         """Return the paths, and the `files_source` of a ComposeProject."""
         options = self._options
@@ -268,14 +276,14 @@ def defined_service_names(options: ComposeProjectOptions) -> set[str]:
 
 
 def _find_default_files(start: str) -> list[str]:
-    directory = _find_directory_with(os.path.abspath(start), _BASE_FILE_NAMES)
+    directory = _find_directory_with(os.path.abspath(start), BASE_FILE_NAMES)
     if not directory:
         raise CliError(
             f"no compose file found in {start or 'this directory'} or its parents: "
-            f"create {_BASE_FILE_NAMES[0]}, or specify a file with -f",
+            f"create {BASE_FILE_NAMES[0]}, or specify a file with -f",
             EXIT_NO_COMPOSE_FILE,
         )
-    paths = (_first_existing_file(directory, names) for names in (_BASE_FILE_NAMES, OVERRIDE_FILE_NAMES))
+    paths = (_first_existing_file(directory, names) for names in (BASE_FILE_NAMES, OVERRIDE_FILE_NAMES))
     return [os.path.relpath(path) for path in paths if path]
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
 from typing import TextIO
@@ -10,22 +9,21 @@ from typing import TextIO
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.compose.diagnostics import reporting_compose_errors
-from cli.compose.find import ComposeProject, ComposeProjectOptions, ProjectLoader
+from cli.compose.find import ComposeProject
 from cli.credentials import CredentialStore
 from cli.follow.boundary import check_inside_checkout
 from cli.follow.events import EventWriter, LoggedStatusLines
+from cli.follow.project import find_followed_name, load_followed_project
 from cli.stack.build_flags import BuildFlags
 from cli.stack.node import DeployTargetNode
 from cli.stack.plan import format_deploy_plan, print_plan_notes
 from cli.stack.plan_masking import mask_plan_values
 from cli.stack.prepare import build_images_and_deployment
-from cli.stack.request import send_deployment
+from cli.stack.request import send_deployment, stack_api_path
 from cli.stack.target import confirm_project_origin
-from cli.stack.variables import require_stored_variables
-from common.compose.variables import SELECTION_VARIABLES, StoredVariables, project_variables, split_variable_key
+from cli.stack.variables import require_stored_variables, warn_about_env_files
+from common.compose.variables import SELECTION_VARIABLES, split_variable_key
 from common.protocol.checkout_job import CheckoutJob
-
-DEFAULT_FILE = "compose.yaml"
 
 
 def deploy_checkout(client: DaemonClient, job: CheckoutJob, out: TextIO) -> None:
@@ -33,7 +31,10 @@ def deploy_checkout(client: DaemonClient, job: CheckoutJob, out: TextIO) -> None
     events = EventWriter(out)
     try:
         with redirect_stdout(events), redirect_stderr(events):
-            _deploy(client, job, events)
+            if job.get("finds_name"):
+                events.send({"ProjectName": find_followed_name(job)})
+            else:
+                _deploy(client, job, events)
     except CliError as error:
         events.send_error(error.message)
 
@@ -45,7 +46,8 @@ def _deploy(client: DaemonClient, job: CheckoutJob, events: EventWriter) -> None
     events.hide(value for key, value in stored.values.items() if split_variable_key(key)[1] not in SELECTION_VARIABLES)
 
     root = Path.cwd()
-    project = _load_project(job, stored)
+    project = load_followed_project(job, stored, client.get(stack_api_path(job["stack"]), summary=1))
+    warn_about_env_files(project)
     with reporting_compose_errors(file=project.compose):
         check_inside_checkout(project, root)
     confirm_project_origin(client, project)
@@ -67,22 +69,3 @@ def _can_keep_checkout(project: ComposeProject) -> bool:
     has_builds = any(service.get("build") for service in project.compose["services"].values())
     has_secrets = any(secret.get("file") or secret.get("content") for secret in project.compose["secrets"].values())
     return has_builds and not has_secrets
-
-
-def _load_project(job: CheckoutJob, stored: StoredVariables) -> ComposeProject:
-    """Load the named file, or else the stored COMPOSE_FILE or compose.yaml. A development override is never added."""
-    path = os.path.normpath(job["path"].lstrip("/"))
-    is_directory = os.path.isdir(path)
-    is_named = not is_directory and (job["explicit_path"] or path != DEFAULT_FILE)
-    directory = path if is_directory else "."
-
-    def load(*files: str) -> ComposeProject:
-        options = ComposeProjectOptions(files=files, name=job["stack"])
-        return ProjectLoader(options, shell={}).with_stored(stored).load()
-
-    if is_named:
-        return load(path)
-    os.chdir(directory)
-    return (
-        load() if project_variables(stored.values).get("COMPOSE_FILE") else load(DEFAULT_FILE)._replace(files_source="")
-    )

@@ -73,9 +73,9 @@ class _CheckoutComparison:
 
     def describe_other_compose_files(self) -> Iterator[str]:
         files = [*map(self._project.files.relative_name, self._compose.paths)]
-        if self._project.files_source not in ("", ".env") or files == self._compose_files:
+        if self._project.files_source not in ("", ".env", "--path") or files == self._compose_files:
             return
-        if not self._were_named and not self._is_other_directory:
+        if not (self._were_named or self._is_other_directory or self._project.files_source == "--path"):
             return  # the user has added or removed an override file
         from common.compose.protections import find_removed_protections  # most deploys do not get here
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
@@ -45,13 +46,17 @@ def find_local_value_differences(
     lines = [
         f"  {project.files.relative_name(file) if file else 'shell'}: {', '.join(sorted(names))}"
         for file, names in sorted(names_by_file.items())
-        if not file or not is_committed_file(file)
+        if not _is_committed(project, file)
     ]
     if not lines:
         return []
     heading = f"Stack {project.name} has stored variables, but these local values would change it:"
     remedy = "Store the stack's values with `shoal env set` or `shoal env import`, and remove the others."
     return [CheckoutDifference("\n".join([heading, *lines, remedy]))]
+
+
+def _is_committed(project: ComposeProject, file: str) -> bool:
+    return os.path.isfile(file) and (bool(project.options.commit) or is_committed_file(file))
 
 
 def _is_selected(project: ComposeProject, local: _LocalValue) -> bool:
@@ -73,7 +78,10 @@ def _find_interpolated_values(project: ComposeProject) -> Iterator[_LocalValue]:
     for use in (*find_variable_uses(project.compose), VariableUse(("selection",), {*SELECTION_VARIABLES})):
         for name in use.names - {COMMIT_VARIABLE, *LOCAL_ONLY_VARIABLES}:
             value = project.compose.env.get(name)
-            if value is None or (name in layers.shell and value != layers.stored.get(name)):
+            included = [path for path, values in variables.included.items() if name in values]
+            if value is None and included:
+                yield from (_LocalValue(name, variables.included[path][name], path, use.path) for path in included)
+            elif value is None or (name in layers.shell and value != layers.stored.get(name)):
                 yield _LocalValue(name, value, "", use.path)
             elif value != layers.stored.get(name):
                 yield _LocalValue(name, value, files.get(name, last_file), use.path)

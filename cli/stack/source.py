@@ -18,7 +18,7 @@ def read_checkout_source(directory: str) -> dict[str, Any] | None:
     """
     try:
         path = Path(directory).resolve()
-        if not any((parent / ".git").exists() for parent in (path, *path.parents)):
+        if not _is_in_repository(path):
             return None
         if not _run_git(path, "ls-tree", "--name-only", "HEAD"):
             return None  # an unrelated repository, such as a home directory, surrounds the project
@@ -29,6 +29,19 @@ def read_checkout_source(directory: str) -> dict[str, Any] | None:
 
     commit, _, subject = head.partition(" ")
     return {"Commit": commit, "Subject": subject[:MAX_SUBJECT_LENGTH], "Uncommitted": bool(changes)}
+
+
+def read_head_commit(directory: str) -> str:
+    """Return the hash of the commit that is checked out, or ""."""
+    path = Path(directory).resolve()
+    try:
+        return _run_git(path, "rev-parse", "--verify", "HEAD") if _is_in_repository(path) else ""
+    except (OSError, subprocess.SubprocessError):
+        return ""
+
+
+def _is_in_repository(path: Path) -> bool:
+    return any((parent / ".git").exists() for parent in (path, *path.parents))
 
 
 def is_committed_file(file: str) -> bool:

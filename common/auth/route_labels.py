@@ -33,6 +33,7 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/session": "build images",
     "/stacks/{name}/builds/": "view build logs",
     "/stacks/{name}/files": "send project files",
+    "/stacks/{name}/follow/name": "configure stacks to follow repositories",
     "/stacks/{name}/paths": "view how project paths are deployed",
     "/stacks/{name}/run": "run one-off commands",
     "/stacks/{name}/variables/values": "read the values of variables",

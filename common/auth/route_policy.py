@@ -208,6 +208,7 @@ POST   /shoal/v1/cluster/stacks/{name}/down          deploy              manager
 POST   /shoal/v1/cluster/stacks/{name}/down/plan     deploy              managers
 DELETE /shoal/v1/cluster/stacks/{name}/follow                            managers
 POST   /shoal/v1/cluster/stacks/{name}/follow                            managers
+POST   /shoal/v1/cluster/stacks/{name}/follow/name                       managers
 GET    /shoal/v1/cluster/stacks/{name}/logs          deploy view         managers
 GET    /shoal/v1/cluster/logs                        deploy view         managers
 GET    /shoal/v1/cluster/stacks/{name}/paths         deploy              managers

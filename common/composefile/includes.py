@@ -43,6 +43,7 @@ class IncludeResolver:
             budget,
             file_chain,
         )
+        self.env_files: dict[str, dict[str, str]] = {}  # the variables that included projects got from each file
 
     def resolve(self, content: Content) -> Content:
         """Return the document with `extends` and `include` resolved. Raises ComposeError, and any error from reading a file."""
@@ -81,13 +82,16 @@ class IncludeResolver:
         ]
         env: dict[str, str] = {}
         for file in files or filter(os.path.exists, [os.path.join(directory, ".env")]):
-            env = read_dotenv(file, self._env, env, budget=self._budget)
+            earlier = env
+            env = read_dotenv(file, self._env, earlier, budget=self._budget)
+            self.env_files[file] = {name: value for name, value in env.items() if earlier.get(name) != value}
         env |= self._env
         merged: Content = {}
         for path in paths:
             resolver = IncludeResolver(self._read, env, directory, self._budget, (*self._file_chain, path))
             for content in self._read(path, env):
                 merged = merge_compose_maps(merged, resolver.resolve(content))
+            self.env_files |= resolver.env_files
         return _rebase_project(merged, os.path.relpath(directory, self._directory))
 
     def _resolve_extends(

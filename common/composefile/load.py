@@ -176,7 +176,7 @@ def load_compose(
     With `compose_mode`, follow `docker compose` where it differs from `docker stack deploy`, and take the project name from
     `name`, COMPOSE_PROJECT_NAME, a file or the directory. `directory` overrides the project directory.
     """
-    project_variables = None
+    project_variables = ProjectVariables()
     if isinstance(env, ProjectVariables):
         project_variables = env
         env = env.layers.merge()
@@ -240,7 +240,7 @@ def load_compose(
         extension=extension if isinstance(extension, dict) else None,
         paths=paths,
         reader=reader,
-        variables=project_variables,
+        variables=project_variables._replace(included=resolver.env_files),
     )
 
 

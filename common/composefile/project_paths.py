@@ -39,7 +39,7 @@ def find_project_paths(compose: MergedComposeFiles) -> ProjectPaths:
     writable: set[str] = set()
     for service in (*compose.declared_services.values(), *compose["services"].values()):
         with suppress(ComposeError):  # normalization reports the errors of active services
-            for source, is_writable in _host_mounts(service, compose):
+            for source, is_writable in list_host_mounts(service, compose):
                 path = _project_path(source, compose)
                 if path is None:
                     continue
@@ -49,7 +49,7 @@ def find_project_paths(compose: MergedComposeFiles) -> ProjectPaths:
     return ProjectPaths(by_source, sorted(writable), _parse_settings(compose, by_source))
 
 
-def _host_mounts(service: dict[str, Any], compose: MergedComposeFiles) -> Iterator[tuple[str, bool]]:
+def list_host_mounts(service: dict[str, Any], compose: MergedComposeFiles) -> Iterator[tuple[str, bool]]:
     """Yield the host path of each mount that has one, and whether the mount is writable."""
     for value in as_list(service.get("volumes"), ""):
         mount = expand_short_mount_syntax(value, "")

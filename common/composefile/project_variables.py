@@ -21,6 +21,7 @@ class ProjectVariables(NamedTuple):
     layers: VariableLayers = VariableLayers()
     files: Mapping[str, Collection[str]] = {}
     stored: StoredVariables = StoredVariables()
+    included: Mapping[str, Mapping[str, str]] = {}  # the contents of the env files of included projects, by path
 
 
 def read_project_variables(

@@ -5,7 +5,7 @@ The child reads the job from stdin, because it contains credentials, and writes 
 
 from __future__ import annotations
 
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 SANDBOX_USER_ID = 65534
 
@@ -21,3 +21,4 @@ class CheckoutJob(TypedDict):
     attempt: str
     source: dict[str, Any]  # the JSON form of a RevisionSource
     credentials: dict[str, dict[str, str]]  # by registry
+    finds_name: NotRequired[bool]  # only report the project's name

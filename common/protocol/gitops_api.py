@@ -28,12 +28,16 @@ class PollRepositoryResponse(Spec, frozen=True, kw_only=True):
 
 
 class DeployCommitRequest(Spec, frozen=True, kw_only=True):
-    """Requests one attempt of a build, with the permissions of `caller`. `credentials` is an X-Registry-Config header."""
+    """Requests one attempt of a build, with the permissions of `caller`. `credentials` is an X-Registry-Config header.
+
+    With `finds_name`, the daemon only reports the name of the project.
+    """
 
     repository: PollRepositoryRequest
     attempt: str
     caller: Caller
     credentials: str = ""
+    finds_name: bool = False
 
 
 class BuildEvent(Spec, frozen=True, kw_only=True):
@@ -43,4 +47,5 @@ class BuildEvent(Spec, frozen=True, kw_only=True):
     log: str = ""
     builds_images: bool = False
     keeps_checkout: bool = False  # for the daemon
+    project_name: str = ""
     error: str = ""

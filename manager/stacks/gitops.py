@@ -51,18 +51,27 @@ def enable_gitops_sync(
     credentials: str = "",
     ids: Callable[[], str] = random_object_id,
 ) -> list[Change]:
-    """Enable GitOps sync and reset its state. `credentials` holds registry credentials for the images. Raises Conflict, NotFound."""
+    """Enable GitOps sync and reset its state. `credentials` holds registry credentials for the images. Raises Conflict, NotFound.
+
+    A stack that already follows keeps its branch, user and credentials unless the request has others, because 0.3.0 sends empty ones.
+    """
+    stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
+    previous = stack.follow or GitOpsSource()
+    source = replace(source, branch=source.branch or previous.branch, user=source.user or previous.user)
     if source.secret:
         git_repository_secret(view, source)
     if source.user or source.timeout != GitOpsSource().timeout:
         check_managers_support(view, STACK_BUILDS, "--user and --timeout for followed stacks")
     find_build_caller(view, name, source)
 
-    stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
     stack = cancel_build(stack, "the repository settings changed", view.now)
     stack = replace(stack, sync_requests=stack.sync_requests + 1)
     sealed = pull_credentials.seal_stack_credentials(vault, stack.id, credentials)
-    return [PutObject(replace(stack, follow=source, commit="", sync_error="", known_hosts="", credentials=sealed))]
+    if not credentials and source.url == previous.url:
+        sealed = stack.credentials
+    is_only_timing = source != previous and replace(source, every=previous.every, timeout=previous.timeout) == previous
+    commit = stack.commit if is_only_timing and not credentials else ""  # deploying it again would undo a rollback
+    return [PutObject(replace(stack, follow=source, commit=commit, sync_error="", known_hosts="", credentials=sealed))]
 
 
 def disable_gitops_sync(view: StoreView, name: str) -> list[Change]:

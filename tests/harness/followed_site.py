@@ -8,7 +8,7 @@ from examples.lab.layout import LabError
 from tests.harness.git_server import GitServer
 from tests.harness.lab import ClusterLab, call_host_api
 
-DOCKERFILE = "FROM busybox\nCOPY index.html build.sh /www/\nARG TOKEN\nRUN sh /www/build.sh\n"
+DOCKERFILE = "FROM busybox\nCOPY index.html build.sh /www/\nARG TOKEN\nARG SHOAL_COMMIT\nRUN sh /www/build.sh\n"
 TIMEOUT = 180  # seconds
 
 

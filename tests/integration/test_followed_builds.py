@@ -18,8 +18,10 @@ def test_commit_is_built_as_its_user_and_deployed_once_despite_a_power_cut_of_th
         site.host.shoal("user", "create", "--role", "deploy", "--stack", "shop", "--token", "ci")
         leader.docker("build", "-q", "-t", "busybox", "-", stdin="FROM busybox\nENV PAUSE=3600")  # only its builds hang
 
-        script = "echo compiling with $TOKEN; sleep ${PAUSE:-0}; echo -n $TOKEN >>/www/index.html"
-        commit = site.push("one ", script, build={"context": ".", "args": ["TOKEN"]})
+        script = (
+            "echo commit $SHOAL_COMMIT; echo compiling with $TOKEN; sleep ${PAUSE:-0}; echo -n $TOKEN >>/www/index.html"
+        )
+        commit = site.push("one ", script, build={"context": ".", "args": ["TOKEN", "SHOAL_COMMIT"]})
         site.follow("--user", "ci")
         site.until_logged("compiling with ***")
         leader.kill()
@@ -31,6 +33,7 @@ def test_commit_is_built_as_its_user_and_deployed_once_despite_a_power_cut_of_th
         assert revision["Source"] == {"Commit": commit, "Subject": "Show one", "Uncommitted": False}
         log = site.host.shoal("stack", "builds", "--log", "shop")
         assert f"on {leader.name}" in log
+        assert f"commit {commit}" in log
         assert "Attempt 2" in log
         assert PASSWORD not in log
 

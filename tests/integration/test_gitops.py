@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from cli.compose.find import stack_name
 from tests.harness.cluster import DaemonCluster, daemon_cluster, is_manager
 from tests.harness.daemon import Daemon
 from tests.harness.file_search import files_containing
@@ -125,6 +126,32 @@ def test_mounted_files_of_the_repository_are_deployed(
     source.commit({})
     until(lambda: "../app.conf is outside the repository" in sync_error(), "the symlink is rejected", every=0.2)
     assert leader.shoal("down", "-p", "files").returncode == 0
+
+
+def test_stack_is_named_as_in_a_clone(cluster: DaemonCluster, repository: tuple[GitRepository, str]) -> None:
+    source, url = repository
+    leader = cluster.leader(cluster[1])
+    manager = next(daemon for daemon in cluster.daemons if daemon is not leader)
+    leader.docker("secret", "create", "names", "-", stdin=TOKEN)
+
+    def follow(*flags: str) -> str:
+        result = manager.shoal("stack", "follow", *flags, url)
+        return result.stdout + result.stderr
+
+    source.commit({"README": ""})
+    assert "no compose file found" in follow("--secret", "names")
+    source.commit({"docker-compose.yml": "name: ${NAME}", ".env": "NAME=gallery"})
+    assert "Stack gallery now follows" in follow("--secret", "names")
+    source.commit({"docker-compose.yml": "services: {}"})
+    assert "Stack gallery now follows" in follow("--every", "5m")
+    assert manager.call_api("/shoal/v1/cluster/stacks/gallery")["Follow"]["Secret"] == "names"
+    assert manager.shoal("stack", "follow", "--stop", "gallery").returncode == 0
+
+    default = stack_name("", url)
+    assert f"Stack {default} now follows" in follow("--secret", "names")
+    source.commit({"deploy/compose.yaml": "services: {}"})
+    assert f"pass -p {default} or -p deploy" in follow("--secret", "names", "--path", "deploy")
+    assert manager.shoal("stack", "follow", "--stop", default).returncode == 0
 
 
 def test_each_commit_is_deployed_once_across_leader_changes(

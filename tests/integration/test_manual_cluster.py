@@ -70,7 +70,7 @@ def test_ci_guide_deploys_as_a_restricted_user_and_from_git(shared_directory: Pa
         assert hosts.managers[0].docker("service", "ls", "-q") == ""
 
         repository = GitRepository(shared_directory / "shop")
-        commit = repository.commit({"deploy/compose.yaml": "services: {web: {image: nginx}}\n"})
+        commit = repository.commit({"compose.yaml": "services: {web: {image: nginx}}\n"})
         reader.run(
             f"echo token > token.txt; ln -s {repository.directory}/.git shop.git; busybox httpd -p 127.0.0.1:8000"
         )

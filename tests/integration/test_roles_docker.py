@@ -17,6 +17,7 @@ from aiohttp import web
 from common.auth.caller import DEPLOY, METRICS, VIEW
 from common.auth.route_policy import MANAGERS, RESTRICTED_ROLES, ROUTE_FLAGS, ROUTE_POLICY, has_route_flag
 from common.settings import DaemonSettings
+from manager.api.followed_name import FollowedNameApi
 from manager.api.routes import routes as manager_routes
 from manager.controllers.certificates.endpoints import WebSettingsApi
 from manager.controllers.notifications.endpoints import AlertReceiversApi
@@ -393,6 +394,7 @@ def test_role_table_lists_every_route() -> None:
         *manager_routes(MagicMock()),
         *StoreMigrationEndpoints(MagicMock(), DaemonSettings(), "").routes(),
         *ClusterBackupEndpoints(*[MagicMock()] * 4).routes(),
+        *FollowedNameApi(MagicMock(), MagicMock()).routes(),
         *AlertReceiversApi(MagicMock()).routes(),
         *WebSettingsApi(MagicMock()).routes(),
         *RegistryCredentialsApi(MagicMock(), MagicMock()).routes(),

@@ -9,7 +9,7 @@ import pytest
 from examples.lab.layout import LabError
 from tests.harness.followed_site import FollowedSite
 from tests.harness.git_server import GitServer, git_server
-from tests.harness.lab import ClusterLab, call_host_api, lab
+from tests.harness.lab import ClusterLab, lab
 
 pytestmark = pytest.mark.slow
 HANG = "echo hanging; sleep 4321"
@@ -105,7 +105,7 @@ def test_files_outside_the_checkout_are_rejected(hosts: ClusterLab, server: GitS
         (host.root / "etc/node.env").write_text("SETTING=of-the-node\n")
     site = FollowedSite(hosts, server, "outside", 8005)
     (site.repository.directory / "link").symlink_to("/etc")
-    site.follow()
+    site.follow("-p", "outside")
     for settings, message in (
         ({"build": ".."}, "outside the repository"),
         ({"build": "link"}, "outside the repository"),
@@ -122,21 +122,3 @@ def test_files_outside_the_checkout_are_rejected(hosts: ClusterLab, server: GitS
             site.sync()
     assert not site.get()["Revisions"]
     site.host.shoal("down", "-p", "outside")
-
-
-def test_stored_compose_file_selects_the_files_unless_a_path_is_named(hosts: ClusterLab, server: GitServer) -> None:
-    site = FollowedSite(hosts, server, "files", 8006)
-    for name in ("override", "production"):
-        site.repository.write({f"compose.{name}.yaml": f"services: {{web: {{environment: [MODE={name}]}}}}"})
-    site.push("page")
-
-    def deploy() -> list[str]:
-        site.sync("--force")
-        return call_host_api(site.host, "/services/files_web")["Spec"]["TaskTemplate"]["ContainerSpec"].get("Env", [])
-
-    site.follow()
-    assert deploy() == []
-    site.host.shoal("env", "set", "-p", "files", "COMPOSE_FILE=compose.yaml:compose.production.yaml")
-    assert deploy() == ["MODE=production"]
-    site.follow("--path", "compose.yaml")
-    assert deploy() == []

@@ -39,7 +39,11 @@ class CommitDeploy:
         process = await start_job_process("shoal.checkout_deploy", {})  # it starts while git fetches
         try:
             async with asyncio.timeout(timeout):
-                await self._deploy_with_kept_checkout(process)
+                if self.request.finds_name:
+                    self._repository.mkdir()
+                    await self._deploy(process, await self._check_out())
+                else:
+                    await self._deploy_with_kept_checkout(process)
         except TimeoutError:
             remedy = "speed it up, or raise `shoal stack follow --timeout`"
             await self._send(BuildEvent(error=f"the build timed out after {timeout:g} seconds: {remedy}"))
@@ -103,6 +107,7 @@ class CommitDeploy:
             stack=self.request.repository.stack,
             path=follow.path,
             explicit_path=follow.explicit_path,
+            finds_name=self.request.finds_name,
             attempt=self.request.attempt,
             source=msgspec.to_builtins(checkout.source),
             credentials=parse_base64_json_header(self.request.credentials, dict[str, dict[str, str]]),

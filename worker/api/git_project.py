@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 
 from aiohttp import web
 
@@ -32,7 +33,8 @@ def routes(builder: LocalImageBuilder, socket: SandboxSocket) -> list[web.RouteD
 
         body = await http.read_json(request, DeployCommitRequest)
         response = http.create_stream_response(request, headers={"Content-Type": "application/json"})
-        async with http.interrupt_on_disconnect(request), turn, builder.workspace() as directory:
+        lock = nullcontext() if body.finds_name else turn
+        async with http.interrupt_on_disconnect(request), lock, builder.workspace() as directory:
             await response.prepare(request)
             await CommitDeploy(builder, socket, body, directory, response.write).run()
         return response

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 import click
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
+from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.find import stack_name
 from cli.credentials import CredentialStore, RegistryAuth, encode_auth_header, registry_key_for_image
 from cli.flags.command import ShoalCommand
@@ -15,6 +17,7 @@ from cli.flags.types import DURATION
 from cli.flags.usage import warn_ignored
 from cli.session import CliSession
 from cli.stack.request import stack_api_path
+from common.fs.gitsource import normalize_git_url
 from common.reasons import ErrorCode
 
 
@@ -22,7 +25,7 @@ from common.reasons import ErrorCode
     cls=ShoalCommand,
     usage="REPOSITORY",
     examples=[
-        "shoal stack follow --path deploy/compose.yaml --branch main https://git.example.com/shop.git",
+        "shoal stack follow --path deploy -p shop --branch main https://git.example.com/shop.git",
         "shoal stack follow --secret git-token --user ci --every 5m -p shop https://git.example.com/shop.git",
         "shoal stack follow --registry-auth registry.example.com https://git.example.com/shop.git",
         "shoal stack follow --stop shop",
@@ -38,14 +41,19 @@ from common.reasons import ErrorCode
 @click.option(
     "--branch", default="", metavar="NAME", help="Branch to deploy (default: the repository's default branch)"
 )
-@click.option("--every", type=DURATION, default="1m", help="How often to poll for new commits (default 1m)")
+@click.option("--every", type=DURATION, help="How often to poll for new commits (default 1m)")
 @click.option(
     "--path",
-    metavar="FILE",
-    help="Compose file in the repository, or its directory (default: the stored COMPOSE_FILE, or compose.yaml)",
+    metavar="PATH",
+    help="Project directory or compose file in the repository (default: its root)",
 )
 @click.option(
-    "-p", "--project-name", "project", default="", metavar="NAME", help="Stack name (default: the repository name)"
+    "-p",
+    "--project-name",
+    "project",
+    default="",
+    metavar="NAME",
+    help="Stack name (default: as for `shoal up` in a clone)",
 )
 @click.option(
     "--secret", default="", metavar="NAME", help="Secret that holds [USER:]TOKEN or an SSH key for the repository"
@@ -59,7 +67,7 @@ def follow(
     session: CliSession,
     registries: Sequence[str],
     branch: str,
-    every: int,
+    every: int | None,
     path: str | None,
     project: str,
     secret: str,
@@ -68,7 +76,10 @@ def follow(
     user: str | None,
     repository: str,
 ) -> None:
-    """The leader builds and deploys the latest commit immediately, and then each new commit that it finds."""
+    """The leader builds and deploys the latest commit immediately, and then each new commit that it finds.
+
+    Repeating the command changes only the settings that you pass. To clear one, use --stop first.
+    """
     if bool(stop) == bool(repository):
         raise click.UsageError("specify either a repository or --stop STACK")
     if user == "":
@@ -79,16 +90,50 @@ def follow(
         session.client.delete(stack_api_path(stop, "follow"))
         print(f"Stack {stop} no longer follows a repository")
         return
-    name = stack_name(project, repository)
-    request = {"URL": repository, "Branch": branch, "Path": "compose.yaml", "Every": every, "Secret": secret}
+
+    request: dict[str, Any] = {"URL": repository}
+    request |= {key: value for key, value in (("Branch", branch), ("Secret", secret), ("User", user)) if value}
+    request |= {key: value for key, value in (("Every", every), ("Timeout", timeout)) if value is not None}
     if path is not None:
         request |= {"Path": path, "ExplicitPath": True}
-    if limits := {key: value for key, value in (("User", user), ("Timeout", timeout)) if value is not None}:
-        _check_builds_supported(session.client, name)
-        request |= limits
     headers = {"X-Registry-Config": encode_auth_header(_require_credentials(registries))} if registries else {}
+
+    name = stack_name(project, repository)
+    if not project:
+        name = _find_stack_name(session.client, name, request)
+    if user or timeout is not None:
+        _check_builds_supported(session.client, name)
+    request = _fetch_kept_settings(session.client, name, repository) | request
     session.client.post(stack_api_path(name, "follow"), request, headers)
     print(f"Stack {name} now follows the repository. Run `shoal stack sync {name}` to watch its deployment.")
+
+
+def _find_stack_name(client: DaemonClient, default: str, request: Mapping[str, Any]) -> str:
+    try:
+        return str(client.post(stack_api_path(default, "follow/name"), request)["Name"])
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        return default  # the manager runs 0.3.0, or the next request reports the missing secret
+
+
+def _fetch_kept_settings(client: DaemonClient, stack: str, repository: str) -> dict[str, Any]:
+    try:
+        settings = dict(client.get(stack_api_path(stack), projects=0).get("Follow") or {})
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        return {}
+    if settings and _server_of(settings["URL"]) != _server_of(repository):
+        settings.pop("Secret", None)  # a token must not reach another server
+    return settings
+
+
+@reporting_compose_errors()
+def _server_of(repository: str) -> str:
+    """Return the URL up to its path. It can also have the form USER@HOST:PATH."""
+    url = normalize_git_url(repository)
+    return "/".join(url.split("/")[:3]) if "://" in url else url.partition(":")[0]
 
 
 def _check_builds_supported(client: DaemonClient, stack: str) -> None:

@@ -76,7 +76,9 @@ def history(session: CliSession, form: str, no_trunc: bool, name: str | None) ->
             line = f"Revision {revision['Number']} ({revision['Status']}): {message}"
             echo(escape_control_chars(line), err=True)
     if follow := stack.get("Follow"):
-        echo(escape_control_chars(f"Following {follow['Path']} in {follow['URL']}"), err=True)
+        is_named = follow.get("ExplicitPath") or follow["Path"] != "compose.yaml"
+        project = follow["Path"] if is_named else "the project"
+        echo(escape_control_chars(f"Following {project} in {follow['URL']}"), err=True)
     if error := stack.get("Trouble"):
         echo(escape_controls_keep_newlines(f"Deployment failed: {error}"), err=True)
 

@@ -139,3 +139,11 @@ def test_committed_env_file_is_not_a_local_value(laptop: Checkout) -> None:
     assert LOCAL_VALUES not in laptop.shoal("up -d")
     laptop.write({"a.env": "MODE=2"})
     assert LOCAL_VALUES in laptop.shoal("up -d")
+
+
+def test_local_value_of_an_included_project_is_named(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": "include: [{path: web.yaml, env_file: web.env}]", "web.env": "MODE=debug"})
+    laptop.write({"web.yaml": "services: {web: {image: app, environment: [A=$MODE]}}"})
+    laptop.shoal("env set KEY=1")
+    assert "  web.env: MODE\n" in laptop.shoal("up -d")
+    assert LOCAL_VALUES not in laptop.shoal("up -d")

@@ -38,3 +38,21 @@ def test_unfetched_content_is_rejected_unless_the_build_ignores_it(tmp_path: Pat
 
     (tmp_path / ".dockerignore").write_text("theme\nlogo.png")
     check(tmp_path, "build: .")
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        ("volumes: ['./site:/a:ro']", "site/theme is a submodule"),
+        ("volumes: ['./site/theme/css:/a']", "site/theme is a submodule"),
+        ("env_file: [{path: site/theme/.env, required: false}]", "site/theme is a submodule"),
+        ("build: {context: site/theme, dockerfile: ../../Dockerfile}", "site/theme is a submodule"),
+        ("volumes: ['./logo.png:/a']", "logo.png is a Git LFS file"),
+        ("configs: [logo]}}\nconfigs: {logo: {file: logo.png", "logo.png is a Git LFS file"),
+    ],
+)
+def test_unfetched_content_is_rejected_wherever_it_is_used(tmp_path: Path, settings: str, message: str) -> None:
+    (tmp_path / "site/theme").mkdir(parents=True)
+    (tmp_path / "logo.png").write_text("version https://git-lfs.github.com/spec/v1\n")
+    with pytest.raises(ComposeError, match=message):
+        check(tmp_path, settings)

@@ -352,4 +352,12 @@ async def test_registry_credentials_are_stored_encrypted(
     assert header.encode() not in stack.credentials != b""
     await enable_sync(manager)
     await leader.poll(60)
-    assert repository.builds[-1].credentials == "", "enabling sync again must replace the stored credentials"
+    assert repository.builds[-1].credentials == header, "enabling sync again must keep the stored credentials"
+
+
+async def test_request_of_an_older_client_keeps_the_branch_and_the_user(manager: Api) -> None:
+    await manager.store.commit([PutObject(User(id="ci", spec=UserSpec(name="ci", role="deploy", stacks=["shop"])))])
+    await manager.call("POST", f"{PATH}/follow", {"URL": URL, "Branch": "production", "User": "ci"})
+    await manager.call("POST", f"{PATH}/follow", {"URL": URL, "Branch": "", "Every": 10**9})
+    follow = (await manager.get(PATH))["Follow"]
+    assert (follow["Branch"], follow["User"], follow["Every"]) == ("production", "ci", 10**9)
