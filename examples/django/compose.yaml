@@ -16,8 +16,8 @@ services:
     build: ./app
     restart: unless-stopped
     environment:
-      DJANGO_SECRET_KEY: ${DJANGO_SECRET_KEY:?copy .env.example to .env}
-      POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:?copy .env.example to .env}
+      DJANGO_SECRET_KEY: ${DJANGO_SECRET_KEY:?store it with shoal env set, or copy .env.example to .env}
+      POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:?store it with shoal env set, or copy .env.example to .env}
     volumes:
       - ./media:/srv/media
     depends_on:
@@ -29,7 +29,7 @@ services:
     restart: unless-stopped
     environment:
       POSTGRES_DB: gallery
-      POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:?copy .env.example to .env}
+      POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:?store it with shoal env set, or copy .env.example to .env}
     volumes:
       - ./postgres:/var/lib/postgresql/data
       - ./initdb:/docker-entrypoint-initdb.d

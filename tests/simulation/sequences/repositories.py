@@ -88,7 +88,13 @@ class VirtualRepositories:
     def _deploy(self, attempt: _Attempt) -> str:
         """Deploy a fresh checkout, and return the error."""
         commit = attempt.stack.latest_build.source.commit
-        job = {"stack": attempt.stack.spec.name, "path": "compose.yaml", "explicit_path": False, "credentials": {}}
+        follow = attempt.stack.follow
+        job = {
+            "stack": attempt.stack.spec.name,
+            "path": follow.path,
+            "explicit_path": follow.explicit_path,
+            "credentials": {},
+        }
         events = io.StringIO()
         with TemporaryDirectory(dir="/dev/shm") as checkout, chdir(checkout):
             for name, text in self._commits[commit].items():
