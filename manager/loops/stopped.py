@@ -14,6 +14,8 @@ from manager.state.slots import is_slot_finished, is_task_stopped, remove_task, 
 from manager.state.specs import task_spec
 from manager.store.base import Change, PutObject, StoreView
 
+_DISREGARDED = Version(index=-1)
+
 
 def stop_slots(view: StoreView, service: Service, slots: Iterable[list[Task]]) -> Iterator[Change]:
     """Stop all slots concurrently or, for a one-by-one service, the highest one once the previous one has stopped."""
@@ -30,10 +32,10 @@ def stop_slot(view: StoreView, service: Service, tasks: list[Task]) -> Iterator[
         is_assigned = task.status.state.order >= TaskState.ASSIGNED.order
         yield shut_down_task(task) if is_assigned else remove_task(task)
 
-    if not live and tasks and is_slot_finished(service, tasks):
+    if not live and tasks and tasks[-1].spec_version != _DISREGARDED and is_slot_finished(service, tasks):
         yield PutObject(disregard_finished_task(view, tasks[-1]))
 
 
 def disregard_finished_task(view: StoreView, task: Task) -> Task:
     """Return the task with an invalid spec version, so that its slot no longer counts as finished."""
-    return replace(task, spec=task_spec(view, task), spec_version=Version(index=-1))
+    return replace(task, spec=task_spec(view, task), spec_version=_DISREGARDED)
