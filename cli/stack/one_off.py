@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import suppress
 from typing import Any
 
@@ -52,7 +51,7 @@ def run_attached_one_off(client: DaemonClient, job: str, streams: AttachOptions,
 
 def wait_for_one_off_task(client: DaemonClient, job: str, *states: str) -> dict[str, Any]:
     """Return the job's task once it is in one of `states`, and report what delays it. Raises CliError if it ends otherwise."""
-    started_at, reported = time.monotonic(), ""
+    started_at, reported = client.clock.monotonic(), ""
     while True:
         for task in client.get("/tasks", filters={"service": [job]}):
             status = task["Status"]
@@ -61,10 +60,10 @@ def wait_for_one_off_task(client: DaemonClient, job: str, *states: str) -> dict[
             if status["State"] not in LIVE_STATES:
                 reason = status.get("Err") or f"its task is in state {status['State']}"
                 raise CliError(f"cannot start the command: {reason}", start_failure_exit_code(reason.lower()))
-        elapsed = time.monotonic() - started_at
+        elapsed = client.clock.monotonic() - started_at
         if elapsed > QUIET_PERIOD:
             reported = _report_delay(client, job, reported)
-        time.sleep(min(max(elapsed / 20, MIN_POLL_INTERVAL), MAX_POLL_INTERVAL))
+        client.clock.sleep(min(max(elapsed / 20, MIN_POLL_INTERVAL), MAX_POLL_INTERVAL))
 
 
 def _has_run(status: dict[str, Any]) -> bool:

@@ -1,4 +1,4 @@
-"""Runs random sequences, or replays one. Exits with 1 if an invariant was violated."""
+"""Runs random sequences, or replays one. Exits with 1 if an invariant was violated, or never applied in a long run."""
 
 import argparse
 import gc
@@ -9,10 +9,13 @@ import time
 import structlog
 
 from tests.simulation.sequences.generate import count_steps, generate_steps
+from tests.simulation.sequences.invariants import APPLIED, list_invariants
 from tests.simulation.sequences.real import lab_cluster
 from tests.simulation.sequences.runner import run_steps, shrink_steps
 from tests.simulation.sequences.target import Violation
 from tests.simulation.sequences.virtual import virtual_cluster
+
+LONG_RUN = 5000  # steps in which every invariant must apply
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -47,6 +50,14 @@ def check_sequence(title: str, steps: list[str], options: argparse.Namespace) ->
     return True
 
 
+def report_invariants() -> list[str]:
+    """Print how often each invariant applied, and return those that never did."""
+    names = list_invariants()
+    for name in names:
+        print(f"{APPLIED[name]:9} {name}")
+    return [name for name in names if not APPLIED[name]]
+
+
 def main() -> int:
     options = parse_arguments()
     gc.freeze()
@@ -59,11 +70,15 @@ def main() -> int:
     failures = 0
     seed = options.seed
     while total < options.steps:
-        steps = generate_steps(seed, options.length)
+        steps = generate_steps(seed, options.length, is_virtual=not options.lab)
         failures += not check_sequence(f"seed {seed}", steps, options)
         total += count_steps(steps)
         seed += 1
+    unused = report_invariants()
     print(f"{total} steps from seeds {options.seed} to {seed - 1}: {failures} sequences with a violation")
+    if unused and total >= LONG_RUN and not options.lab:
+        print(f"these invariants never applied: {', '.join(unused)}")
+        return 1
     return int(failures > 0)
 
 

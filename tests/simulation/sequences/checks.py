@@ -6,7 +6,8 @@ from collections.abc import Callable
 from urllib.parse import quote
 
 from common.compose.names import STACK_LABEL
-from tests.simulation.sequences.project import PATH_VOLUME, Container, Project
+from tests.simulation.sequences.invariants import APPLIED, require
+from tests.simulation.sequences.project import PATH_VOLUME, Container, Project, parse_environment
 from tests.simulation.sequences.target import Target, Violation
 
 RECOVERY_TIME = 150  # seconds in which a site must return without a command
@@ -16,13 +17,12 @@ CRASH_LOOP_KILLS = 3  # after this many, `status` is right to fail although the 
 CLUSTER = "/shoal/v1/cluster"
 
 
-def require(condition: object, invariant: str, detail: object) -> None:
-    if not condition:
-        raise Violation(invariant, detail() if callable(detail) else detail)
+def container_of(template: dict) -> Container:
+    return parse_environment(template["ContainerSpec"]["Env"])
 
 
 def role_of(template: dict) -> str:
-    return template["ContainerSpec"]["Env"][0].split("|")[1]
+    return container_of(template).role
 
 
 class StackChecks:
@@ -33,19 +33,22 @@ class StackChecks:
         self._row_count = 0
         self._partial_files: set[tuple[str | None, str]] = set()  # the releases of files and site after partial deploys
         self._released_early: set[Container] = set()  # on request, so a rollback is allowed to restore them
-        self.web_kills = 0  # by crashes and power cuts
+        self.web_kills: Counter[Container] = Counter()  # by crashes, and by power cuts of its node
+        self.kept_stopped: set[str] = set()  # the stopped roles that no command since could have started
+        self.awaits_replacement = False  # a good file replaces the site or the database with a new service
         self.has_worked = False  # a working site was deployed, and has not been removed
         self.stopped: set[str] = set()  # the roles that the user has stopped
         self.migrates_separately = False  # a partial deploy can run one release's migration for another's services
         self.verified: dict[int, Project] = {}  # the revisions that were seen working
+        self.deleted_rows: set[str] = set()
         self.rows: dict[str, dict[str, float]] = {}  # the acknowledged rows and their times, by volume
 
     @property
     def must_serve(self) -> bool:
         return self.has_worked and not self.stopped & {"web", "db"}
 
-    def objects(self, kind: str) -> list[dict]:
-        return self._target.get(f"/{kind}?filters={self._filters}")
+    def objects(self, kind: str, query: str = "") -> list[dict]:
+        return self._target.get(f"/{kind}?filters={self._filters}{query}")
 
     def revisions(self) -> list[dict]:
         return (self._target.get(f"{CLUSTER}/stacks/{self._stack}") or {}).get("Revisions", [])
@@ -59,8 +62,10 @@ class StackChecks:
     def eventually(self, condition: Callable[[], object], invariant: str, seconds: float = SETTLE_TIME) -> None:
         deadline = self._target.now() + seconds
         while not condition():
-            require(self._target.now() < deadline, invariant, self._describe)
+            if self._target.now() >= deadline:
+                raise Violation(invariant, self._describe())
             self._target.wait(2)
+        APPLIED[invariant] += 1
 
     def _describe(self) -> str:
         problems = [problem["Text"] for problem in self.status()["Problems"]]
@@ -68,17 +73,51 @@ class StackChecks:
         return f"{problems}, with {['|'.join(each) for each in self.servers()]}, {history}"
 
     def check_after_any_step(self) -> None:
+        if self.kept_stopped:
+            require(self.kept_stopped.isdisjoint(each.role for each in self.servers()), "stays-stopped", self._describe)
+        if self.awaits_replacement and self.must_serve:
+            self.eventually(self._has_working_replacement, "site-stays-up", RECOVERY_TIME)
+        self.awaits_replacement = False
         if self.must_serve:
             self.eventually(self.is_serving, "site-stays-up", RECOVERY_TIME)
         if self.has_worked:
             self.eventually(self._is_status_true, "status-is-true")
         self._check_migration_order()
         self._check_rows()
-        if self.must_serve or self.migrates_separately:
+        has_files = any(each.volume == PATH_VOLUME for each in self.servers())
+        if has_files and (self.must_serve or self.migrates_separately):
             self.eventually(self._has_files_of_running_release, "files-match-release", RECOVERY_TIME)
 
+    def _has_working_replacement(self) -> bool:
+        services = self.objects("services", "&status=true")
+        return all(
+            each["Health"]["State"] == "well"
+            for each in services
+            if role_of(each["Spec"]["TaskTemplate"]) in ("web", "db")
+        )
+
+    def running_tasks(self) -> list[dict]:
+        tasks = self.objects("tasks")
+        return [task for task in tasks if task["Status"]["State"] in ("starting", "running")]
+
+    def record_web_kill(self, node_id: str = "") -> None:
+        """Count a kill for the site's versions that run on the node, or anywhere."""
+        tasks = (task for task in self.running_tasks() if node_id in ("", task["NodeID"]))
+        self.web_kills.update({container_of(task["Spec"]) for task in tasks if role_of(task["Spec"]) == "web"})
+
+    def is_settled(self) -> bool:
+        """Return whether every service works, and none is stopped or being updated."""
+        services = self.objects("services", "&status=true")
+        is_idle = all(
+            each["Health"]["State"] == "well" and not each.get("Stopped") and not each.get("Trial") for each in services
+        )
+        return self.must_serve and is_idle and not any(each.is_broken for each in self._target.containers(self._stack))
+
     def _check_migration_order(self) -> None:
-        early = [each for each in self._target.take_started(self._stack) if each.schema]
+        started = self._target.take_started(self._stack)
+        if not started:
+            return
+        early = [each for each in started if each.schema]
         if self.migrates_separately:
             self._released_early.update(early)
         require(self._released_early.issuperset(early), "migration-comes-first", early)
@@ -105,7 +144,8 @@ class StackChecks:
             return True  # it may respond between its failures
         states = {each["State"] for each in self.status()["Services"] if each["Name"].endswith(("_web", "_app"))}
         untrue = {"failing", "stopped"} if self._responds() else {"running"}
-        if self.web_kills >= CRASH_LOOP_KILLS:
+        versions = (each._replace(image="", secret="", config="") for each in self.servers())
+        if any(self.web_kills[each] >= CRASH_LOOP_KILLS for each in versions):
             untrue.discard("failing")
         return not states & untrue
 
@@ -120,6 +160,8 @@ class StackChecks:
         foreign = {name for name in rows if not name.startswith(self._stack)}
         foreign |= rows & {name for other, names in self.rows.items() if other != volume for name in names}
         require(not foreign, "data-is-not-swapped", foreign)
+        if self.deleted_rows:
+            require(rows.isdisjoint(self.deleted_rows), "deleted-data-stays-deleted", rows)
         expected[row] = self._target.now()
 
     def allow_replication_lag(self) -> None:
@@ -165,3 +207,4 @@ class StackChecks:
         self.has_worked = False
         self.stopped.clear()
         self.verified.clear()
+        self.web_kills.clear()

@@ -14,11 +14,14 @@ EDITS = {  # each field's weight and values
     "db": (1, "db store"),
     "replicas": (2, "1 2 3"),
     "canary": (1, "no no yes"),
+    "rollout": (0.7, "none none safe delay"),
+    "health": (0.7, "yes yes no"),
+    "storage": (0.7, "none none database"),
     "copies": (1, "0 1 2"),
     "port": (1, "none 80 81"),
     "route": (1, "www app"),
     "volume": (1, "data data2"),
-    "uploads": (1, "none web shared path"),
+    "uploads": (1, "none web shared path path"),
     "network": (0.5, "default back"),
     "depends": (0.5, "yes yes no restart"),
 }
@@ -53,7 +56,21 @@ ACTIONS = {
     "restore": 2,
     "switch": 0.5,
     "wait": 1,
+    "rollback-to": 1,
+    "service-rollback": 3,
+    "service-update": 2,
+    "undo-update": 0.3,
+    "stack-deploy": 0.3,
+    "run": 0.5,
+    "down-volumes": 0.4,
+    "checkouts": 0.5,
+    "shutdown": 1.5,
+    "partition": 1,
+    "change-release": 0.7,
+    "replace-node": 0.7,
 }
+VIRTUAL_ACTIONS = ("partition", "change-release", "replace-node")
+MOVING_ACTIONS = ("drain", "move", "replace-node")  # a worker with node-local data cannot follow them
 
 
 def count_steps(steps: list[str]) -> int:
@@ -61,12 +78,17 @@ def count_steps(steps: list[str]) -> int:
     return sum(not step.startswith(("edit", "switch")) for step in steps)
 
 
-def generate_steps(seed: int, length: int) -> list[str]:
-    return _Generator(seed).generate(length)
+def generate_steps(seed: int, length: int, *, is_virtual: bool = True) -> list[str]:
+    return _Generator(seed, is_virtual).generate(length)
 
 
 class _Generator:
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, is_virtual: bool) -> None:
+        self._has_local_data = seed % 10 == 6
+        self._fields = [field for field in EDITS if field != "storage" or not self._has_local_data]
+        self._omitted = [] if is_virtual else [*VIRTUAL_ACTIONS]
+        if self._has_local_data:
+            self._omitted += MOVING_ACTIONS
         self._stores_variables = seed % 10 in (7, 8)
         self._random = Random(seed)
         self._follows = seed % 10 >= 8  # these seeds also deploy from a followed repository
@@ -75,8 +97,12 @@ class _Generator:
         # Each seed favors some actions and omits others, so that rare pairs meet sooner.
         weights = {action: weight * self._choose(0, 1, 1, 3) for action, weight in ACTIONS.items()}
         weights["deploy"] = ACTIONS["deploy"]
+        weights |= dict.fromkeys(self._omitted, 0)
 
-        steps = [self._edit(field) for field in EDITS if self._choose(True, False)]
+        steps = [self._edit(field) for field in self._fields if self._choose(True, False)]
+        steps.append(f"edit job {self._choose('no', 'no', 'no', 'yes')}")  # a service's mode cannot change later
+        if self._has_local_data:
+            steps.append(f"edit storage {self._choose('host', 'anonymous')}")
         steps.append("up")
         while count_steps(steps) < length - 2:
             steps += self._action(self._choose_weighted(weights))
@@ -86,6 +112,7 @@ class _Generator:
 
     def _action(self, action: str) -> list[str]:
         scope = self._choose("all", self._role())
+        server = self._choose("web", "web", "worker")
         node = self._choose(0, 1, 2)
         steps = {
             "deploy": ["edit fault none", *self._edits(), self._up()],
@@ -101,6 +128,17 @@ class _Generator:
             "scale": [f"scale {self._choose(1, 2, 3)}"],
             "crash": [f"crash {self._role()}"],
             "reboot": [f"reboot {node} {self._choose(1, 1, 25, 80)}"],
+            "shutdown": [f"shutdown {node} {self._choose(1, 25, 80)}"],
+            "partition": [f"partition {node} {self._choose(5, 25, 80)}"],
+            "change-release": [f"change-release {node}"],
+            "replace-node": [f"replace-node {self._choose(1, 2)}"],
+            "rollback-to": [f"rollback-to {self._random.randrange(10)}"],
+            "service-rollback": [f"service-rollback {server}"],
+            "service-update": [f"service-update {server} {self._choose('env', 'force', 'crash')}"],
+            "undo-update": [f"undo-update {server}"],
+            "stack-deploy": ["edit fault none", "edit migrate none", "stack-deploy"],
+            "down-volumes": ["down-volumes", self._up()],
+            "checkouts": [self._checkouts()],
             "drain": [f"drain {node}"],
             "move": [self._maybe_interrupt(f"move {node}")],
             "switch": ["switch", self._up()],
@@ -108,10 +146,16 @@ class _Generator:
         }
         return steps.get(action, [action])
 
+    def _checkouts(self) -> str:
+        laptop = self._choose("none", "local", "imported", "imported")
+        other = self._choose("clone", "colleague", "followed")
+        return f"checkouts {laptop} {other} {self._random.randrange(100, 1000)}"
+
     def _up(self) -> str:
         delay = self._choose(0.2, 1, 3, 5, 8, 12)
         variants = {
-            "up": 5,
+            "up": 3,
+            "planned-up": 2,
             "detach": 2,
             "recreate": 0.5,
             f"partial {self._role()} {self._choose('deps', 'deps', 'no-deps')}": 1,
@@ -124,14 +168,16 @@ class _Generator:
         return self._choose_weighted(variants)
 
     def _edits(self) -> list[str]:
-        weights = {field: weight for field, (weight, _) in EDITS.items()}
+        weights = {field: EDITS[field][0] for field in self._fields}
         return [self._edit(self._choose_weighted(weights)) for _ in range(self._choose(1, 1, 2, 3))]
 
     def _edit(self, field: str) -> str:
         return f"edit {field} {self._choose(*EDITS[field][1].split())}"
 
     def _interrupt(self, step: str) -> str:
-        return f"interrupt {self._choose('INT', 'KILL')} {self._choose(0.2, 1, 2, 4, 8)} {step}"
+        return (
+            f"interrupt {self._choose('INT', 'INT', 'KILL', 'KILL', 'LEADER')} {self._choose(0.2, 1, 2, 4, 8)} {step}"
+        )
 
     def _maybe_interrupt(self, step: str) -> str:
         return self._choose(step, step, self._interrupt(step))

@@ -35,6 +35,12 @@ class Container(NamedTuple):
 ENVIRONMENT_FIELDS = Container._fields[:-3]
 
 
+def parse_environment(environment: list[str]) -> Container:
+    """Return the container with this environment, without its image, secret and config."""
+    value = next(entry for entry in environment if entry.startswith("APP="))
+    return Container(*value.removeprefix("APP=").split("|"), image="", secret="", config="")
+
+
 @dataclass(frozen=True)
 class Project:
     """The step `edit FIELD VALUE` sets a field. A service named "none" is not in the file."""
@@ -57,6 +63,9 @@ class Project:
     route: str = "www"
     volume: str = "data"
     uploads: str = "none"  # a volume of "web", one "shared" with the worker, or a project "path" of all but db
+    storage: str = "none"  # of the worker: a "host" path, an "anonymous" volume, or the "database" volume, read-only
+    health: str = "yes"  # whether the site has a health check
+    job: str = "no"  # whether the migration is a Swarm job
     network: str = "default"
     depends: str = "yes"
     fault: str = "none"  # ROLE-crash, ROLE-unhealthy (it listens), ROLE-hang (it does not) or ROLE-slow
@@ -76,6 +85,11 @@ class Project:
         return not any(self.container(role).is_broken for role in self.names)
 
     @property
+    def is_guarded(self) -> bool:
+        """Whether a failed update of the site is rolled back."""
+        return self.canary == "yes" or self.rollout != "delay"
+
+    @property
     def hostnames(self) -> dict[str, str]:
         return {route: f"{route}.{self.stack}.internal" for route in ("www", "app")}
 
@@ -90,6 +104,8 @@ class Project:
 
     def container(self, role: str) -> Container:
         faulty_role, _, fault = self.fault.partition("-")
+        if self.fault == "web-unhealthy" and self.health == "no":
+            fault = "hang"
         awaits_migration = role in ("web", "worker") and self.depends != "no" and "migrate" in self.names
         return Container(
             stack=self.stack,
@@ -147,12 +163,22 @@ class Project:
             service["environment"]["STORED"] = "${STORED:-0}"
         if role != "migrate":
             service["restart"] = "always"
-        if role in ("web", "db"):
+        if role == "db" or (role == "web" and self.health == "yes"):
             service["healthcheck"] = {"test": "test -e /tmp/healthy", "interval": "3s", "retries": 2}
         if container.volume:
             source = "./site" if container.volume == PATH_VOLUME else container.volume
             service["volumes"] = [f"{source}:/data"]
+        if role == "worker" and self.storage != "none":
+            mounts = {
+                "host": f"/srv/{self.stack}:/extra",
+                "anonymous": "/extra",
+                "database": f"{self.volume}:/extra:ro",
+            }
+            service.setdefault("volumes", []).append(mounts[self.storage])
+        if role == "migrate" and self.job == "yes":
+            service["deploy"] = {"mode": "replicated-job"}
         if container.secret:
+            service["env_file"] = [{"path": f"{role}.env", "required": False}]
             service["secrets"] = ["key"]
         if role == "web":
             self._expose(service)

@@ -18,7 +18,7 @@ from cli.api.errors import ApiError, CliError
 from examples.lab.hosts import Host, LabError
 from tests.harness.git_server import GitServer, git_server
 from tests.harness.lab import ClusterLab, lab
-from tests.simulation.sequences.checks import require
+from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.project import IMAGE_COUNT, REPOSITORY, Container
 from tests.simulation.sequences.target import BACKUP_TARGET, COMMAND_TIMEOUT, Disturbance, Result
 
@@ -136,8 +136,8 @@ class LabCluster:
     def read_project_file(self, stack: str) -> None:
         return None
 
-    def downtime(self, stack: str) -> None:
-        return None
+    def take_outages(self) -> dict:
+        return {}
 
     def insert_row(self, stack: str, row: str) -> tuple[str, set[str]] | None:
         script = f"test -e /tmp/healthy && cd /data && echo {row} >>rows && cat rows && echo = && uniq writers"
@@ -166,6 +166,13 @@ class LabCluster:
     def reboot(self, node: str, seconds: float) -> None:
         host = self._lab.host(node)
         host.kill()
+        self.wait(seconds)
+        host.start()
+        self._wait_for_nodes()
+
+    def shut_down(self, node: str, seconds: float) -> None:
+        host = self._lab.host(node)
+        host.shut_down()
         self.wait(seconds)
         host.start()
         self._wait_for_nodes()

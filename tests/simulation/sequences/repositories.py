@@ -17,7 +17,7 @@ from manager.stacks.build_log import BuildLog
 from manager.stacks.builds import find_attempt, finish_attempt, queue_commit, start_attempt, with_build
 from manager.stacks.gitops import read_variables_version
 from manager.store.base import PutObject
-from tests.simulation.sequences.checks import require
+from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.world import VAULT, World
 
 BUILD_TIME = timedelta(seconds=6)

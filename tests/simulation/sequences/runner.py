@@ -4,12 +4,18 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tests.simulation.sequences.checks import require
+from common.model import VolumePlacement
+from tests.simulation.sequences.checkout_steps import CheckoutSteps
+from tests.simulation.sequences.direct_steps import DirectSteps
+from tests.simulation.sequences.invariants import require
+from tests.simulation.sequences.plan_steps import PlanSteps
 from tests.simulation.sequences.project import STACKS
-from tests.simulation.sequences.target import Target, Violation
+from tests.simulation.sequences.target import Outage, Target, Violation
 from tests.simulation.sequences.user import StackUser
 from tests.simulation.sequences.virtual import virtual_cluster
 
+MAX_OUTAGE = 30  # seconds for a stop-first update, including a move of its volume
+MAX_FAULTY_OUTAGE = 80  # the same with a slow start or a rollback
 FAILOVER_RISK_TIME = 20  # seconds without power after which a volume may fail over before its node has booted
 
 
@@ -21,36 +27,27 @@ class SequenceRunner:
         self._log = log
         self._users = [StackUser(target, stack, directory / stack, log) for stack in STACKS]  # the first is selected
         self._drained = ""
-        self._may_stop_first: set[str] = set()  # the stacks whose site has had a volume or another name
-        self._site_names: dict[str, str] = {}
 
     def run_step(self, step: str) -> None:
         self._log(step)
         name, *arguments = step.split()
         method = f"do_{name.replace('-', '_')}"
-        action = getattr(self, method, None) or getattr(self._users[0], method)
+        groups = [group(self._target, self._users[0]) for group in (DirectSteps, PlanSteps, CheckoutSteps)]
+        [action] = [getattr(owner, method) for owner in (self, self._users[0], *groups) if hasattr(owner, method)]
         if name in ("edit", "switch"):
             action(*arguments)
             return
 
-        self._track_update_order()
-        downtimes = {user: self._target.downtime(user.file.stack) for user in self._users if user.checks.must_serve}
+        serving = [user for user in self._users if user.checks.must_serve]
+        self._target.take_outages()
         action(*arguments)
         for user in self._users:
             user.checks.check_after_any_step()
-        if name not in ("crash", "reboot"):
-            for user, before in downtimes.items():
-                self._check_no_downtime(user, before)
-
-    def _track_update_order(self) -> None:
-        file = self._users[0].file
-        if file.uploads != "none" or self._site_names.setdefault(file.stack, file.web) != file.web:
-            self._may_stop_first.add(file.stack)
-
-    def _check_no_downtime(self, user: StackUser, before: float | None) -> None:
-        if before is not None and user.checks.must_serve and user.file.stack not in self._may_stop_first:
-            seconds = self._target.downtime(user.file.stack) - before
-            require(not seconds, "no-downtime", f"{seconds:.1f} seconds")
+        outages = self._target.take_outages()
+        if outages and name not in ("crash", "reboot", "partition"):
+            for user in serving:
+                if user.checks.must_serve:
+                    _check_outage(outages[user.file.stack], is_shutdown=name == "shutdown")
 
     def do_switch(self) -> None:
         self._users.reverse()
@@ -70,11 +67,58 @@ class SequenceRunner:
         require(result.code == 0, "drain-is-accepted", result.output)
 
     def do_reboot(self, number: str, seconds: str) -> None:
+        self._allow_failover(float(seconds))
+        self._target.reboot(self._record_kills(number), float(seconds))
+
+    def do_shutdown(self, number: str, seconds: str) -> None:
+        """Reboot cleanly, which must lose no write."""
+        self._target.shut_down(self._record_kills(number), float(seconds))
+
+    def _record_kills(self, number: str) -> str:
+        """Record that the node's containers will be killed, and return its name."""
+        node = self._target.nodes[int(number)]
         for user in self._users:
-            user.checks.web_kills += 1
-            if float(seconds) > FAILOVER_RISK_TIME:
-                user.checks.allow_replication_lag()
-        self._target.reboot(self._target.nodes[int(number)], float(seconds))
+            user.checks.record_web_kill(self._target.get(f"/nodes/{node}")["ID"])
+        return node
+
+    def _allow_failover(self, seconds: float) -> None:
+        for user in self._users if seconds > FAILOVER_RISK_TIME else ():
+            user.checks.allow_replication_lag()
+
+    # The remaining steps exist only in virtual time.
+
+    def do_partition(self, number: str, seconds: str) -> None:
+        self._allow_failover(float(seconds))
+        self._target.world.partition(self._target.nodes[int(number)], float(seconds))
+
+    def do_change_release(self, number: str) -> None:
+        """Switch a node between this release's task statuses and those of 0.3.0."""
+        self._target.world.older_nodes ^= {self._target.nodes[int(number)]}
+        self._target.kill_leader()
+
+    def do_replace_node(self, number: str) -> None:
+        """Drain a node, and unless it keeps data that no service uses, remove it and add an empty one."""
+        world = self._target.world
+        self.do_drain(number)
+        self._target.wait(60)
+        if world.view.find(VolumePlacement, "primary", self._drained):
+            return
+        world.disconnect(self._drained, 20)
+        result = self._users[0].shoal("node", "rm", self._drained)
+        require(result.code == 0, "drained-node-is-removed", result.output)
+
+        name = f"{self._drained}b"
+        world.add_node(name)
+        self._target.nodes[int(number)] = name
+        self._drained = ""
+
+
+def _check_outage(outage: Outage, *, is_shutdown: bool) -> None:
+    if not outage.may_stop_first:
+        require(not outage.longest, "no-downtime", outage)
+    elif not is_shutdown:  # a volume without a replica stays on the node
+        limit = MAX_FAULTY_OUTAGE if outage.has_fault else MAX_OUTAGE
+        require(outage.longest <= limit, "downtime-is-bounded", outage)
 
 
 def run_steps(steps: Sequence[str], cluster=virtual_cluster, log: Callable[[str], None] = lambda text: None) -> None:

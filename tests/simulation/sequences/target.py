@@ -1,6 +1,7 @@
 """Defines what a sequence needs from the cluster that it runs on."""
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
@@ -28,6 +29,16 @@ class Disturbance(NamedTuple):
     action: str | Callable[[], None]
 
 
+@dataclass
+class Outage:
+    """Holds the seconds for which a site had no working task, and what was deployed in that period."""
+
+    longest: float = 0
+    current: float = 0
+    may_stop_first: bool = False  # the site had a volume, a new name or such an `update_config`
+    has_fault: bool = False
+
+
 class Target(Protocol):
     nodes: list[str]
 
@@ -49,8 +60,8 @@ class Target(Protocol):
     def responds(self, address: str) -> bool:
         """Return whether a request to the hostname or port reaches a web task."""
 
-    def downtime(self, stack: str) -> float | None:
-        """Return the total seconds without a working web task, or None if that is not measured."""
+    def take_outages(self) -> dict[str, Outage]:
+        """Return each stack's outage since the last call, or nothing if that is not measured."""
 
     def insert_row(self, stack: str, row: str) -> tuple[str, set[str]] | None:
         """Return the running database's volume and rows, after adding one. Raises Violation if the volume has had two writers."""
@@ -67,3 +78,6 @@ class Target(Protocol):
 
     def reboot(self, node: str, seconds: float) -> None:
         """Cut the node's power for this long."""
+
+    def shut_down(self, node: str, seconds: float) -> None:
+        """Shut the node down cleanly, and start it after this long."""

@@ -3,7 +3,7 @@
 import pytest
 
 from cli.stack.progress import RevisionConvergence
-from manager.loops import rollout, updater
+from manager.loops import updater
 from manager.stacks import builds, partial_deploy, planner, volume_restore
 from manager.state import dependencies, path_files
 from tests.simulation import volumes
@@ -45,6 +45,16 @@ SEQUENCES = {
         "interrupt INT 4 up; reboot 0 80; edit replicas 2; edit fault db-slow; leader-kill 8"
     ),
     "service rollback with shared files": f"edit uploads path; up; {NEXT}; up; service-rollback web; service-rollback web",
+    "service rollback after scaling another": f"edit uploads path; up; {NEXT}; up; scale 2; service-rollback worker",
+    "rejected canary with shared files": (
+        f"edit uploads path; edit canary yes; edit replicas 2; up; {NEXT}; detach; wait 35; service-rollback web"
+    ),
+    "rollback after a direct update": f"up; {NEXT}; undo-update web",
+    "update_config with only a delay": "edit rollout delay; up; edit fault web-crash; up",
+    "planned volume move": "edit uploads shared; up; edit storage database; planned-up",
+    "planned dependent restart": "edit depends restart; up; edit dbenv next; planned-up",
+    "down with a finished job": "edit job yes; up; down",
+    "other checkouts": "checkouts local clone 1; checkouts imported colleague 2; checkouts imported followed 3",
     "repeated up": "up; edit fault web-hang; interrupt INT 4 up; up",
     "good up after a stop": "up; edit fault web-crash; up; stop all; edit undo all; up",
     "rollback to a partial revision": (
@@ -125,6 +135,31 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         "repeated up",
         (RevisionConvergence, "_assess_failure", lambda self, health, progress: health),
     ),
+    "service rollback keeps the files": (
+        "files-match-release",
+        "service rollback with shared files",
+        ("manager.loops.rollback._find_restored_images", lambda *_: ()),
+    ),
+    "shared rollback is not recorded": (
+        "rollback-is-recorded",
+        "service rollback with shared files",
+        ("manager.loops.rollback._RollbackPlanner._record_progress", lambda self, stack: stack),
+    ),
+    "rollback skips the current revision": (
+        "rollback-undoes-update",
+        "rollback after a direct update",
+        ("manager.api.stacks.find_directly_updated_services", lambda *_: set()),
+    ),
+    "plan hides a volume move": (
+        "(restarts|moves)-match-plan",
+        "planned volume move",
+        ("manager.stacks.side_effects._find_volume_moves", lambda *_: ()),
+    ),
+    "clone silently drops variables": (
+        "checkouts-agree",
+        "other checkouts",
+        ("cli.stack.target.confirm_differences", lambda *_, **__: None),
+    ),
     "rollback reruns migrations": (
         "rollback-runs-no-migration",
         "rollback past a migration",
@@ -150,7 +185,11 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         "rollback after a restart",
         (updater, "starts_replacement_first", lambda *_, **__: False),
     ),
-    "slow task is killed": ("good-up-succeeds", "slow release", (rollout, "slow_start_deadline", lambda *_: None)),
+    "slow task is killed": (
+        "good-up-succeeds",
+        "slow release",
+        ("manager.state.task_condition.slow_start_deadline", lambda *_: None),
+    ),
     "slow stable version counts as unhealthy": (
         "site-stays-up",
         "bad release while a slow site restarts",

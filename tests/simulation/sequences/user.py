@@ -6,16 +6,21 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.simulation.sequences.checks import CLUSTER, RECOVERY_TIME, StackChecks, require, role_of
+from common.one_off import ONE_OFF_LABEL
+from tests.simulation.sequences.checks import CLUSTER, RECOVERY_TIME, StackChecks, container_of, role_of
+from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.project import ROLES, Project
 from tests.simulation.sequences.target import BACKUP_TARGET, Disturbance, Result, Target
+
+DIRECT_UPDATE = "DIRECT"  # the variable that `service update` adds
+COMMANDS_THAT_START_NOTHING = ("node", "volume", "plan", "compose stop", "compose run", "env")
 
 
 class StackUser:
     def __init__(self, target: Target, stack: str, directory: Path, log: Callable[[str], None]) -> None:
         self._target = target
         self._stack = stack
-        self._directory = directory
+        self.directory = directory
         self._log = log
         self._last_good = Project(stack)
         self._saved: Project | None = None
@@ -25,20 +30,32 @@ class StackUser:
         self.checks = StackChecks(target, stack)
         (directory / "site").mkdir(parents=True)
 
-    def shoal(self, *arguments: str, disturbance: Disturbance | None = None) -> Result:
+    def shoal(self, *arguments: str, disturbance: Disturbance | None = None, directory: Path | None = None) -> Result:
         if self._saved != self.file:
             for name, text in self.file.files().items():
-                (self._directory / name).write_text(text)
+                (self.directory / name).write_text(text)
             self._saved = self.file
 
-        if arguments[0] == "up" and self.checks.has_worked and self._removes_working_service():
-            self.checks.has_worked = False
-        result = self._target.run_command(self._directory, arguments, disturbance)
+        if arguments[0] == "up":
+            self._expect_deploy()
+        if not " ".join(arguments).startswith(COMMANDS_THAT_START_NOTHING):
+            self.checks.kept_stopped.clear()
+        result = self._target.run_command(directory or self.directory, arguments, disturbance)
         tail = result.output.strip().splitlines()[-8:] if result.code and "--json" not in arguments else []
         self._log("\n      | ".join([f"    shoal {' '.join(arguments)} -> {result.code}", *tail]))
         require(result.code is not None, "command-returns", result.output)
         require(not re.search("Traceback|internal error", result.output), "no-traceback", result.output)
         return result
+
+    def _expect_deploy(self) -> None:
+        """Give up the site only if a broken file leaves no version to return to, or has turned rollbacks off."""
+        checks = self.checks
+        if not checks.has_worked:
+            return
+        if self.file.is_good:
+            checks.awaits_replacement |= self._removes_working_service()
+        elif self._removes_working_service() or (not self.file.is_guarded and self.file.container("web").is_broken):
+            checks.has_worked = False
 
     def _removes_working_service(self) -> bool:
         """Return whether the file replaces the site or the database with another service, which is not a rename that can be undone."""
@@ -46,17 +63,20 @@ class StackUser:
         identities = {"db": f'"{self._stack}_{file.volume}"', "web": file.hostnames[file.route]}
         for role, service in self.deployed().items():
             if role in identities and service["Spec"]["Name"] != f"{self._stack}_{file.names[role]}":
-                has_canary = role == "web" and file.canary == "yes"
-                if has_canary or service.get("Stopped") or identities[role] not in json.dumps(service["Spec"]):
+                lacks_rollback = role == "web" and (file.canary == "yes" or not file.is_guarded)
+                if lacks_rollback or service.get("Stopped") or identities[role] not in json.dumps(service["Spec"]):
                     return True
         return False
 
     def _interruptible(self, *arguments: str) -> Result:
         return self.shoal(*arguments, disturbance=self._interruption)
 
-    def deployed(self) -> dict[str, dict]:
+    def deployed(self, query: str = "") -> dict[str, dict]:
         """Return the deployed service of each role."""
-        return {role_of(service["Spec"]["TaskTemplate"]): service for service in self.checks.objects("services")}
+        services = (
+            each for each in self.checks.objects("services", query) if ONE_OFF_LABEL not in each["Spec"]["Labels"]
+        )
+        return {role_of(service["Spec"]["TaskTemplate"]): service for service in services}
 
     def deployed_names(self) -> dict[str, str]:
         return {role: service["Spec"]["Name"].partition("_")[2] for role, service in self.deployed().items()}
@@ -65,19 +85,22 @@ class StackUser:
         self.file = self._last_good if field == "undo" else self.file.edit(field, value)
 
     def do_interrupt(self, signal: str, seconds: str, name: str, *arguments: str) -> None:
-        self._interruption = Disturbance(float(seconds), signal)
+        """Send the signal "INT" or "KILL" to a command, or kill the "LEADER" during it."""
+        self._interruption = Disturbance(float(seconds), self._target.kill_leader if signal == "LEADER" else signal)
         getattr(self, f"do_{name}")(*arguments)
         self._interruption = None
 
     def do_up(self, *flags: str) -> None:
         result = self._interruptible("up", "--wait", *flags)
+        if not self.file.is_guarded and not self._interruption:
+            require("failure_action" in result.output, "lost-default-is-named", result.output)
         if result.code == 0 or not self._interruption:
-            self._check_up(result)
+            self.check_up(result)
 
     def do_recreate(self) -> None:
         self.do_up("--force-recreate")
 
-    def _check_up(self, result: Result) -> None:
+    def check_up(self, result: Result) -> None:
         if not self.file.is_good:
             require(result.code, "bad-up-fails", result.output)
             self.checks.check_withdrawn()
@@ -86,9 +109,9 @@ class StackUser:
             return
         require(result.code == 0 or self._is_canary_of_broken_site(result), "good-up-succeeds", result.output)
         self._last_good = self.file
-        self._check_deployed(self.file, "up-is-exact")
+        self.check_deployed(self.file, "up-is-exact")
 
-    def _is_acceptable(self, result: Result) -> bool:
+    def is_acceptable(self, result: Result) -> bool:
         return result.code == 0 or self._is_slow_first_start(result) or self._is_canary_of_broken_site(result)
 
     def _is_canary_of_broken_site(self, result: Result) -> bool:
@@ -100,7 +123,7 @@ class StackUser:
         is_slow = any(each.fault == "slow" for each in self.checks.servers())
         return is_slow and "unhealthy" in result.output and not re.search("rolled back|paused", result.output)
 
-    def _check_deployed(self, project: Project, invariant: str) -> None:
+    def check_deployed(self, project: Project, invariant: str) -> None:
         if project.canary == "yes":
             self.do_approve()
         self.checks.check_deployed(project, invariant)
@@ -108,14 +131,28 @@ class StackUser:
     def do_approve(self) -> None:
         web = self.deployed().get("web", {})
         if "waiting for approval" in web.get("UpdateStatus", {}).get("Message", ""):
-            self.shoal("service", "approve", web["Spec"]["Name"])
+            is_good = not container_of(web["Spec"]["TaskTemplate"]).is_broken
+            result = self.shoal("service", "approve", web["Spec"]["Name"])
+            if is_good and not self.checks.stopped:
+                require(self.is_acceptable(result), "approve-succeeds", result.output)
 
     def do_detach(self) -> None:
-        self._check_succeeds(self.shoal("up", "-d"), "good-up-succeeds")
+        """Deploy with `up -d`, which waits for updates, but not for a new service to become healthy."""
+        role = self.file.fault.partition("-")[0]
+        is_bad_update = (
+            not self.file.is_good
+            and role != "migrate"
+            and self.checks.is_settled()
+            and self.deployed_names() == self.file.names
+        )
+        result = self.shoal("up", "-d")
+        self._check_succeeds(result, "good-up-succeeds")
+        if is_bad_update:
+            require(result.code, "bad-detached-up-fails", result.output)
 
     def _check_succeeds(self, result: Result, invariant: str) -> None:
         if self.file.is_good:
-            require(self._is_acceptable(result), invariant, result.output)
+            require(self.is_acceptable(result), invariant, result.output)
 
     def do_partial(self, role: str, dependencies: str) -> None:
         names = self.file.names
@@ -126,6 +163,8 @@ class StackUser:
         self.checks.migrates_separately |= role != "db"
         states = {service["Health"]["State"] for service in self._target.get("/services?status=true")}
         result = self.shoal("up", "--wait", *flags, names[role])
+        if self.file.container(role).is_broken:
+            require(result.code, "bad-partial-up-fails", result.output)
         if not (flags and states & {"changing", "troubled"}):  # a dependency from an earlier deploy can still fail
             self._check_succeeds(result, "partial-up-succeeds")
 
@@ -140,18 +179,17 @@ class StackUser:
         was_good = self.file.is_good
         first = self.shoal("up", "--wait", disturbance=Disturbance(float(seconds), deploy_again))
         require(was_good or first.code, "bad-up-fails", first.output)
-        self._check_up(results[0])
+        self.check_up(results[0])
 
     def do_leader_kill(self, seconds: str) -> None:
         """Kill the leader during a deploy. The command is allowed to fail, but not to lie."""
         result = self.shoal("up", "--wait", disturbance=Disturbance(float(seconds), self._target.kill_leader))
         if result.code == 0:
-            self._check_up(result)
+            self.check_up(result)
 
-    def _push(self, disturbance: Disturbance | None = None) -> Result:
+    def push(self, disturbance: Disturbance | None = None) -> Result:
         """Push the files, follow the repository if necessary, and wait for the deploy."""
-        if self.checks.has_worked and self._removes_working_service():
-            self.checks.has_worked = False
+        self._expect_deploy()
         url = self._target.push(self._stack, self.file.files())
         if "Follow" not in (self._target.get(f"{CLUSTER}/stacks/{self._stack}") or {}):
             result = self.shoal("stack", "follow", "--every", "24h", url)
@@ -160,12 +198,12 @@ class StackUser:
 
     def _check_push(self, result: Result) -> None:
         if not self._stopped_roles():  # unlike `up`, a commit leaves them stopped
-            self._check_up(result)
+            self.check_up(result)
 
     def do_push(self) -> None:
         if self._stopped_roles() - {"migrate"}:
             self.do_start("all")  # the new tasks would wait for them
-        self._check_push(self._push())
+        self._check_push(self.push())
 
     def do_push_twice(self, seconds: str) -> None:
         """Push the next release while the first one is built or deployed."""
@@ -174,13 +212,13 @@ class StackUser:
             self.file = self.file.edit("release", "next").edit("fault", "none")
             self.do_push()
 
-        self._push(Disturbance(float(seconds), push_again))
+        self.push(Disturbance(float(seconds), push_again))
 
     def do_push_leader_kill(self, seconds: str) -> None:
         """Kill the leader during a build. The next leader must deploy the commit without another command."""
         if self._stopped_roles() - {"migrate"}:
             self.do_start("all")
-        result = self._push(Disturbance(float(seconds), self._target.kill_leader))
+        result = self.push(Disturbance(float(seconds), self._target.kill_leader))
         path = f"{CLUSTER}/stacks/{self._stack}/builds"
         self.checks.eventually(lambda: self._target.get(path)["Builds"][-1]["Status"] == "deployed", "build-resumes")
         if result.code == 0:
@@ -191,6 +229,7 @@ class StackUser:
         current = contents[max(contents)] if contents else None
         candidates = [number for number in self.checks.verified if contents.get(number) not in (None, current)]
         migrations = self._migration_tasks()
+        was_updated_directly = DIRECT_UPDATE in json.dumps([each["Spec"] for each in self.deployed().values()])
         result = self._interruptible("rollback")
         if not contents:
             return
@@ -200,6 +239,9 @@ class StackUser:
         if self._interruption or not candidates:
             return
 
+        if was_updated_directly and added["Number"] in contents:
+            require(self.is_acceptable(result), "rollback-succeeds", result.output)
+            return  # see `do_undo_update`
         require(added["Number"] not in contents, "rollback-is-accepted", result.output)
         number = int(added["Note"].split()[-1])
         is_latest = number >= max(candidates) or contents[number] == contents[max(candidates)]
@@ -211,24 +253,41 @@ class StackUser:
         if is_declared or was_seen_to_exit:
             require(self._migration_tasks() <= migrations, "rollback-runs-no-migration", result.output)
         if number in self.checks.verified:
-            require(self._is_acceptable(result), "rollback-succeeds", result.output)
-            self._check_deployed(self.checks.verified[number], "rollback-is-exact")
+            require(self.is_acceptable(result), "rollback-succeeds", result.output)
+            self.check_deployed(self.checks.verified[number], "rollback-is-exact")
 
-    def do_service_rollback(self, role: str) -> None:
-        if service := self.deployed().get(role):
-            self.shoal("service", "rollback", service["Spec"]["Name"])
+    def do_rollback_to(self, index: str) -> None:
+        """Return to one of the revisions that were seen working."""
+        numbers = [each["Number"] for each in self.checks.revisions() if each["Number"] in self.checks.verified]
+        if numbers:
+            number = numbers[int(index) % len(numbers)]
+            result = self.shoal("rollback", "--to", str(number))
+            require(self.is_acceptable(result), "rollback-succeeds", result.output)
+            self.check_deployed(self.checks.verified[number], "rollback-to-is-exact")
 
     def _migration_tasks(self) -> set[str]:
         return {task["ID"] for task in self.checks.objects("tasks") if role_of(task["Spec"]) == "migrate"}
 
     def _compose(self, command: str, scope: str) -> set[str]:
         """Run a compose command on one role or on "all", and return the roles that it concerns."""
-        if scope == "all":
-            self._interruptible("compose", command)
-            return set(ROLES)
-        if name := self.deployed_names().get(scope):
-            self._interruptible("compose", command, name)
-        return {scope}
+        deployed = self.deployed()
+        roles = set(ROLES) if scope == "all" else {scope}
+        if roles.isdisjoint(deployed):
+            return roles
+        names = [] if scope == "all" else [deployed[scope]["Spec"]["Name"].partition("_")[2]]
+        can_start = self.checks.has_worked and not any(
+            container_of(each["Spec"]["TaskTemplate"]).is_broken for each in deployed.values()
+        )
+        can_start &= not any(each.get("Stopped") for role, each in deployed.items() if role not in roles)
+
+        result = self._interruptible("compose", command, *names)
+        if self._interruption:
+            return roles
+        if command == "stop":
+            require(result.code == 0, "stop-succeeds", result.output)
+        elif can_start:
+            require(self.is_acceptable(result), "start-succeeds", result.output)
+        return roles
 
     def _stopped_roles(self) -> set[str]:
         return {role for role, service in self.deployed().items() if service.get("Stopped")}
@@ -239,6 +298,7 @@ class StackUser:
         if self._interruption and self._stopped_roles() == before:
             return  # the request was not sent
         self.checks.stopped |= roles
+        self.checks.kept_stopped |= roles
         self.checks.eventually(lambda: roles.isdisjoint(each.role for each in self.checks.servers()), "stop-finishes")
 
     def do_start(self, scope: str) -> None:
@@ -249,6 +309,20 @@ class StackUser:
 
     def do_restart(self, scope: str) -> None:
         self._compose("restart", scope)
+
+    def do_down_volumes(self) -> None:
+        volume = self._live_volume()
+        result = self.shoal("down", "--volumes")
+        require(result.code == 0, "down-succeeds", result.output)
+        self.checks.check_removed()
+        self._target.wait(20)
+        for name in [
+            name
+            for name in self.checks.rows
+            if name == volume or re.search(rf"volume {name}\b.*removed", result.output)
+        ]:
+            self.checks.deleted_rows.update(self.checks.rows.pop(name))
+        self._backups.clear()
 
     def do_down(self) -> None:
         result = self._interruptible("down")
@@ -269,17 +343,21 @@ class StackUser:
         is_exact = project and Counter(self.checks.servers()) == project.containers() and not self.checks.stopped
         result = self.shoal("env", "set", f"STORED={value}", "--apply")
         if is_exact:
-            require(self._is_acceptable(result), "apply-succeeds", result.output)
-            self._check_deployed(project, "apply-is-exact")
+            require(self.is_acceptable(result), "apply-succeeds", result.output)
+            self.check_deployed(project, "apply-is-exact")
             environment = self.deployed()["web"]["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]
             require(f"STORED={value}" in environment, "apply-is-exact", environment)
 
     def do_scale(self, count: str) -> None:
         if name := self.deployed_names().get("web"):
-            self.shoal("compose", "scale", f"{name}={count}")
+            was_settled = self.checks.is_settled()
+            result = self.shoal("compose", "scale", f"{name}={count}")
+            if was_settled:
+                require(self.is_acceptable(result), "scale-succeeds", result.output)
 
     def do_crash(self, role: str) -> None:
-        self.checks.web_kills += role == "web"
+        if role == "web":
+            self.checks.record_web_kill()
         self._target.crash(self._stack, role)
         self._target.wait(2)
 
@@ -319,10 +397,13 @@ class StackUser:
         self.checks.eventually(lambda: self._target.get(path)["State"] == "restored", "restore-finishes", RECOVERY_TIME)
         self.checks.rows[volume] = dict.fromkeys(self._backups[volume], self._target.now())
 
+    def plan(self) -> dict:
+        output = self.shoal("plan", "--json").output
+        require("{" in output, "plan-is-printed", output)
+        return json.JSONDecoder().raw_decode(output[output.index("{") :])[0]
+
     def do_heal(self) -> None:
         self.do_edit("fault", "none")
         self.do_up()
-        output = self.shoal("plan", "--json").output
-        plan, _ = json.JSONDecoder().raw_decode(output[output.index("{") :])
-        changes = [step for step in plan["Steps"] if step["Action"] != "keep"]
+        changes = [step for step in self.plan()["Steps"] if step["Action"] != "keep"]
         require(not changes, "plan-is-empty", changes)

@@ -17,11 +17,11 @@ from cli.api.errors import ApiError
 from cli.main import run_command_line
 from common.model import Service
 from manager.loops.invariants import find_invariant_violations
-from tests.simulation.sequences.checks import require
 from tests.simulation.sequences.daemon import SimulatedDaemon
+from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.project import STACKS, Container
 from tests.simulation.sequences.repositories import VirtualRepositories
-from tests.simulation.sequences.target import COMMAND_TIMEOUT, Disturbance, Result
+from tests.simulation.sequences.target import COMMAND_TIMEOUT, Disturbance, Outage, Result
 from tests.simulation.sequences.world import NODES, World
 
 ENDPOINT = Endpoint("unix:///simulated", path="/simulated")
@@ -92,11 +92,10 @@ class _Socket:
 
 
 class VirtualCluster:
-    nodes = NODES
-
     def __init__(self, world: World, daemon: SimulatedDaemon) -> None:
         self._world = world
         self._daemon = daemon
+        self.nodes = [*NODES]
         self._repositories = VirtualRepositories(world, DaemonClient(ENDPOINT, connect=self._connect))
 
     @property
@@ -154,8 +153,8 @@ class VirtualCluster:
                 return True
         return False
 
-    def downtime(self, stack: str) -> float:
-        return self._world.downtime[stack]
+    def take_outages(self) -> dict[str, Outage]:
+        return self._world.take_outages()
 
     def insert_row(self, stack: str, row: str) -> tuple[str, set[str]] | None:
         for task in self._world.find_running(stack, "db"):
@@ -178,6 +177,9 @@ class VirtualCluster:
 
     def reboot(self, node: str, seconds: float) -> None:
         self._world.reboot(node, seconds)
+
+    def shut_down(self, node: str, seconds: float) -> None:
+        self._world.shut_down(node, seconds)
 
 
 @contextmanager

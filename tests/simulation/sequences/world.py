@@ -1,26 +1,29 @@
 """Simulates three nodes that run the project's containers and hold its rows. Time jumps from one event to the next."""
 
-from collections import Counter
 from collections.abc import Callable
 from datetime import datetime, timedelta
 from functools import lru_cache
 
-from common.model import Config, Secret, Service, Stack, Task, TaskState, TaskStatus, VolumePlacement
-from common.model.task import UNHEALTHY_ERROR
+from msgspec.structs import replace
+
+from common.model import Config, Node, Secret, Service, Stack, Task, TaskState, TaskStatus, Volume, VolumePlacement
+from common.model.node import NodeShutdown
+from common.reasons import Reason
 from common.specs.project_mounts import project_volume_images
 from manager.loops.invariants import find_transition_violations
 from manager.loops.workqueue import ControlLoopError
+from manager.scheduling.scheduler.evacuation import list_pending_evacuations
 from manager.stacks.volume_restore import find_restore_blockers, finish_restore
 from manager.state import path_files
 from manager.state.slots import should_task_run
 from manager.state.specs import task_spec
 from manager.state.vault import Vault
 from manager.state.volume_restores import active_restores
-from manager.store.base import CommitEvent, PutObject
+from manager.store.base import CommitEvent, DeleteObject, PutObject
 from tests.simulation.cluster import Simulation
-from tests.simulation.sequences.checks import require
-from tests.simulation.sequences.project import STACKS, Container
-from tests.simulation.sequences.target import Violation
+from tests.simulation.sequences.invariants import require
+from tests.simulation.sequences.project import READY_TIMEOUT, STACKS, Container, parse_environment
+from tests.simulation.sequences.target import Outage, Violation
 from tests.simulation.volumes import NodeData, SimulatedVolume
 from tests.simulation.worker import Behavior, Fault, Transition, next_transition
 
@@ -30,28 +33,40 @@ STARTED = (TaskState.STARTING, TaskState.RUNNING)
 SYNC_TIME = timedelta(seconds=6)
 MAX_BATCHES = 200  # without time passing
 NODE_DOWN_AFTER = 15  # seconds
+EVACUATION_TIME = 90  # seconds
+OLDER_ERRORS = {  # of version 0.3.0
+    Reason.NONZERO_EXIT: "task: non-zero exit (1)",
+    Reason.UNHEALTHY: "unhealthy container",
+    Reason.PORT_TIMEOUT: "unhealthy container: timed out waiting for port 80",
+}
 
 
 @lru_cache
-def behavior_of(container: Container) -> Behavior:
-    """Return the behavior of the application in real.py."""
-    has_health_check = container.role in ("web", "db")
-    started = STARTED if has_health_check else (TaskState.RUNNING,)
+def behavior_of(container: Container, has_health_check: bool) -> Behavior:
+    """Return the behavior of the application in real.py. The errors are not the real worker's, so only their reasons can matter."""
+    reports_readiness = container.role in ("web", "db")
+    started = STARTED if reports_readiness else (TaskState.RUNNING,)
     behavior = Behavior(
         is_stateless=not container.volume,
         reported_states=(TaskState.READY, *started),
         prepare_time=0.5,
-        start_time=2 if has_health_check else 0,
+        start_time=2 if reports_readiness else 0,
         stop_time=1,
     )
     if container.fault == "crash":
-        return behavior._replace(fault=Fault(started[0], 1, error="task: non-zero exit (1)"))
+        return behavior._replace(fault=Fault(started[0], 1, error="exit 1", reason=Reason.NONZERO_EXIT))
     if container.role == "migrate":
         return behavior._replace(fault=Fault(TaskState.RUNNING, 40 if container.fault else 2, TaskState.COMPLETE))
     if not container.fault:
         return behavior
+    if not has_health_check and container.fault == "slow":
+        return behavior._replace(start_time=10)
+    if not has_health_check:
+        return behavior._replace(
+            fault=Fault(TaskState.STARTING, READY_TIMEOUT, TaskState.RUNNING, "port is closed", Reason.PORT_TIMEOUT)
+        )
     return behavior._replace(
-        fault=Fault(TaskState.STARTING, 6, TaskState.RUNNING, UNHEALTHY_ERROR),
+        fault=Fault(TaskState.STARTING, 6, TaskState.RUNNING, "it is unhealthy", Reason.UNHEALTHY),
         recovery_time=4 if container.fault == "slow" else None,
         listening_time=1 if container.fault == "unhealthy" else None,
     )
@@ -79,9 +94,10 @@ class RowVolume(SimulatedVolume):
 class World(Simulation):
     def __init__(self) -> None:
         self.powered_off: set[str] = set()
+        self.older_nodes: set[str] = set()  # which report no reasons
         self.running_tasks: dict[str, Task] = {}
         self.started: list[Container] = []
-        self.downtime: Counter[str] = Counter()
+        self._outages = {stack: Outage() for stack in STACKS}
         self.volumes: dict[str, RowVolume] = {}
         self.uploaded_files: dict[str, str] = {}  # the text of ./site/release, by tag
         self.project_files: dict[str, str] = {}  # the same in the volume, by stack
@@ -98,8 +114,7 @@ class World(Simulation):
             secrets = [self.view.get(Secret, each.secret_id) for each in spec.secrets]
             configs = [self.view.get(Config, each.config_id) for each in spec.configs]
             require(all((*secrets, *configs)), "files-exist", f"a secret or config of {task.name} was deleted")
-            self._containers[task.id] = Container(
-                *spec.env[0].removeprefix("APP=").split("|"),
+            self._containers[task.id] = parse_environment(spec.env)._replace(
                 image=spec.image.rpartition(":")[2],
                 secret="".join(bytes(VAULT.unseal_secret(each).spec.data).decode() for each in secrets),
                 config="".join(bytes(each.spec.data).decode() for each in configs),
@@ -107,7 +122,11 @@ class World(Simulation):
         return self._containers[task.id]
 
     def behavior(self, task: Task) -> Behavior:
-        return behavior_of(self.container(task))
+        behavior = behavior_of(self.container(task), task_spec(self.view, task).container_spec.healthcheck is not None)
+        fault = behavior.fault
+        if task.node_id in self.older_nodes and fault and fault.reason:
+            return behavior._replace(fault=fault._replace(error=OLDER_ERRORS[fault.reason], reason=""))
+        return behavior
 
     def _possible_transitions(self) -> list[tuple[Task, Transition]]:
         return [(task, transition) for task, transition in self._transitions.values() if not self._awaits_writer(task)]
@@ -128,11 +147,35 @@ class World(Simulation):
             match change.object:
                 case Task(id=id):
                     self._follow_task(id, change.after)
+                case Service() as service:
+                    self._observe_service(service, is_new=change.before is None)
                 case Stack():
                     for task in self.running_tasks.values():
                         self._deliver_files(task, is_starting=False)
-                case VolumePlacement():
+                case VolumePlacement() | Volume():
                     self._schedule_sync()
+
+    def take_outages(self) -> dict[str, Outage]:
+        outages = self._outages
+        self._outages = {stack: Outage() for stack in STACKS}
+        for service in self.view.all(Service):
+            self._observe_service(service, is_new=False)
+        for task in self.running_tasks.values():
+            self._observe_container(self.container(task), stops_first=False)
+        return outages
+
+    def _observe_service(self, service: Service, *, is_new: bool) -> None:
+        config = service.spec.update_config
+        stops_first = is_new or (config is not None and config.order != "start-first")
+        self._observe_container(
+            parse_environment(service.spec.task_template.container_spec.env), stops_first=stops_first
+        )
+
+    def _observe_container(self, container: Container, *, stops_first: bool) -> None:
+        outage = self._outages[container.stack]
+        outage.has_fault |= bool(container.fault)
+        if container.role == "web" and (stops_first or container.volume):
+            outage.may_stop_first = True
 
     def settle(self) -> None:
         try:
@@ -201,9 +244,11 @@ class World(Simulation):
         while self.now < end and not is_over():
             due = (transition.due_at for _, transition in self._possible_transitions())
             next_at = max(self.now, min(filter(None, (end, self.queue.wake_at, self._sync_at, *due))))
-            for stack in STACKS:
-                if not self.find_serving(stack):
-                    self.downtime[stack] += (next_at - self.now).total_seconds()
+            for stack, outage in self._outages.items():
+                outage.current = (
+                    0 if self.find_serving(stack) else outage.current + (next_at - self.now).total_seconds()
+                )
+                outage.longest = max(outage.longest, outage.current)
             self.now = next_at
             self._run_due_events()
 
@@ -225,12 +270,25 @@ class World(Simulation):
         for name in [placement.spec.name for placement in self.view.all(VolumePlacement)]:
             volume = self.volumes.setdefault(name, RowVolume(self, name))
             before = volume.placement
+            if before.pending_removal:
+                is_unfinished = True
+                self._remove_volume(volume)
+                continue
             volume.data.setdefault(before.primary, NodeData(before.epoch, 0))
             volume.replicate()
             volume.report_state()
             is_unfinished |= bool(before.move_target) or volume.placement.replicas != before.replicas
             is_unfinished |= volume.placement.epoch != before.epoch
         self._sync_at = self.now + SYNC_TIME if is_unfinished else None
+
+    def _remove_volume(self, volume: RowVolume) -> None:
+        if volume.writers():
+            return
+        volume.data.clear()
+        volume.report_state()
+        if requests := self.view.find(Volume, "name", volume.name):
+            self.commit(*map(DeleteObject, requests))
+            self.settle()
 
     def finish_restores(self) -> None:
         for restore in active_restores(self.view):
@@ -252,6 +310,35 @@ class World(Simulation):
             self.commit(*changes)
 
     def reboot(self, node: str, seconds: float) -> None:
+        self.disconnect(node, seconds)
+        self.kill(*self._started_tasks(node))
+        self._reconnect(node)
+
+    def partition(self, node: str, seconds: float) -> None:
+        """Isolate the node. Its containers survive, unless they were replaced or their volume has failed over."""
+        self.disconnect(node, seconds)
+        self.kill(*(task for task in self._started_tasks(node) if not should_task_run(task)))
+        self._reconnect(node)
+
+    def shut_down(self, node: str, seconds: float) -> None:
+        """Stand in for worker/agent/shutdown.py."""
+        self._set_shutdown(node, NodeShutdown(evacuating=True))
+        self.run(EVACUATION_TIME, lambda: not list_pending_evacuations(self.view, node))
+        self._set_shutdown(node, NodeShutdown())
+        self._sync_volumes()
+        self.disconnect(node, seconds)
+        self.kill(*self._started_tasks(node))
+        self._set_shutdown(node, None)
+        self._reconnect(node)
+
+    def _set_shutdown(self, id: str, shutdown: NodeShutdown | None) -> None:
+        node = self.view.get(Node, id)
+        self.commit(PutObject(replace(node, status=replace(node.status, shutdown=shutdown))))
+
+    def _started_tasks(self, node: str) -> list[Task]:
+        return [task for task in self.view.find(Task, "node", node) if task.status.state in STARTED]
+
+    def disconnect(self, node: str, seconds: float) -> None:
         self.powered_off.add(node)
         self._follow_node(node)
         self.run(min(seconds + 3, NODE_DOWN_AFTER))
@@ -259,7 +346,7 @@ class World(Simulation):
             self.set_node(node, state="down")
             self.run(seconds - NODE_DOWN_AFTER)
 
-        self.kill(*(task for task in self.view.find(Task, "node", node) if task.status.state in STARTED))
+    def _reconnect(self, node: str) -> None:
         self.powered_off.remove(node)
         self.set_node(node, state="ready")
         self._follow_node(node)

@@ -1,0 +1,86 @@
+"""Checks that a laptop, a fresh clone and a followed repository produce the same stack, or name the difference."""
+
+from copy import deepcopy
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from tests.simulation.sequences.invariants import require
+from tests.simulation.sequences.target import Result, Target
+from tests.simulation.sequences.user import StackUser
+
+ENV_FILES = {"STORED": ".env", "WEB_KEY": "web.env", "WORKER_KEY": "worker.env"}  # untracked, with one variable each
+
+
+class CheckoutSteps:
+    def __init__(self, target: Target, user: StackUser) -> None:
+        self._target = target
+        self._user = user
+
+    def do_checkouts(self, laptop: str, other: str, value: str) -> None:
+        """Deploy one commit twice.
+
+        The laptop has "none" of the env files, "local" ones, or "imported" ones. The other is a "clone", a "colleague" with
+        development values, or a "followed" repository.
+        """
+        user = self._user
+        user.do_heal()
+        if laptop != "none":
+            self._deploy_env_files(value, is_imported=laptop == "imported")
+        before = self._specs()
+
+        result = self._deploy_elsewhere(other, has_env_files=other == "colleague" and laptop == "imported")
+        self._compare(before, self._specs(), result)
+        if laptop == "imported":
+            require(before == self._specs() and user.is_acceptable(result), "imported-files-suffice", result.output)
+
+        for name in ENV_FILES.values():
+            (user.directory / name).unlink(missing_ok=True)
+        if laptop == "local":
+            user.do_down()  # after a rollback to these revisions, every deploy would ask for the files
+        user.do_up()
+
+    def _deploy_env_files(self, value: str, *, is_imported: bool) -> None:
+        user = self._user
+        _write_env_files(user.directory, value)
+        for name in ENV_FILES.values() if is_imported else ():
+            result = user.shoal("env", "import", "--as", name, name)
+            require(result.code == 0, "variable-is-stored", result.output)
+        user.do_up("--yes")
+
+        for role, spec in self._specs().items() if is_imported else ():
+            keys = {entry for entry in spec["TaskTemplate"]["ContainerSpec"]["Env"] if "_KEY=" in entry}
+            own = {f"{name}={value}" for name, file in ENV_FILES.items() if file == f"{role}.env"}
+            require(keys == own, "service-gets-own-variables", f"{role}: {keys}")
+
+    def _deploy_elsewhere(self, other: str, *, has_env_files: bool) -> Result:
+        if other == "followed":
+            return self._user.push()
+        with TemporaryDirectory(dir=self._user.directory.parent) as name:
+            clone = Path(name)
+            (clone / "site").mkdir()
+            for path, text in self._user.file.files().items():
+                (clone / path).write_text(text)
+            if has_env_files:
+                _write_env_files(clone, "development")
+            return self._user.shoal("up", "--wait", directory=clone)
+
+    def _specs(self) -> dict[str, dict]:
+        return {role: service["Spec"] for role, service in self._user.deployed().items()}
+
+    def _compare(self, before: dict[str, dict], after: dict[str, dict], result: Result) -> None:
+        named = [name for name, file in ENV_FILES.items() if name in result.output or f" {file}" in result.output]
+        require(self._user.is_acceptable(result) or named, "checkouts-agree", result.output)
+        require(_without_variables(before, named) == _without_variables(after, named), "checkouts-agree", result.output)
+
+
+def _write_env_files(directory: Path, value: str) -> None:
+    for name, file in ENV_FILES.items():
+        (directory / file).write_text(f"{name}={value}\n")
+
+
+def _without_variables(specs: dict[str, dict], names: list[str]) -> dict[str, dict]:
+    specs = deepcopy(specs)
+    for spec in specs.values():
+        container = spec["TaskTemplate"]["ContainerSpec"]
+        container["Env"] = [entry for entry in container["Env"] if entry.partition("=")[0] not in names]
+    return specs
