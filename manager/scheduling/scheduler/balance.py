@@ -28,7 +28,7 @@ from manager.scheduling.scheduler.usage import NodeLoad, task_reservation
 from manager.state.policy import is_exposed, service_policy
 from manager.state.slots import awaits_dependencies, desired_replicas, service_mode_name
 from manager.state.specs import route_ports
-from manager.state.task_failure import has_health_check
+from manager.state.task_condition import has_health_check
 from manager.state.update_order import starts_replacement_first
 from manager.store.base import StoreView
 
