@@ -79,7 +79,10 @@ async def run_manager(directory: Path, identity: NodeIdentity, leader: str) -> A
     async with serving(app, tls=tls.server) as address:
         peers = RaftPeerTransport(identity.node_id, address, context=lambda: tls.client, identify=_node_id)
         log = RaftLog(directory, identity.node_id, address=address, joins=bool(leader), keys=[LOG_KEY], transport=peers)
-        handlers = {found.path: found.handler for found in [*peers.routes(), raft_join_route(log, _node_id)]}
+        handlers = {
+            found.path: found.handler
+            for found in [*peers.routes(), raft_join_route(log, _node_id, peers.learn_address)]
+        }
         async with open_store(log) as store:
             if leader:
                 await join_raft_group(log, address, lambda: [leader], lambda: tls.client)

@@ -144,7 +144,9 @@ async def _serve(
             peer_app = create_peer_app(tls_routes, context, identity.cluster_id)
             peer_app.on_shutdown.append(dispatcher.close_all_sessions)
             await stack.enter_async_context(serve_peers(peer_app, identity.listen, tls))
-            await backend.join()
+            # A member with a new address serves before it is registered, because it may have to renew its certificate first.
+            group.create_task(backend.join(), name="join")
+            await backend.wait_until_member()
         apis = (
             dispatcher,
             migration,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -30,18 +30,19 @@ async def _skip_join() -> None:
 
 class StoreLogBackend(NamedTuple):
     """Bundles a log with its backend-specific hooks.
-    `routes` serve the other managers, and `join` returns once this manager has joined the group. `set_snapshot_policy` takes the
+    `routes` serve the other managers, and `join` registers this manager and its address with the group. `set_snapshot_policy` takes the
     snapshot interval in entries and the number of older snapshots to retain.
     """
 
     log: ConsensusLog
     group: ConsensusGroup
     routes: Sequence[web.RouteDef] = ()
-    join: Callable[[], Awaitable[None]] = _skip_join
+    join: Callable[[], Coroutine[None, None, None]] = _skip_join
     raft_stats: Callable[[], RaftStats] | None = None
     transport_stats: Callable[[], RaftTransportStats] | None = None
     set_snapshot_policy: SetSnapshotPolicy = lambda every, older: None
     force_compaction: Callable[[], None] = lambda: None
+    wait_until_member: Callable[[], Awaitable[None]] = _skip_join
 
 
 def open_store_log(settings: DaemonSettings, start: ManagerStartParams, tls: NodeTlsContexts | None) -> StoreLogBackend:
@@ -95,12 +96,15 @@ def _open_raft_log(directory: Path, start: ManagerStartParams, tls: NodeTlsConte
     return StoreLogBackend(
         log,
         log,
-        [*peers.routes(), raft_join_route(log, _peer_node_id)],
-        lambda: join_raft_group(log, identity.advertise, lambda: identity.managers, lambda: tls.client),
+        [*peers.routes(), raft_join_route(log, _peer_node_id, peers.learn_address)],
+        lambda: join_raft_group(
+            log, identity.advertise, lambda: [*peers.peer_addresses, *identity.managers], lambda: tls.client
+        ),
         log.stats,
         lambda: peers.stats,
         log.set_snapshot_policy,
         log.force_compaction,
+        log.wait_until_joined,
     )
 
 

@@ -122,6 +122,11 @@ def _build_status(member: ConsensusMember | None, previous: ManagerStatus | None
     """Build a member's status. Keep the previous address if the group has none yet, as in a new cluster."""
     if member is None:
         return None
-    reachability = "reachable" if member.reachable else "unreachable"
+    if not member.reachable:
+        reachability = "unreachable"
+    elif member.voter:
+        reachability = "reachable"
+    else:
+        reachability = "unknown"  # still catching up, so it does not count toward the quorum
     addr = member.address or (previous.addr if previous else "")
     return ManagerStatus(leader=member.leader, reachability=reachability, addr=addr)

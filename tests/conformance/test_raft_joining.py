@@ -31,7 +31,8 @@ async def group(tmp_path: Path, network: TlsNetwork) -> AsyncIterator[RaftGroup]
 
 
 async def start_member(group: RaftGroup, network: TlsNetwork, id: str, *, joins: bool = True) -> None:
-    network.routes[id] = [raft_join_route(await group.start(id, joins=joins), node_id)]
+    log = await group.start(id, joins=joins)
+    network.routes[id] = [raft_join_route(log, node_id, lambda id, address: None)]
 
 
 async def join(group: RaftGroup, network: TlsNetwork, id: str, *managers: str) -> None:

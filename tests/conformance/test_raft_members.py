@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from common.errors import Conflict, Unavailable
 from manager.store.raft import compactor
 from manager.store.raft.core import RaftCoreSettings
+from manager.store.raft.core.messages import Append
 from manager.store.raft.peers import peers
 from tests.harness.ports import free_port
 from tests.harness.raft_group import OPTIONS, InProcessNetwork, Network, RaftGroup, TlsNetwork
@@ -353,3 +354,37 @@ async def test_barrier_sees_writes_acknowledged_by_other_members(group: RaftGrou
         await group.logs[writer].propose(b"%d" % number)
         await group.logs[reader].barrier()
         assert group.machines[reader].data[-1] == b"%d" % number
+
+
+@pytest.mark.parametrize("ids", ["ab", "abc"])
+@without_election_timeouts
+async def test_member_with_restored_disk_catches_up(group: RaftGroup, ids: str) -> None:
+    await group.bootstrap(*ids)
+    await group.stop("b")
+    shutil.copytree(group.directory("b"), group.directory("copy"))
+    await group.start("b")
+    await group.write("a", *numbered_entries("later", 5))
+    await group.wait_until_converged()
+
+    await group.stop("b")
+    shutil.rmtree(group.directory("b"))
+    group.directory("copy").rename(group.directory("b"))
+    await group.start("b")
+    await eventually(lambda: len(group.machines["b"].data) == 5)
+
+
+async def test_member_that_responds_but_stores_nothing_is_unreachable(
+    group: RaftGroup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await group.bootstrap("a", "b", "c")
+    core = group.logs["c"]._require_node()._core
+    step = core.step
+
+    def reachability() -> list[bool]:
+        return [member.reachable for log in group.logs.values() if log.is_leader() for member in log.members()]
+
+    with monkeypatch.context() as patch:
+        patch.setattr(core, "step", lambda message: None if isinstance(message, Append) else step(message))
+        await group.write("a", b"not stored by c")
+        await eventually(lambda: reachability() == [True, True, False])
+    await eventually(lambda: reachability() == [True, True, True])

@@ -26,6 +26,10 @@ class SafetyChecks:
         """Assert that a member votes at most once per term, even across crashes."""
         assert self.votes.setdefault((voter, term), candidate) == candidate, f"{voter} votes twice in term {term}"
 
+    def forget_votes(self, voter: str, first_term: int) -> None:
+        """Forget the votes that a restored disk may lack. There must still be only one leader per term."""
+        self.votes = {(id, term): to for (id, term), to in self.votes.items() if id != voter or term < first_term}
+
     def apply(self, entry: RaftEntry, term: int) -> None:
         """Assert state machine safety: all members apply the same entry at each index."""
         assert self.applied.setdefault(entry.index, entry) == entry, (

@@ -41,6 +41,19 @@ class Disk:
         entries = [entry for entry in self.entries if entry.index > self.snapshot.index]
         return PersistedRaftState(self.hard_state, self.snapshot, entries)
 
+    def copy(self) -> "Disk":
+        disk = Disk(self.snapshot.config)
+        disk.hard_state = self.hard_state
+        disk.snapshot = self.snapshot
+        disk.entries = [*self.entries]
+        return disk
+
+    @property
+    def log_end(self) -> tuple[int, int]:
+        """Return the term and index of the last entry."""
+        last = self.entries[-1] if self.entries else self.snapshot
+        return last.term, last.index
+
     def write(self, ready: RaftReady) -> None:
         assert ready.hard_state.term >= self.hard_state.term, "the term on disk decreased"
         self.hard_state = ready.hard_state
@@ -91,6 +104,7 @@ class Member:
         self.world = world
         self.rng = rng
         self.disk = Disk(config)
+        self.disk_copy: tuple[Disk, RaftMemberConfig] | None = None  # a provider's snapshot, and its configuration
         self.incarnation = "first"
         self.tick_every = rng.choice(TICK_INTERVALS)  # members' clocks run at different rates
         self.disk_delay = rng.choice((1, 1, 3, 30))
@@ -135,7 +149,18 @@ class Member:
         """Crash and erase the disk. The member restarts as a new incarnation that must be added again."""
         self.crash()
         self.disk = Disk(RaftMemberConfig())
+        self.disk_copy = None
         self.incarnation += "+"
+
+    def copy_disk(self) -> None:
+        self.disk_copy = self.disk.copy(), self.persisted_config()
+
+    def restore_disk(self) -> None:
+        """Crash and return to the copy of the disk. The member keeps its incarnation, because it cannot notice."""
+        assert self.disk_copy is not None
+        self.crash()
+        self.disk = self.disk_copy[0].copy()
+        self.world.checks.forget_votes(self.id + self.incarnation, self.disk.hard_state.term)
 
     def tick(self) -> None:
         assert self.core is not None

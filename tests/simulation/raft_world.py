@@ -215,6 +215,26 @@ class RaftWorld:
             member.lose_disk()
             self.after(self.rng.randrange(1, 600), None, lambda: self._restart(member))
 
+    def copy_disk(self) -> None:
+        self.rng.choice([*self.members.values()]).copy_disk()
+
+    def restore_disk(self) -> None:
+        """Restore one voter's disk from its copy, if the other voters have stored all that it forgets.
+
+        Raft cannot survive the loss of a vote or an acknowledgment that a majority still depends on.
+        """
+        committed = self._committed_config()
+        if self.wiped_member is not None or committed is None or len(committed.voters) < 2:
+            return
+        member = self.members[self.rng.choice(sorted(committed.voters))]
+        if member.disk_copy is None or member.disk_copy[1].voters != committed.voters:
+            return
+        others = [self.members[id] for id in committed.voters if id != member.id]
+        promised = max(member.disk.log_end, (member.disk.hard_state.term, 0))
+        if all(other.disk.log_end >= promised and other.persisted_config() == committed for other in others):
+            member.restore_disk()
+            self.after(self.rng.randrange(1, 600), None, lambda: self._restart(member))
+
     def _committed_config(self) -> RaftMemberConfig | None:
         """Return the latest committed configuration, or None while any member has an uncommitted change."""
         end = max(self.checks.committed, default=0)
@@ -267,6 +287,7 @@ class RaftWorld:
         )
         actions += [self.change_membership] * (2 if self.rng.random() < 0.7 else 5) + [self.skew] * 2
         actions += [self.lose_disk] * self.rng.choice((0, 1))
+        actions += [self.copy_disk, self.restore_disk] * self.rng.choice((0, 4))
         for _ in range(steps):
             self.rng.choice(actions)()
             self.check_wiped_member_recovered()

@@ -9,6 +9,7 @@ import pytest
 
 from manager.store.raft.core import RaftEntry, RaftMemberConfig, RaftReady
 from manager.store.raft.core.entries import RaftEntryLog
+from manager.store.raft.core.progress import FollowerProgress
 from tests.simulation.raft_member import Disk
 from tests.simulation.raft_world import RaftWorld
 from tests.simulation.test_raft import simulate_seed
@@ -62,6 +63,16 @@ def conflicts_are_kept(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(RaftEntryLog, "merge", merge)
 
 
+def leader_trusts_old_acknowledgments(patch: pytest.MonkeyPatch) -> None:
+    """Never lower a follower's match index, so that a restored follower stays behind."""
+
+    def handle_rejection(progress: FollowerProgress, rejected: int, hint: int) -> bool:
+        return rejected > progress.match and original(progress, rejected, hint)
+
+    original = FollowerProgress.handle_rejection
+    patch.setattr(FollowerProgress, "handle_rejection", handle_rejection)
+
+
 def simulate_all_seeds() -> None:
     for seed in range(SEED_COUNT):
         simulate_seed(seed)
@@ -75,6 +86,7 @@ def simulate_all_seeds() -> None:
         log_is_truncated_before_snapshot_is_saved,
         wiped_member_keeps_its_identity,
         conflicts_are_kept,
+        leader_trusts_old_acknowledgments,
     ],
 )
 def test_simulation_detects_injected_bug(

@@ -40,7 +40,7 @@ log = structlog.get_logger()
 RENEWAL_BACKOFF = (0.2, 60.0)  # initial and maximum seconds between renewal attempts
 MIN_RENEWAL_INTERVAL = 10.0  # seconds, if the CA issues certificates that are already due for renewal
 ADDRESS_POLL_INTERVAL = 2.0  # seconds
-MANAGER_STATE_DIRS = ("raft", "usage")  # directories under the root that belong to one cluster's manager
+MANAGER_STATE_DIRS = ("raft", "raft.superseded", "usage")  # under the root; they belong to one cluster's manager
 STORE_LOCATION_FILE = (
     "swarm/store"  # records where the cluster state was migrated (manager/recovery/migration/store_location.py)
 )

@@ -39,13 +39,19 @@ class RaftJoinResponse(msgspec.Struct, frozen=True):
     message: str = ""
 
 
-def raft_join_route(raft: RaftLog, identify: Callable[[web.Request], str | None]) -> web.RouteDef:
-    """Return the join route. `identify` returns the calling manager's ID from its certificate."""
+def raft_join_route(
+    raft: RaftLog, identify: Callable[[web.Request], str | None], learn_address: Callable[[str, str], None]
+) -> web.RouteDef:
+    """Return the join route. `identify` returns the calling manager's ID from its certificate.
+
+    `learn_address` receives the caller's ID and address, so that managers that have all moved can elect a leader.
+    """
 
     async def join(request: web.Request) -> web.Response:
         id, body = identify(request), await http.read_json(request, RaftJoinRequest)
         if id is None:
             raise Forbidden("joining the Raft group requires a manager certificate")
+        learn_address(id, body.address)
         if raft.is_leader():
             await raft.add(id, body.address, body.incarnation)
             return http.json_response(RaftJoinResponse())

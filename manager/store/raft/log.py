@@ -11,6 +11,7 @@ from random import Random
 from common.errors import Unavailable, leaf_exceptions
 from manager.store.log import ReplicatedStateMachine, not_leader_error
 from manager.store.raft.core import PersistedRaftState, RaftCore, RaftMemberConfig, RaftRole
+from manager.store.raft.damage import SupersededLogError
 from manager.store.raft.membership import ConsensusMember
 from manager.store.raft.node import RaftNode, RaftOptions
 from manager.store.raft.stats import RaftStats
@@ -69,6 +70,8 @@ class RaftLog:
                     self._node = None
                     await _stop_gracefully(core, node)
         except BaseExceptionGroup as failures:
+            if failures.subgroup(SupersededLogError):
+                await asyncio.to_thread(storage.set_aside)
             # Unwrap the group, so that the caller sees the body's original exception.
             raise next(leaf_exceptions(failures)) from None
         finally:

@@ -13,6 +13,7 @@ import msgspec
 
 from common.aio.change_signal import ChangeSignal
 from common.errors import Conflict, Unavailable
+from manager.store.raft.contacts import MemberContactTracker
 from manager.store.raft.core import RaftCore, RaftMemberConfig, RaftRole
 
 replace = msgspec.structs.replace
@@ -21,7 +22,7 @@ ConfigStep = Callable[[RaftMemberConfig], RaftMemberConfig | None]
 
 
 class ConsensusMember(msgspec.Struct, frozen=True):
-    """Describes one manager in the group. `reachable` means that it sent a message within the last election timeout.
+    """Describes one manager in the group. `reachable` means that it responds and keeps up with the log.
 
     Only the leader receives messages from all members; a follower receives them only from the leader.
     """
@@ -42,28 +43,6 @@ class ConsensusGroup(Protocol):
 
     async def remove(self, id: str) -> None:
         """Remove a member. Raises Conflict if quorum would be lost. A leader that removes itself transfers leadership first."""
-
-
-class MemberContactTracker:
-    """Tracks the last contact with each member, in ticks."""
-
-    def __init__(self, core: RaftCore) -> None:
-        self._core = core
-        self._last_contact: dict[str, int] = {}
-        self.now = 0
-        self.leader_since = 0
-
-    def record_contact(self, id: str) -> None:
-        self._last_contact[id] = self.now
-
-    def is_warmed_up(self) -> bool:
-        """Return whether this member has been the leader long enough for every live member to have made contact."""
-        return self.now - self.leader_since > self._core.state.settings.election
-
-    def is_reachable(self, id: str) -> bool:
-        state = self._core.state
-        limit = self.now - state.settings.election
-        return id == state.id or self._last_contact.get(id, limit) > limit
 
 
 class RaftMembership:

@@ -13,10 +13,12 @@ from concurrent.futures import ThreadPoolExecutor
 import msgspec
 
 from common.aio.change_signal import ChangeSignal
-from common.errors import NoSpace, Unavailable
+from common.errors import NoSpace, ShoalError, Unavailable
 from manager.store.log import ReplicatedStateMachine, not_leader_error, wait_for_condition
 from manager.store.raft.compactor import RaftLogCompactor
+from manager.store.raft.contacts import MemberContactTracker
 from manager.store.raft.core import (
+    DivergedLogError,
     InstallSnapshot,
     Message,
     RaftCore,
@@ -27,7 +29,8 @@ from manager.store.raft.core import (
     RaftReady,
     RaftRole,
 )
-from manager.store.raft.membership import MemberContactTracker, RaftMembership
+from manager.store.raft.damage import DIVERGED_LOG_HINT, SupersededLogError
+from manager.store.raft.membership import RaftMembership
 from manager.store.raft.snapshot_sender import SnapshotSender
 from manager.store.raft.stats import RaftStats
 from manager.store.raft.storage import RaftStorage
@@ -81,7 +84,7 @@ class RaftNode:
         self._compactor = RaftLogCompactor(core, storage, machine, self._disk, options.snapshot_every, options.keep)
         self._wake = asyncio.Event()
         self._stopping = False
-        self._failure: AssertionError | None = None
+        self._failure: Exception | None = None
         self._applied = core.state.log.delivered
         self._proposals = PendingProposals(options.observe)
         self._barriers = PendingLinearizableReads()
@@ -135,13 +138,21 @@ class RaftNode:
         self._wake.set()
 
     def deliver(self, message: Message) -> None:
-        if message.to == self._core.state.id:
-            self._contacts.record_contact(message.sender)
-            try:
-                self._core.step(message)
-            except AssertionError as failure:
-                self._failure = failure  # raise it in the driver, not in the transport
-            self._wake.set()
+        """Process a peer's message. Errors are raised in the driver, not in the transport."""
+        if message.to != self._core.state.id or self._failure is not None:
+            return
+        self._contacts.record_contact(message)
+        if self._contacts.is_foreign_leader(message.sender):
+            self._failure = SupersededLogError(
+                f"this manager's Raft log predates the group that {message.sender} leads: restarting to join that group"
+            )
+        try:
+            self._core.step(message)
+        except DivergedLogError as failure:
+            self._failure = ShoalError(f"{failure}: {DIVERGED_LOG_HINT}")
+        except AssertionError as failure:
+            self._failure = failure
+        self._wake.set()
 
     def on_disconnect(self, id: str) -> None:
         self._core.report_disconnect(id)
@@ -213,7 +224,7 @@ class RaftNode:
     async def _tick(self) -> None:
         while True:
             await asyncio.sleep(self._options.tick)
-            self._contacts.now += 1
+            self._contacts.tick()
             self._core.tick()
             self._snapshot_sender.tick()
             self._proposals.expire(self._contacts.now)

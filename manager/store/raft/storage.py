@@ -9,6 +9,7 @@ from __future__ import annotations
 import fcntl
 import os
 import secrets
+import shutil
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -119,6 +120,13 @@ class RaftStorage:
         """Delete the segments and snapshots that the durable snapshot at `index` supersedes."""
         self._wal.roll(self._hard_state)
         self._prune(index)
+
+    def set_aside(self) -> None:
+        """Rename the directory, so that the next start rejoins the group with an empty one. Only the latest copy is kept."""
+        aside = self._directory.with_suffix(".superseded")
+        shutil.rmtree(aside, ignore_errors=True)
+        self._directory.rename(aside)
+        fsync_directory(aside.parent)
 
     def close(self) -> None:
         self._wal.close()

@@ -11,6 +11,7 @@ from manager.store.raft.core.core import RaftCore
 from manager.store.raft.core.messages import InstallSnapshot, Message, Propose, decode_message, encode_message
 from manager.store.raft.core.state import RaftCoreSettings, RaftReady, RaftRole, ReadIndexResult
 from manager.store.raft.core.types import (
+    DivergedLogError,
     HardState,
     PersistedRaftState,
     RaftEntry,
@@ -20,6 +21,7 @@ from manager.store.raft.core.types import (
 )
 
 __all__ = [
+    "DivergedLogError",
     "HardState",
     "InstallSnapshot",
     "Message",

@@ -8,6 +8,7 @@ from manager.store.raft.core.state import RaftRole, RaftState
 
 def tick_election_timer(state: RaftState) -> None:
     state.elapsed += 1
+    state.startup_wait = max(state.startup_wait - 1, 0)
     if state.elapsed >= state.election_timeout:
         state.reset_election_timer()
         campaign(state)
@@ -21,6 +22,7 @@ def on_leader_contact(state: RaftState) -> None:
     replace a leader that is merely busy more often.
     """
     state.elapsed = 0
+    state.startup_wait = 0
     state.election_timeout = state.settings.election * (13 + 2 * _succession_rank(state)) // 10
 
 
@@ -90,13 +92,25 @@ def on_vote_reply(state: RaftState, message: VoteReply) -> None:
 
 def _record_vote(state: RaftState, voter: str, *, granted: bool) -> None:
     state.votes.setdefault(voter, granted)
-    if state.is_quorum(v for v, yes in state.votes.items() if yes):
+    if _has_enough_votes(state):
         if state.role is RaftRole.PRE_CANDIDATE:
             _start_election(state)
         else:
             state.become_leader()
     elif state.is_quorum(v for v, yes in state.votes.items() if not yes):
         state.become_follower(state.term, "")
+
+
+def _has_enough_votes(state: RaftState) -> bool:
+    """Return whether the campaign has succeeded.
+
+    A member cannot tell whether its disk was restored while it was down. At first it therefore needs every voter's pre-vote, so
+    that a majority of restored members does not outvote the one with the newest log.
+    """
+    supporters = {voter for voter, granted in state.votes.items() if granted}
+    if state.role is RaftRole.PRE_CANDIDATE and state.startup_wait:
+        return supporters >= state.config.voters
+    return state.is_quorum(supporters)
 
 
 def broadcast_heartbeat(state: RaftState) -> None:

@@ -56,9 +56,15 @@ class FollowerProgress:
 
     def handle_rejection(self, rejected: int, hint: int) -> bool:
         """Handle a rejected append after index `rejected`, where the logs may match at `hint`. Return False if the rejection is stale."""
+        if not rejected:  # the reply to a message of an earlier term
+            return False
+        if rejected <= self.match:
+            # The follower's disk was restored from an earlier copy. If the rejection was only delayed, this costs one probe.
+            self._set_flow(FollowerFlowState.PROBE)
+            self.match = 0
+            self.next = min(rejected, hint + 1)
+            return True
         if self.flow is FollowerFlowState.STREAM:
-            if rejected <= self.match:
-                return False
             self._set_flow(FollowerFlowState.PROBE)
             self.next = self.match + 1
             return True

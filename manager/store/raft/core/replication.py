@@ -8,7 +8,7 @@ from manager.store.raft.core import election, reads
 from manager.store.raft.core.messages import Append, AppendReply, Heartbeat, HeartbeatReply, InstallSnapshot
 from manager.store.raft.core.progress import FollowerFlowState, FollowerProgress
 from manager.store.raft.core.state import RaftRole, RaftState
-from manager.store.raft.core.types import RaftSnapshot
+from manager.store.raft.core.types import DivergedLogError, RaftSnapshot
 
 
 def tick_leader_timers(state: RaftState) -> None:
@@ -69,7 +69,7 @@ def on_append_reply(state: RaftState, message: AppendReply) -> None:
     progress.active = True
     if message.rejected:
         progress.handle_rejection(message.index, state.log.find_match_hint(message.hint, message.hint_term))
-    elif progress.acknowledge(message.index):
+    elif message.index <= state.log.last_index and progress.acknowledge(message.index):
         maybe_commit(state)
         election.finish_leadership_transfer(state, message.sender)
 
@@ -114,21 +114,45 @@ def on_append(state: RaftState, message: Append) -> None:
     log = state.log
     last = message.index + len(message.entries)
     if message.index < log.commit:
-        # The committed prefix is known to match. The leader resends the rest.
+        _check_committed_prefix(state, message)
+        # The leader resends the entries after the committed prefix.
         state.send(AppendReply(state.id, message.sender, state.term, log.commit))
     elif log.term(message.index) == message.log_term:
         log.merge(message.entries)
         state.commit_to(min(message.commit, last))
         state.send(AppendReply(state.id, message.sender, state.term, last))
     else:
-        hint = log.find_match_hint(message.index, message.log_term)
-        state.send(AppendReply(state.id, message.sender, state.term, message.index, True, hint, log.term(hint)))
+        _reject_entry(state, message.index, message.log_term)
+
+
+def _check_committed_prefix(state: RaftState, message: Append) -> None:
+    """Raise DivergedLogError if the leader contradicts a committed entry, which takes a majority that has forgotten it."""
+    log = state.log
+    if log.term(message.index) not in (-1, message.log_term):
+        raise DivergedLogError(message.index)
+    for entry in message.entries:
+        if log.offset < entry.index <= log.commit and log.slice(entry.index, entry.index + 1) != [entry]:
+            raise DivergedLogError(entry.index)
+
+
+def _reject_entry(state: RaftState, index: int, term: int) -> None:
+    """Report to the leader that this log has no entry of `term` at `index`."""
+    hint = state.log.find_match_hint(index, term)
+    state.send(AppendReply(state.id, state.leader, state.term, index, True, hint, state.log.term(hint)))
 
 
 def on_heartbeat(state: RaftState, message: Heartbeat) -> None:
     _accept_leader(state, message.sender)
-    state.commit_to(min(message.commit, state.log.last_index))
+    _commit_from_heartbeat(state, message.commit)
     state.send(HeartbeatReply(state.id, message.sender, state.term, message.read))
+
+
+def _commit_from_heartbeat(state: RaftState, index: int) -> None:
+    """Commit up to `index` if this leader wrote the entry there. A restored disk may have another entry, or none."""
+    if state.log.term(index) == state.term:
+        state.commit_to(index)
+    elif index > state.log.commit:
+        _reject_entry(state, index, state.term)
 
 
 def on_snapshot(state: RaftState, message: InstallSnapshot) -> None:

@@ -40,6 +40,7 @@ class RaftCoreSettings(msgspec.Struct, frozen=True):
     batch: int = 1 << 20
     window: int = 64
     snapshot_patience: int = 33  # heartbeat replies before a sent snapshot counts as lost
+    startup_wait: int = 40  # how long a member that has just started waits for the pre-votes of all voters
 
 
 class ReadIndexResult(msgspec.Struct, frozen=True):
@@ -96,6 +97,7 @@ class RaftState:
         self.config = persisted.snapshot.config
         self.elapsed = 0  # ticks since leader contact; on the leader, since the last quorum check
         self.since_heartbeat = 0
+        self.startup_wait = settings.startup_wait  # remaining ticks; 0 once there has been a leader
         self.election_timeout = 0  # in ticks; staggered while there is a leader, otherwise random
         self.votes: dict[str, bool] = {}
         self.progress: dict[str, FollowerProgress] = {}
@@ -162,6 +164,7 @@ class RaftState:
         self._reset(self.term)
         self.role = RaftRole.LEADER
         self.leader = self.id
+        self.startup_wait = 0
         self.read_number = 0
         self.progress = {peer: self.new_progress() for peer in self.peers}
         self.first_index = self.log.last_index + 1

@@ -7,6 +7,13 @@ from enum import IntEnum
 import msgspec
 
 
+class DivergedLogError(AssertionError):
+    """Reports that the leader's log differs from entries that this member has committed."""
+
+    def __init__(self, index: int) -> None:
+        super().__init__(f"the leader's Raft log contradicts this manager's committed entry {index}")
+
+
 class RaftEntryKind(IntEnum):
     DATA = 0  # payload for the state machine
     EMPTY = 1  # a new leader's first entry, which commits those of earlier terms

@@ -98,6 +98,17 @@ class RaftPeerTransport:
             self._stats, dropped=self._stats.dropped + sum(conn.dropped for conn in self._connections.values())
         )
 
+    @property
+    def peer_addresses(self) -> list[str]:
+        """Return the addresses of the other members, and of managers that have tried to connect."""
+        return [address for id, (address, _) in self._endpoints.items() if address and id != self._member]
+
+    def learn_address(self, id: str, address: str) -> None:
+        """Record the address that manager `id` has reported for itself. The incarnation that is expected there stays."""
+        _, incarnation = self._endpoints.get(id, ("", ""))
+        if address:
+            self._endpoints[id] = address, incarnation
+
     # -- RaftTransport
 
     @asynccontextmanager
@@ -253,6 +264,7 @@ class RaftPeerTransport:
         if self._identify(request) != hello.sender:
             raise Forbidden(f"certificate does not belong to manager {hello.sender}")
         if (hello.to, hello.to_incarnation) != (self._member, runtime.incarnation):
+            self.learn_address(hello.sender, hello.address)
             raise Conflict(
                 f"expected manager {hello.to} with incarnation {hello.to_incarnation!r}, but this is {self._member}"
             )

@@ -41,7 +41,7 @@ from manager.store.raft.core import (
 from manager.store.raft.core.types import decode_config
 from tests.simulation.raft_member import Disk
 
-SETTINGS = RaftCoreSettings(election=10, heartbeat=3, batch=64, window=3)
+SETTINGS = RaftCoreSettings(election=10, heartbeat=3, batch=64, window=3, startup_wait=0)
 
 
 class FixedRandom(Random):
