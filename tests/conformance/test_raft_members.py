@@ -371,6 +371,7 @@ async def test_member_with_restored_disk_catches_up(group: RaftGroup, ids: str) 
     group.directory("copy").rename(group.directory("b"))
     await group.start("b")
     await eventually(lambda: len(group.machines["b"].data) == 5)
+    await group.kill("a")  # a graceful stop would hand leadership around, and wait for the long timeout
 
 
 async def test_member_that_responds_but_stores_nothing_is_unreachable(

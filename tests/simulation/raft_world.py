@@ -229,7 +229,8 @@ class RaftWorld:
         member = self.members[self.rng.choice(sorted(committed.voters))]
         if member.disk_copy is None or member.disk_copy[1].voters != committed.voters:
             return
-        others = [self.members[id] for id in committed.voters if id != member.id]
+        campaigning = {id for id, other in self.members.items() if id in other.persisted_config().voters}
+        others = [self.members[id] for id in committed.voters | campaigning if id != member.id]
         promised = max(member.disk.log_end, (member.disk.hard_state.term, 0))
         if all(other.disk.log_end >= promised and other.persisted_config() == committed for other in others):
             member.restore_disk()

@@ -20,6 +20,8 @@ def simulate_seed(seed: int) -> RaftWorld:
         world.run(500)
         world.run_random_steps(STEPS)
         world.recover()
+        world.restore_disk()  # without further faults, no election repairs the member by chance
+        world.recover()
         assert not world.lost_writes(), "acknowledged writes were lost"
     except AssertionError as failure:
         raise AssertionError(f"seed {seed}, time {world.now}: {failure}") from failure

@@ -35,8 +35,10 @@ def restore_former_leader(seed: int) -> None:
     world.cut = {(leader.id, follower.id) for follower in followers}
     assert leader.core is not None
     leader.core.propose([encode(["x", -number]) for number in range(1, 20)])
-    world.run(1000)
+    leader.pump()
+    world.run(20)
     leader.copy_disk()
+    world.run(1000)
     world.heal()
     commit_writes(world)
 
@@ -53,6 +55,7 @@ def restore_followers(seed: int) -> tuple[RaftWorld, Member]:
         follower.copy_disk()
     commit_writes(world)
     leader.crash()
+    world.run(20)  # lets its last messages arrive
     for follower in followers:
         follower.restore_disk()
         follower.start()

@@ -97,10 +97,10 @@ def test_snapshot_matching_the_log_only_advances_the_commit_index() -> None:
     assert member.state.incoming_snapshot is None
 
 
-def test_heartbeat_does_not_commit_past_the_last_entry() -> None:
+def test_heartbeat_past_the_last_entry_commits_nothing() -> None:
     member = core(entries=[RaftEntry(1, 1, b"x")], hard_state=HardState(1))
     member.step(Heartbeat("b", "a", 1, 7))
-    assert member.state.log.commit == 1
+    assert member.state.log.commit == 0
 
 
 def test_non_voter_does_not_campaign() -> None:
