@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import sys
 from asyncio import InvalidStateError
+from contextlib import suppress
 
 import structlog
 from structlog.typing import EventDict, WrappedLogger
@@ -12,6 +13,16 @@ from structlog.typing import EventDict, WrappedLogger
 from common.masking import mask_nested_credentials
 
 _default_fields: dict[str, str] = {}  # added to every log line
+
+
+class _StderrLogger(structlog.WriteLogger):
+    """Drops the lines that cannot be written, so that a full disk or a closed pipe does not stop the daemon."""
+
+    def msg(self, message: str) -> None:
+        with suppress(OSError):
+            super().msg(message)
+
+    debug = info = warning = error = critical = exception = msg
 
 
 def set_log_node(id: str) -> None:
@@ -53,7 +64,7 @@ def configure_logging(level: str, component: str) -> None:
             structlog.dev.ConsoleRenderer() if terminal else structlog.processors.JSONRenderer(sort_keys=False),
         ],
         wrapper_class=structlog.make_filtering_bound_logger(number),
-        logger_factory=structlog.WriteLoggerFactory(file=sys.stderr),
+        logger_factory=lambda *_: _StderrLogger(sys.stderr),
         cache_logger_on_first_use=True,
     )
     structlog.contextvars.bind_contextvars(component=component)

@@ -86,7 +86,6 @@ def _drop_privileges() -> None:
 
 def main() -> None:
     accept_job()
-    Path("/proc/self/oom_score_adj").write_text("1000")
     gc.set_threshold(_OBJECTS_BEFORE_GC)
     from cli.follow.checkout import deploy_checkout
 

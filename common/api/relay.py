@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import nullcontext
 
 import aiohttp
 from aiohttp import web
@@ -34,8 +35,10 @@ async def relay_response(request: web.Request, upstream: aiohttp.ClientResponse)
     response.content_length = upstream.content_length
     try:
         await response.prepare(request)
-        async for chunk in upstream.content.iter_any():
-            await response.write(chunk)
+        # A quiet stream would otherwise notice a disconnect only at its next write.
+        async with nullcontext() if plain else http.interrupt_on_disconnect(request):
+            async for chunk in upstream.content.iter_any():
+                await response.write(chunk)
         await response.write_eof()
     except ConnectionResetError:
         pass  # the client disconnected; exiting the upstream request's context closes that side

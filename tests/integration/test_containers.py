@@ -243,6 +243,13 @@ def test_a_slow_health_check_times_out(shoald: Daemon) -> None:
     assert inspect(shoald, "hc")["State"]["Health"]["Log"][-1]["Output"] == "Health check exceeded timeout (100ms)"
 
 
+def test_timed_out_health_check_leaves_no_child_running(shoald: Daemon) -> None:
+    check = ["--health-cmd", "test -e /probed || { touch /probed; sleep 4321; true; }"]
+    shoald.docker("run", "-d", "--name", "hc", *check, "--health-interval", "100ms", "--health-timeout", "1s", *SLEEP)
+    until(lambda: inspect(shoald, "hc")["State"]["Health"]["Status"] == "healthy", "a later probe succeeds")
+    until(lambda: "sleep 4321" not in shoald.docker("top", "hc"), "the first probe's child is killed")
+
+
 def test_cidfile_contains_container_id(shoald: Daemon, tmp_path: Path) -> None:
     file = tmp_path / "id"
     shoald.docker("run", "-d", "--cidfile", str(file), "--name", "noted", *SLEEP)

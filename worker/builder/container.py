@@ -19,6 +19,7 @@ import msgspec
 
 from common.errors import ShoalError
 from common.fs.durable import write_file_atomically
+from common.host.oom import EXPENDABLE_OOM_SCORE_ADJUSTMENT
 from common.ids import random_hex_id
 from common.model.container import HostConfig, Resources
 from common.settings import DaemonSettings
@@ -43,7 +44,6 @@ from worker.runtime.users import resolve_user
 
 _ID_PREFIX = "build-"
 _CHUNK_SIZE = 1 << 15
-_OOM_SCORE_ADJUSTMENT = 1000  # if the node runs out of memory, the kernel kills builds before tasks
 _KILL_ATTEMPTS, _KILL_RETRY_DELAY = 500, 0.01
 
 OutputCallback = Callable[[int, bytes], None]
@@ -142,7 +142,7 @@ class BuildCommandRunner:
             "capabilities": sets,
             "rlimits": oci_rlimits(host.ulimits),
             "noNewPrivileges": False,
-            "oomScoreAdj": _OOM_SCORE_ADJUSTMENT,
+            "oomScoreAdj": EXPENDABLE_OOM_SCORE_ADJUSTMENT,
         }
         if security.apparmor:
             await apparmor.ensure_apparmor_profile(security.apparmor)

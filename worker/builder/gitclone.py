@@ -23,6 +23,7 @@ from common.fs.gitsource import (
     uses_ssh,
     verify_checkout_commit,
 )
+from common.host.oom import mark_expendable
 from worker.builder.base import BuildClient, StaticBuildClient
 from worker.builder.sshmount import serve_ssh_agent
 from worker.images.layout import remove_tree
@@ -184,6 +185,7 @@ async def _run_git(
         )
     except FileNotFoundError:
         raise Unsupported(GIT_MISSING) from None
+    mark_expendable(process.pid)
     try:
         async with asyncio.timeout(timeout):
             stdout, stderr = await process.communicate()

@@ -41,3 +41,13 @@ def test_harmless_aiohttp_errors_are_not_logged() -> None:
     result = subprocess.run([sys.executable, "-c", AIOHTTP_ERRORS_SCRIPT], capture_output=True, text=True, check=True)
     assert result.stderr.count("Traceback") == 1
     assert "ValueError: a fault" in result.stderr
+
+
+def test_logging_to_a_full_disk_does_not_raise() -> None:
+    program = (
+        "import structlog; from common.log import configure_logging; configure_logging('info', 'shoald');"
+        "log = structlog.get_logger(); log.info('a'); log.warning('b'); log.exception('c'); print('alive')"
+    )
+    with open("/dev/full", "w") as full:
+        result = subprocess.run([sys.executable, "-c", program], stdout=subprocess.PIPE, stderr=full, check=False)
+    assert result.stdout == b"alive\n"

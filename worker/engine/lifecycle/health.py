@@ -142,14 +142,21 @@ async def _exec_probe(deps: ContainerDeps, container: Container, spec: ExecSpec,
             await _collect_output(handle, output)
             exit_code = code = await handle.wait()
     except TimeoutError:
-        with suppress(ProcessLookupError):
-            os.kill(handle.pid, signal.SIGKILL)
+        _kill_probe(handle.pid)
         exit_code, code = await handle.wait(), -1
         output[:0] = f"Health check exceeded timeout ({_format_duration(timeout)}){': ' if output else ''}".encode()
     finally:
         handle.streams.close()
     deps.publish_event(container, "exec_die", attributes | {"exitCode": str(exit_code)})
     return code, output.decode(errors="replace")
+
+
+def _kill_probe(pid: int) -> None:
+    """Kill a probe with its children. The runtime makes it a process group leader, unless it is still starting."""
+    with suppress(ProcessLookupError):
+        os.killpg(pid, signal.SIGKILL)
+    with suppress(ProcessLookupError):
+        os.kill(pid, signal.SIGKILL)
 
 
 def _format_duration(seconds: float) -> str:

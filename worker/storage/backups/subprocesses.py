@@ -13,6 +13,7 @@ from typing import BinaryIO
 
 from common.errors import ShoalError, Unavailable
 from common.host import requirements
+from common.host.oom import mark_expendable
 
 _STDERR_TAIL_SIZE = 2000  # bytes
 _MAX_LINE_SIZE = 1 << 24  # bytes
@@ -49,6 +50,7 @@ async def spawn_process(
     process = await asyncio.create_subprocess_exec(
         *command, stdin=stdin, stdout=PIPE, stderr=stderr_fd, env={**os.environ, **env}, limit=_MAX_LINE_SIZE
     )
+    mark_expendable(process.pid)
     try:
         yield process
     finally:
