@@ -27,6 +27,7 @@ BENCHMARKS = (
     "service",
     "stack",
     "memory",
+    "footprint",
     "api",
     "cli",
     "consensus",

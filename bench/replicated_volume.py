@@ -156,20 +156,20 @@ class ReplicatedVolume:
             replica_read=replica_read / len(freezes),
             changed=received / len(freezes),
             cpu_share=cpu / (time.monotonic() - started),
-            peak_memory=max(_sum_field(host, "status", "VmHWM") << 10 for host in (self.primary, self.replica)),
+            peak_memory=max(sum_process_field(host, "status", "VmHWM") << 10 for host in (self.primary, self.replica)),
         )
 
     def read_cost_seconds(self) -> dict[str, float]:
         """Return Shoal's CPU time on each node so far, and for how long syncs have paused the service."""
         return {
-            "primary_cpu": _cpu_seconds(self.primary),
-            "replica_cpu": _cpu_seconds(self.replica),
+            "primary_cpu": count_cpu_seconds(self.primary),
+            "replica_cpu": count_cpu_seconds(self.replica),
             "paused": self._paused_seconds(),
         }
 
     def _read_counters(self) -> tuple[float, ...]:
         received = re.findall(r"\beth0: *(\d+)", self.replica.run("cat", "/proc/net/dev"))[0]
-        cpu = _cpu_seconds(self.primary) + _cpu_seconds(self.replica)
+        cpu = count_cpu_seconds(self.primary) + count_cpu_seconds(self.replica)
         return count_bytes_read(self.primary), count_bytes_read(self.replica), int(received), cpu
 
     def _paused_seconds(self) -> float:
@@ -187,7 +187,7 @@ def read_snapshot_time(host: Host) -> float:
 
 
 def count_bytes_read(host: Host) -> int:
-    return _sum_field(host, "io", "rchar")
+    return sum_process_field(host, "io", "rchar")
 
 
 def _read_process_files(host: Host, name: str) -> Iterator[str]:
@@ -197,11 +197,11 @@ def _read_process_files(host: Host, name: str) -> Iterator[str]:
             yield Path(f"/proc/{process.pid}/{name}").read_text()
 
 
-def _sum_field(host: Host, name: str, field: str) -> int:
+def sum_process_field(host: Host, name: str, field: str) -> int:
     return sum(map(int, re.findall(rf"^{field}:\s+(\d+)", "".join(_read_process_files(host, name)), re.M)))
 
 
-def _cpu_seconds(host: Host) -> float:
+def count_cpu_seconds(host: Host) -> float:
     ticks = (
         int(field) for text in _read_process_files(host, "stat") for field in text.rpartition(")")[2].split()[11:15]
     )

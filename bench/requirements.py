@@ -32,6 +32,7 @@ _PROGRAMS_BY_BENCHMARK = {
     "replication_cost": (*_LAB_PROGRAMS, "pgbench", "mkfs.xfs"),
     "replication_lag": (*_LAB_PROGRAMS, "pgbench", "mkfs.ext4", "mkfs.xfs", "mkfs.btrfs"),
     "routine_operations": (*_LAB_PROGRAMS, "pgbench", "mkfs.xfs", "restic"),
+    "footprint": (*_LAB_PROGRAMS, "pgbench", "haproxy", "restic", "mkfs.ext4"),
     "volume_pool": ("pgbench", "mkfs.ext4", "mkfs.xfs"),
     "cp": (*_NODE_PROGRAMS, "mkfs.ext4"),
     "hollow_release": ("git", "tar"),
