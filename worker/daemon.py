@@ -114,6 +114,7 @@ from worker.network.assembly.networks import LocalNetworkManager
 from worker.network.kernel import nft
 from worker.network.liveness.resetter import ConnectionResetter
 from worker.peers.client import PeerClient
+from worker.peers.manager_moves import ManagerMoveAnnouncer, manager_move_route
 from worker.peers.server import PeerRoute, PeerServer
 from worker.proxy.accesslog import AccessLog
 from worker.proxy.proxy import WebProxy
@@ -327,6 +328,8 @@ class WorkerDaemon:
             group.create_task(self._replicator.run(), name="volume replication")
             group.create_task(self._import_host.helpers.run(), name="import helpers")
             group.create_task(self._peer_server.run(self._peer_routes(tunnel.serve)), name="peer port")
+            announcer = ManagerMoveAnnouncer(membership, manager, self._peers)
+            group.create_task(run_with_restarts("announce moves", announcer.run), name="announce moves")
             group.create_task(run_with_restarts("blob cache", self._sharing.trim_cache_periodically), name="blob cache")
             observers = [audit.record_request] if audit else []
             group.create_task(self._registry.run(observers, users, self._networks.registry_sockets), name="registry")
@@ -361,6 +364,7 @@ class WorkerDaemon:
             self._peer_server.tunnel_route(serve_tunnel),
             *self._replicator.routes(),
             self._lease_server.route(),
+            manager_move_route(self._membership, self._connection.is_responsive),
             *self._backups.routes(),
         ]
 

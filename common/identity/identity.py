@@ -42,6 +42,7 @@ class NodeIdentity(msgspec.Struct, frozen=True, kw_only=True):
     listen: str = ""  # the manager's listen address for other nodes; empty if none
     advertise: str = ""  # the address that other nodes connect to
     address_kind: str = ""  # kind of `advertise`; see worker/membership/addresses.py
+    former_addresses: list[str] = []  # earlier values of `advertise`, which other nodes may still use
     data_path: str = ""  # defaults to the host of `advertise`
     managers: list[str] = []  # most recently learned first
     certificate: str = ""

@@ -44,7 +44,7 @@ from manager.state.lookup import manager_addresses
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import check_new_manager_features
 
-RENEWAL_GRACE_PERIOD = timedelta(days=30)  # how long after expiry a node can still renew with its key
+RENEWAL_GRACE_PERIOD = timedelta(days=30)  # after this, an expired certificate is renewed only for a disconnected node
 RENEWAL_COMMIT_TIMEOUT = 3.0  # seconds a renewal waits for its commit
 
 log = structlog.get_logger()
@@ -118,6 +118,9 @@ class NodeCertificateApi(Endpoints):
         verify_certificate_chain(body.expired, cluster.tls_info.trust_root)
         if not matches_csr(body.expired, body.csr):
             raise Forbidden("the certificate signing request is not signed with the key of the expired certificate")
+        if peer.cluster_id != cluster.id:
+            raise Forbidden(f"node {peer.node_id} belongs to another cluster")
+        node = self._get_node(peer.node_id)
         old = Certificate.from_pem(body.expired)
         now = datetime.now(UTC).timestamp()
         lifetime = None
@@ -125,10 +128,8 @@ class NodeCertificateApi(Endpoints):
             # If it is this clock that is wrong, a regular lifetime could be over once the clock is corrected.
             lifetime = timedelta(seconds=old.not_after - now)
         else:
-            _check_grace_period(old.not_after)
-        if peer.cluster_id != cluster.id:
-            raise Forbidden(f"node {peer.node_id} belongs to another cluster")
-        return await self._renew_certificate(cluster, self._get_node(peer.node_id), body.csr, lifetime=lifetime)
+            _check_grace_period(node, old.not_after)
+        return await self._renew_certificate(cluster, node, body.csr, lifetime=lifetime)
 
     async def issue_stand_in_certificate(self, request: web.Request) -> web.Response:
         """Issue the certificate that the local node uses while its manager is locked. Remote requests are refused."""
@@ -214,13 +215,13 @@ def _cluster_with_ca(view: StoreView) -> Cluster:
     return cluster
 
 
-def _check_grace_period(not_after: float) -> None:
+def _check_grace_period(node: Node, not_after: float) -> None:
     now = datetime.now(UTC)
     overdue = now - datetime.fromtimestamp(not_after, UTC)
     if overdue < timedelta():
         raise InvalidArgument("the certificate has not expired: use it to authenticate a regular renewal")
-    if overdue > RENEWAL_GRACE_PERIOD:
-        raise Forbidden(
-            f"the node certificate expired {overdue.days} days ago, beyond the {RENEWAL_GRACE_PERIOD.days}-day "
-            "grace period: leave the cluster and join again"
+    if overdue > RENEWAL_GRACE_PERIOD and node.status.state == "ready":
+        raise Unavailable(
+            f"the certificate expired {overdue.days} days ago, and node {node.id} is connected with a newer one: if this "
+            "host is a copy of it, leave the cluster and join again"
         )

@@ -17,7 +17,7 @@ from manager.dispatcher.proxy_config import services_with_routes
 from manager.recovery.backup.schedule import describe_cluster_backup_problem
 from manager.registry.replication import is_fully_replicated
 from manager.scheduling.allocator.nodes import ingress_exhaustion_warnings, subnet_overlap_warnings
-from manager.state.lookup import node_name, summarize_names, unique_node_name
+from manager.state.lookup import manager_addresses, node_name, summarize_names, unique_node_name
 from manager.state.node_data import primary_volumes
 from manager.state.port_conflicts import describe_port_conflict
 from manager.state.problems import CERTIFICATE, PROXY, UPDATE
@@ -45,7 +45,10 @@ Check = Callable[[ClusterCheckInput], Iterable[DoctorFinding]]
 
 def check_leader(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     if not state.has_leader:
-        hint = "start the managers that are down; if they are permanently lost, see docs/guides/cluster.md on recovering from quorum loss"
+        hint = (
+            "start the managers that are down; if they have new addresses, run `shoal swarm join MANAGER` here; "
+            "if they are permanently lost, see docs/guides/cluster.md on recovering from quorum loss"
+        )
         yield DoctorFinding(level=ERROR, topic="quorum", text=NO_LEADER_MESSAGE, next=hint)
 
 
@@ -79,6 +82,8 @@ def check_nodes(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
                 remedy = 'find the cause in `dmesg` on it and reboot it (see "Repair a pool" in docs/reference/disk.md)'
             else:
                 remedy = "check the machine and run `systemctl status shoald` on it, or repair it with `shoal cluster add HOST`"
+                if managers := manager_addresses(state.view):
+                    remedy += f"; if the managers' addresses have changed, run `shoal swarm join {managers[0]}` on it"
             hint = f"{remedy}; if it is lost, run {node_removal_commands(state.view, node)}"
             volumes = [p.spec.name for p in primary_volumes(state.view, node) if not has_replica(state.view, p)]
             if volumes:

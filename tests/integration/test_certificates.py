@@ -24,7 +24,7 @@ from common.identity.trust import tls_info
 from common.ids import random_object_id
 from common.model import Node, NodeDescription, NodeSpec, Receiver, ReceiverSpec
 from common.model.feature_gates import LEGACY_FEATURES
-from common.model.node import CAConfig, ManagerStatus
+from common.model.node import CAConfig, ManagerStatus, NodeStatus
 from common.protocol import attachment_api
 from common.protocol.users_api import SERVER_OU
 from examples.lab.processes import load_factor
@@ -399,13 +399,23 @@ async def test_renewal_handles_valid_expired_and_local_socket_cases(server: Mana
         await requests.renew_node_certificate(f"unix://{tmp_path}/manager.sock", manager_identity)
 
 
-async def test_node_must_rejoin_after_expiry_grace_period(server: Manager, monkeypatch: pytest.MonkeyPatch) -> None:
-    await server.put(Node(id="late"))
-    expired = issue_identity(server, PeerIdentity("late", "worker", CLUSTER), timedelta(seconds=-5))
+async def test_long_expired_certificate_is_renewed_only_for_a_disconnected_member(
+    server: Manager, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(ca, "RENEWAL_GRACE_PERIOD", timedelta(seconds=1))
-    assert expired.keys is not None
-    with pytest.raises(Forbidden, match="leave the cluster and join again"):
-        await requests.renew_expired_certificate(server.address, expired.roots, expired.certificate, expired.keys.tls)
+
+    async def renew(node_id: str) -> str:
+        expired = issue_identity(server, PeerIdentity(node_id, "worker", CLUSTER), timedelta(seconds=-5))
+        response, _ = await requests.renew_node_certificate(server.address, expired)
+        return response.node_id
+
+    await server.put(Node(id="late", status=NodeStatus(state="down")))
+    await server.put(Node(id="copied", status=NodeStatus(state="ready")))
+    assert await renew("late") == "late"
+    with pytest.raises(Unavailable, match="is connected with a newer one"):
+        await renew("copied")
+    with pytest.raises(Forbidden, match="was removed from this cluster"):
+        await renew("removed")
 
 
 async def test_ineligible_expired_certificates_are_not_reissued(server: Manager) -> None:

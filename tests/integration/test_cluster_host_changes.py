@@ -146,29 +146,6 @@ def test_manager_adapts_to_address_change(cluster_lab: ClusterLab) -> None:
     cluster_lab.cluster.until_running("kept", 5)
 
 
-def test_manager_reports_error_if_new_address_is_ambiguous(cluster_lab: ClusterLab) -> None:
-    manager, other = cluster_lab.managers[2], _other_ip(cluster_lab.managers[2])
-    third = _other_ip(manager, 120)
-    device = manager.run("sh", "-c", f"ip -o addr show to {manager.ip} | cut -d' ' -f2").strip()
-    # one batch, since a single new address would be adopted
-    changes = (
-        f"del {manager.ip}",
-        f"add {other}",
-        f"add {third}",
-    )
-    manager.run("ip", "-batch", "-", stdin="".join(f"addr {change}/24 dev {device}\n" for change in changes))
-    try:
-        cluster_lab.cluster.until(lambda: other in _info(manager, "Error"), "the manager reports the ambiguous address")
-        error = _info(manager, "Error")
-        assert f"this manager's advertised address {manager.ip} is no longer assigned to this host" in error
-        assert "leave the swarm and rejoin with a different --advertise-addr" in error
-    finally:
-        manager.run("ip", "addr", "del", f"{third}/24", "dev", device)
-        _change_address(manager, other, manager.ip)
-    cluster_lab.cluster.until(lambda: _info(manager, "Error") == "", "the error is cleared")
-    cluster_lab.cluster.until_ready()
-
-
 def test_manager_recovers_from_lost_raft_log(cluster_lab: ClusterLab) -> None:
     manager, id = cluster_lab.managers[1], _info(cluster_lab.managers[1], "NodeID")
     before = _container(manager)

@@ -88,7 +88,7 @@ def _unchecked_nodes_finding(error: ShoalError | TimeoutError) -> DoctorFinding:
     else:
         text, step = (
             f"only this node was checked: no manager is reachable: {error.message}",
-            "check the Swarm section of `shoal info`",
+            "check the Swarm section of `shoal info`; if the managers have new addresses, run `shoal swarm join MANAGER` here",
         )
         level = ERROR
         if "certificate is not yet valid" in error.message or "certificate has expired" in error.message:

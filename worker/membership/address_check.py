@@ -9,12 +9,12 @@ import asyncio
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from ipaddress import ip_address
+from ipaddress import ip_address, ip_network
 
 import msgspec
 from msgspec.structs import replace
 
-from common.errors import InvalidArgument, Unavailable
+from common.errors import Unavailable
 from common.identity import NodeIdentity
 from common.identity.tls import SERVER_NAME, peer_from_certificate
 from common.net.local_addresses import is_container_interface
@@ -24,7 +24,6 @@ from worker.membership.addresses import (
     ADDRESS_EXTERNAL,
     Interfaces,
     all_addresses,
-    sole_host_address,
     source_address_for,
     split_host_port,
 )
@@ -32,6 +31,8 @@ from worker.network.kernel import rtnl
 from worker.network.kernel.netlink import NetlinkSocket
 
 PROBE_TIMEOUT = 2.0  # seconds
+MAX_FORMER_ADDRESSES = 8
+_SUBNET_PREFIX_LENGTHS = {4: 24, 6: 64}  # by IP version
 
 
 class AddressCheckResult(msgspec.Struct, frozen=True):
@@ -61,22 +62,33 @@ async def check_advertised_address(
         return AddressCheckResult(identity, _clone_message(identity), is_clone=True)
     if identity.address_kind == ADDRESS_EXTERNAL:
         return AddressCheckResult(identity)
-    if not is_manager:
-        local = await find_source(identity.managers)
-        return AddressCheckResult(_with_advertise_address(identity, join_host_port(local, port)) if local else identity)
-    if identity.address_kind != ADDRESS_AUTOMATIC:
-        return AddressCheckResult(
-            identity,
-            _lost_address_message(host, "it was set with --advertise-addr, so it is not updated automatically"),
-        )
-    try:
-        return AddressCheckResult(
-            _with_advertise_address(
-                identity, join_host_port(sole_host_address(_same_ip_version(host, interfaces)), port)
-            )
-        )
-    except InvalidArgument as error:
-        return AddressCheckResult(identity, _lost_address_message(host, error.message))
+
+    # A route alone proves nothing: while a VPN is down, the default route would select the public address.
+    others = [address for address in identity.managers if address != identity.advertise]
+    node_ids = await asyncio.gather(*map(probe_manager, others))
+    responding = [address for address, node_id in zip(others, node_ids, strict=True) if node_id]
+    new_host = await find_source(responding) if responding else ""
+    if not new_host and not is_manager:
+        return AddressCheckResult(identity)
+
+    new_host = new_host or _find_successor_address(host, identity.address_kind, interfaces)
+    if not new_host:
+        return AddressCheckResult(identity, _lost_address_message(host))
+    return AddressCheckResult(with_advertise_address(identity, join_host_port(new_host, port)))
+
+
+def _find_successor_address(old_host: str, kind: str, interfaces: Interfaces) -> str:
+    """Return the only address that can take the place of `old_host`, or "".
+
+    It has the same IP version, because other nodes may lack IPv6. An address that was specified also keeps its network.
+    """
+    old = ip_address(old_host)
+    candidates = [ip_address(str(address)) for address in all_addresses(interfaces)]
+    candidates = [address for address in candidates if address.version == old.version]
+    if kind != ADDRESS_AUTOMATIC:
+        subnet = ip_network((old, _SUBNET_PREFIX_LENGTHS[old.version]), strict=False)
+        candidates = [address for address in candidates if address in subnet or (address.is_global and old.is_global)]
+    return str(candidates[0]) if len(candidates) == 1 else ""
 
 
 async def fetch_manager_node_id(address: str, context: ssl.SSLContext) -> str:
@@ -99,11 +111,6 @@ async def find_source_address(managers: Sequence[str]) -> str:
     return ""
 
 
-def _same_ip_version(host: str, interfaces: Interfaces) -> Interfaces:
-    """Keep only addresses of `host`'s IP version, so a brief IPv4 outage never selects IPv6, which other nodes may lack."""
-    return {name: [a for a in ips if (":" in str(a)) == (":" in host)] for name, ips in interfaces.items()}
-
-
 def _is_missing(host: str, interfaces: Interfaces) -> bool:
     """Return whether `host` is an IP address that this host lacks. Host names and loopback addresses never count as missing."""
     try:
@@ -113,22 +120,34 @@ def _is_missing(host: str, interfaces: Interfaces) -> bool:
     return not address.is_loopback and address not in all_addresses(interfaces)
 
 
-def _with_advertise_address(identity: NodeIdentity, advertise: str) -> NodeIdentity:
+def with_advertise_address(identity: NodeIdentity, advertise: str) -> NodeIdentity:
+    """Return `identity` at another host:port. Listen and data path addresses on the old host move with it."""
+    if advertise == identity.advertise:
+        return identity
+    old_host, _ = split_host_port(identity.advertise)
+    new_host, _ = split_host_port(advertise)
+    if identity.data_path == old_host:
+        identity = replace(identity, data_path=new_host)
+    if identity.listen == identity.advertise:
+        identity = replace(identity, listen=advertise)
+
     managers = [advertise if address == identity.advertise else address for address in identity.managers]
-    return replace(identity, advertise=advertise, managers=managers)
+    former = [address for address in (identity.advertise, *identity.former_addresses) if address != advertise]
+    return replace(identity, advertise=advertise, managers=managers, former_addresses=former[:MAX_FORMER_ADDRESSES])
 
 
 def _clone_message(identity: NodeIdentity) -> str:
     return (
         f"this host is a clone of node {identity.node_id}, whose manager is running at {identity.advertise}: run "
-        '"docker swarm leave --force" on one of the two hosts, then join it again'
+        '"docker swarm leave --force" on one of the two hosts, then join it again. If this host replaces the other, turn '
+        "that one off, and run `systemctl restart shoald` here"
     )
 
 
-def _lost_address_message(host: str, reason: str) -> str:
+def _lost_address_message(host: str) -> str:
     return (
-        f"this manager's advertised address {host} is no longer assigned to this host: {reason}. Restore the "
-        "address, or leave the swarm and rejoin with a different --advertise-addr"
+        f"this manager's advertised address {host} is no longer assigned to this host: restore it, or run `shoal swarm join "
+        "--advertise-addr ADDRESS MANAGER` here, which keeps the node's data. The only manager passes its own address twice"
     )
 
 

@@ -14,8 +14,8 @@ from common.errors import InvalidArgument, Unavailable
 from common.text.addresses import join_host_port, split_optional_port
 
 DEFAULT_MANAGER_PORT = 2377
-ADDRESS_AUTOMATIC = "chosen"  # chosen by the node, which updates it when the host's address changes
-ADDRESS_LOCAL = "own"  # set by the user to an address of this host
+ADDRESS_AUTOMATIC = "chosen"  # chosen by the node
+ADDRESS_LOCAL = "own"  # set by the user or by `cluster create` to an address of this host
 ADDRESS_EXTERNAL = ""  # set by the user to a host name, or an address that is forwarded here
 Interfaces = Mapping[str, Sequence[object]]  # name → addresses
 

@@ -25,7 +25,7 @@ from common.settings import DaemonSettings
 from common.text.addresses import join_host_port
 from worker.host import host
 from worker.membership import addresses, certificates
-from worker.membership.address_check import list_host_addresses
+from worker.membership.address_check import list_host_addresses, with_advertise_address
 from worker.membership.addresses import NodeAddresses
 from worker.membership.manager_api import LocalManagerClient
 from worker.membership.membership import NodeMembership
@@ -120,6 +120,9 @@ class SwarmLifecycle:
         data_path: str,
         availability: str,
     ) -> None:
+        if remotes and not token and not self._membership.is_standalone:
+            await self._reconnect(remotes, listen, advertise, data_path)
+            return
         async with self._membership.transition_lock:
             if not self._membership.is_standalone:
                 raise Unavailable(ALREADY_IN_SWARM)
@@ -135,6 +138,38 @@ class SwarmLifecycle:
         if conflict and self._membership.runs_manager:
             raise Unavailable(f"this node joined as a manager, but the manager cannot start yet: {conflict}")
         await self._wait_for_join()
+
+    async def _reconnect(self, remotes: Sequence[str], listen: str, advertise: str, data_path: str) -> None:
+        """Give a member the address of a manager, and optionally new addresses of its own. It keeps its identity."""
+        async with self._membership.transition_lock:
+            if self._membership.identity.role == "manager":
+                self._manager.require_local_manager()  # it is neither locked nor a clone
+            identity = await self._change_addresses(self._membership.identity, listen, advertise, data_path)
+
+            remotes = [join_host_port(*addresses.split_host_port(remote)) for remote in remotes]
+            if identity.role != "manager" or remotes != [identity.advertise]:
+                await certificates.renew_identity(
+                    identity, remotes
+                )  # only this cluster does that, and only for a member
+            managers = [*dict.fromkeys([*remotes, *identity.managers])]
+            await self._membership.reconnect(replace(identity, managers=managers))
+        await self._wait_for_manager()
+
+    async def _change_addresses(
+        self, identity: NodeIdentity, listen: str, advertise: str, data_path: str
+    ) -> NodeIdentity:
+        """Return `identity` with the addresses that are specified, keeping the others. Raises InvalidArgument."""
+        interfaces = await asyncio.to_thread(list_host_addresses, self._settings.bridge_name)
+        if listen not in ("", DEFAULT_LISTEN_ADDRESS):
+            identity = replace(identity, listen=addresses.listen_address(listen, interfaces))
+        if data_path:
+            identity = replace(identity, data_path=addresses.host_address(data_path, interfaces, "--data-path-addr"))
+        if not advertise:
+            return identity
+
+        identity = with_advertise_address(identity, addresses.advertise_address(advertise, identity.listen, interfaces))
+        addrs = await self._resolve_addresses(identity.listen, identity.advertise, identity.data_path)
+        return certificates.with_addresses(identity, addrs)
 
     async def _require_no_user_objects(self, operation: str = "joining") -> None:
         """Raise Conflict if the standalone cluster has user objects, which the operation would silently discard."""

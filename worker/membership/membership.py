@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from common.aio.backoff import Backoff
 from common.aio.timeouts import wait_wall_clock
-from common.errors import ShoalError, Unavailable
+from common.errors import Forbidden, ShoalError, Unavailable
 from common.identity import NodeIdentity, NodeIdentityFile, requests
 from common.identity.manager_start import ManagerStartParams
 from common.identity.tls import NodeTlsContexts
@@ -219,6 +219,17 @@ class NodeMembership:
         if is_new:
             self._reset_session_state()
 
+    async def reconnect(self, identity: NodeIdentity) -> None:
+        """Adopt other addresses for this node or its managers. The caller holds `transition_lock`."""
+        self._address_error = ""
+        await self.switch_identity(identity)
+        self._reconcile_needed.set()
+
+    async def replace_manager_address(self, former: Sequence[str], current: str) -> None:
+        async with self.transition_lock:
+            managers = [current if address in former else address for address in self._identity.managers]
+            await self._update_in_place(replace(self._identity, managers=managers))
+
     async def unlock(self, key: str) -> None:
         """Decrypt the identity's keys in memory and resume. The file stays encrypted. Raises Unauthorized."""
         self._set_identity(self._file.unlock(self._identity, key))
@@ -274,6 +285,10 @@ class NodeMembership:
                 delay = self._seconds_until_renewal()
             except (ShoalError, OSError, aiohttp.ClientError) as error:
                 log.warning("failed to renew node certificate, retrying", error=str(error))
+                if isinstance(
+                    error, Forbidden
+                ):  # with an expired certificate, no session gets far enough to be refused
+                    self._session_refusal = error.message
                 delay = backoff.next_delay()
             await wait_wall_clock(delay, self._reconcile_needed)
 
@@ -287,6 +302,8 @@ class NodeMembership:
         if self.is_standalone or self.is_locked or self._tls is None:
             self._address_error, self._is_clone = "", False
             return
+        if self._is_clone:
+            return  # otherwise the clone would take over whenever the original reboots
         client = self._tls.client
         interfaces = await asyncio.to_thread(list_host_addresses, self._settings.bridge_name)
         probe = partial(address_check.fetch_manager_node_id, context=client)
@@ -295,11 +312,12 @@ class NodeMembership:
         )
         if result.error and result.error != self._address_error:
             log.error("advertised address is not assigned to this host", reason=result.error)
-        was_clone, self._address_error, self._is_clone = self._is_clone, result.error, result.is_clone
+        self._address_error = result.error
+        self._is_clone = result.is_clone
         if result.identity != self._identity:
             log.warning("host address changed", address=result.identity.advertise)
             await self.switch_identity(result.identity)
-        elif was_clone != self._is_clone:
+        elif self._is_clone:
             self._run_manager()
 
     def _seconds_until_renewal(self) -> float | None:

@@ -187,6 +187,7 @@ def init(session: CliSession, /, encryption: str | None, **_: object) -> None:
 @click.argument("remote", metavar="HOST:PORT")
 @click.pass_obj
 def join(session: CliSession, /, remote: str, **_: object) -> None:
+    """Without --token, reconnects a member after its addresses or those of the managers have changed."""
     with changing_cluster(session):
         session.client.post("/swarm/join", {"RemoteAddrs": [remote], **build_request_body(click.get_current_context())})
     info = session.client.get("/info")["Swarm"]

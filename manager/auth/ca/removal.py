@@ -7,7 +7,7 @@ the Cluster object lists removed nodes until their certificates expire.
 from __future__ import annotations
 
 import os
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 
 from msgspec.structs import replace
 
@@ -18,6 +18,7 @@ from manager.store.base import Change, DeleteObject, PutObject, StoreView
 REMOVAL_RETENTION = timedelta(hours=1)
 ASSUMED_CERT_LIFETIME = timedelta(seconds=CAConfig().node_cert_expiry // SECOND)  # if no expiry was recorded
 MAX_PARTITION_TIME = timedelta(days=30)  # how long a partitioned manager might still renew a removed node
+NEVER = datetime(9999, 1, 1, tzinfo=UTC)
 SALT_SIZE = 16  # bytes
 
 
@@ -55,6 +56,8 @@ def _record_removal(cluster: Cluster, node: Node, now: datetime) -> Cluster:
 
 def _latest_cert_expiry(cluster: Cluster, node: Node, now: datetime) -> datetime:
     """Return the latest time at which any certificate of the node can expire, even if unrecorded or from a stale manager."""
+    if node.was_manager or node.demoted_at != EPOCH:
+        return NEVER  # its disk, or a copy of it, has the CA's key and renews its own certificate
     lifetime = timedelta(seconds=(cluster.spec.ca_config.node_cert_expiry or CAConfig().node_cert_expiry) // SECOND)
     recorded = now + ASSUMED_CERT_LIFETIME if node.certified_until == EPOCH else node.certified_until
     return max(recorded, now + lifetime + MAX_PARTITION_TIME)

@@ -178,6 +178,7 @@ import worker.network.services.vips
 import worker.network.wireguard.config
 import worker.network.wireguard.device
 import worker.network.wireguard.keys
+import worker.peers.manager_moves
 import worker.proxy.accesslog
 import worker.proxy.plan
 import worker.proxy.proxy
@@ -334,6 +335,7 @@ MESSAGES: dict[str, Any] = {
     "dashboard token request": common.protocol.users_api.DashboardTokenRequest,
     "dashboard token response": common.protocol.users_api.DashboardToken,
     "server certificate request": common.protocol.users_api.ServerCertificateRequest,
+    "manager move": worker.peers.manager_moves.ManagerMove,
     "peer lease request": worker.storage.fencing.peer_lease_server.NoFailoverPromiseRequest,
     "replica state response": worker.storage.replication.receiver.ReplicaStateResponse,
     "replica commit": worker.storage.replication.replica_store.ReplicaSyncCommit,

@@ -70,10 +70,14 @@ async def harness(clock: FakeClock) -> AsyncIterator[ManagerCluster]:
 
 
 @pytest.mark.parametrize("first", ["one", "old"])
-async def test_removed_manager_is_blocked_until_its_certificate_expires(
+async def test_removed_worker_is_blocked_until_its_certificate_expires(
     harness: ManagerCluster, clock: FakeClock, first: str
 ) -> None:
     """This holds even if the certificate lifetime was shortened after issuance, or if the expiry was never recorded."""
+    workers = [
+        replace(node, spec=NodeSpec(role="worker"), was_manager=False) for node in harness.store.view().all(Node)
+    ]
+    await harness.store.commit([PutObject(node) for node in workers])
     cluster = harness.cluster()
     short = replace(cluster.spec, ca_config=CAConfig(node_cert_expiry=3600 * SECOND))
     await harness.store.commit([PutObject(replace(cluster, spec=short))])
@@ -91,11 +95,11 @@ async def test_removed_manager_is_blocked_until_its_certificate_expires(
     assert len(harness.cluster().removed_nodes) == 1
 
 
-async def test_removed_manager_stays_blocked_in_case_a_stale_manager_renewed_it(
+async def test_removed_manager_stays_blocked_because_it_can_renew_its_own_certificate(
     harness: ManagerCluster, clock: FakeClock
 ) -> None:
     await harness.remove("one")
-    clock.now += timedelta(days=90 + 20)
+    clock.now += timedelta(days=3650)
     await harness.remove("two")
     assert "has been removed from this cluster" in (
         PeerAuthorizer(harness.store, "c")._denial_reason(PeerIdentity("one", "manager", "c"), RAFT_STREAM_PATH) or ""

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from ipaddress import ip_address
 
 import pytest
+from msgspec.structs import replace
 
 from common.identity import NodeIdentity
 from worker.membership.address_check import AddressCheckResult, check_advertised_address
@@ -22,10 +23,10 @@ def _identity(kind: str, role: str = "manager", advertise: str = "192.0.2.7:4000
 
 
 def _check_address(
-    identity: NodeIdentity, interfaces: Interfaces, holder: str = "", source: str = ""
+    identity: NodeIdentity, interfaces: Interfaces, holder: str = "", source: str = "", peer: str = ""
 ) -> AddressCheckResult:
-    async def node_at_address(_: str) -> str:
-        return holder
+    async def node_at_address(address: str) -> str:
+        return holder if address == identity.advertise else peer
 
     async def source_address(_: Sequence[str]) -> str:
         return source
@@ -45,8 +46,9 @@ def test_hostname_and_loopback_addresses_are_always_kept(advertise: str) -> None
     )
 
 
-def test_automatically_chosen_address_follows_the_host() -> None:
-    result = _check_address(_identity(ADDRESS_AUTOMATIC), NEW)
+@pytest.mark.parametrize(("kind", "interfaces"), [(ADDRESS_AUTOMATIC, NEW), (ADDRESS_LOCAL, TWO_INTERFACES)])
+def test_manager_without_peers_follows_the_host(kind: str, interfaces: Interfaces) -> None:
+    result = _check_address(_identity(kind), interfaces)
     assert (result.identity.advertise, result.identity.managers) == (
         "192.0.2.8:4000",
         ["192.0.2.1:2377", "192.0.2.8:4000"],
@@ -59,31 +61,34 @@ def test_external_address_is_kept_although_no_interface_has_it() -> None:
 
 
 @pytest.mark.parametrize(
-    ("kind", "interfaces", "reason"),
+    ("kind", "interfaces"),
     [
-        (ADDRESS_LOCAL, NEW, "set with --advertise-addr"),
-        (ADDRESS_AUTOMATIC, TWO_INTERFACES, "198.51.100.7 on eth1"),
-        (ADDRESS_AUTOMATIC, {}, "could not find"),
-        (ADDRESS_AUTOMATIC, IPV6_ONLY, "could not find"),
+        (ADDRESS_LOCAL, {"eth1": TWO_INTERFACES["eth1"]}),
+        (ADDRESS_AUTOMATIC, TWO_INTERFACES),
+        (ADDRESS_AUTOMATIC, {}),
+        (ADDRESS_AUTOMATIC, IPV6_ONLY),
     ],
 )
-def test_manager_that_cannot_choose_an_address_reports_the_remedy(
-    kind: str, interfaces: Interfaces, reason: str
-) -> None:
+def test_manager_that_cannot_choose_an_address_reports_the_remedy(kind: str, interfaces: Interfaces) -> None:
     result = _check_address(_identity(kind), interfaces)
     assert result.identity == _identity(kind)
     assert "advertised address 192.0.2.7 is no longer assigned" in result.error
-    assert reason in result.error
-    assert "leave the swarm and rejoin" in result.error
+    assert "shoal swarm join --advertise-addr" in result.error
 
 
 @pytest.mark.parametrize("kind", [ADDRESS_AUTOMATIC, ADDRESS_LOCAL])
-def test_worker_advertises_its_source_address_toward_the_managers(kind: str) -> None:
-    assert (
-        _check_address(_identity(kind, "worker"), TWO_INTERFACES, source="192.0.2.8").identity.advertise
-        == "192.0.2.8:4000"
-    )
-    assert _check_address(_identity(kind, "worker"), IPV6_ONLY) == AddressCheckResult(_identity(kind, "worker"))
+@pytest.mark.parametrize("role", ["manager", "worker"])
+def test_node_advertises_its_source_address_toward_a_responding_manager(kind: str, role: str) -> None:
+    before = replace(_identity(kind, role), listen="192.0.2.7:4000", data_path="192.0.2.7")
+    after = _check_address(before, TWO_INTERFACES, source="198.51.100.7", peer="n2").identity
+    assert after.advertise == after.listen == "198.51.100.7:4000"
+    assert after.data_path == "198.51.100.7"
+
+
+@pytest.mark.parametrize("role", ["manager", "worker"])
+def test_node_keeps_its_address_while_its_vpn_is_down(role: str) -> None:
+    identity = _identity(ADDRESS_LOCAL, role, advertise="100.64.0.7:2377")
+    assert _check_address(identity, NEW, source="192.0.2.8").identity == identity
 
 
 @pytest.mark.parametrize("kind", [ADDRESS_AUTOMATIC, ADDRESS_LOCAL, ADDRESS_EXTERNAL])
