@@ -10,5 +10,6 @@ EXPENDABLE_OOM_SCORE_ADJUSTMENT = 1000
 
 def mark_expendable(pid: int | None = None) -> None:
     """Mark a process, by default this one, and its future children. They would otherwise inherit the daemon's protection."""
+    process = Path(f"/proc/{pid}") if pid else Path("/proc/self")
     with suppress(OSError):  # the process may have exited
-        (Path(f"/proc/{pid or 'self'}") / "oom_score_adj").write_text(str(EXPENDABLE_OOM_SCORE_ADJUSTMENT))
+        (process / "oom_score_adj").write_text(str(EXPENDABLE_OOM_SCORE_ADJUSTMENT))
