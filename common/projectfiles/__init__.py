@@ -12,7 +12,8 @@ The sender is the CLI, or the daemon that follows a git repository. The modules,
     layout     which volume holds each path
     listing    the files of a path
     contents   which of those files are sent, and when a deploy is refused
-    manifest   the checkout's ignore rules, which `gitignore` matches
+    checkout   which of them Git tracks
+    manifest   that information and the ignore rules, which `tracking` and `gitignore` look up
     comparison what those files would change on the cluster
     generation the image with the path's next files
     mounts     the rewritten project

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from common.errors import InvalidArgument
 from common.fs.file_tree import LocalTree, TreeEntry, stream_tar
 from common.projectfiles.listing import DIRECTORY, SYMLINK, FileEntry, Listing, relative_name
-from common.projectfiles.manifest import MANIFEST_NAME, FilesManifest
+from common.projectfiles.manifest import MANIFEST_NAME, TRACKING_NAME, FilesManifest
 
 _MAX_MAPPED_ID = 65535  # the highest ID that every user namespace maps
 
@@ -18,6 +18,7 @@ def listing_to_tree(source: str, listing: Listing, manifest: FilesManifest) -> L
     """Return the tree of a listing of `source`. Blocking. Raises InvalidArgument."""
     tree = LocalTree()
     tree.add_generated(MANIFEST_NAME, manifest.encode())
+    tree.add_generated(TRACKING_NAME, manifest.tracking.encode())
     add_listing(tree, source, listing, has_owners=manifest.has_owners)
     return tree
 

@@ -34,6 +34,10 @@ class Comparison(NamedTuple):
     skipped: Sequence[str] = ()
     ignored: Sequence[str] = ()
     unverified: Sequence[str] = ()
+    uncommitted: Sequence[str] = ()
+    added: Sequence[str] = ()
+    replaced: Sequence[str] = ()
+    senders: Mapping[str, str] = {}
 
 
 class NextFiles(NamedTuple):
@@ -42,6 +46,10 @@ class NextFiles(NamedTuple):
     listing: Listing
     manifest: FilesManifest
     digest: str
+
+    def with_tracking(self, **changes: Any) -> NextFiles:
+        tracking = self.manifest.tracking._replace(**changes)
+        return self._replace(manifest=self.manifest._replace(tracking=tracking))
 
 
 def compare_files(
@@ -52,6 +60,7 @@ def compare_files(
         "Volume": volume,
         "Files": encode_listing(files.listing),
         "Manifest": files.manifest.encode().decode(),
+        "Tracking": files.manifest.tracking.encode().decode(),
         "Policy": policy,
         "Image": image,
         "HasVolume": has_volume,
@@ -68,6 +77,10 @@ def compare_files(
         skipped=response.get("Skipped", ()),
         ignored=response.get("Ignored", ()),
         unverified=response.get("Kept", ()),
+        uncommitted=response.get("Uncommitted", ()),
+        added=response.get("Added", ()),
+        replaced=response.get("Replaced", ()),
+        senders=response.get("Senders", {}),
     )
 
 
@@ -78,7 +91,9 @@ def keeps_deployed_files(files: NextFiles, comparison: Comparison) -> bool:
 
 
 def apply_comparison(files: NextFiles, comparison: Comparison) -> NextFiles:
-    """Leave out the skipped files, and protect them and the missing ignored ones from deletion."""
+    """Leave out the skipped files, and protect them and the missing untracked ones from deletion."""
+    if comparison.is_complete:
+        files = files.with_tracking(senders=comparison.senders)
     kept = sorted({*comparison.skipped, *comparison.ignored})
     if not kept:
         return files

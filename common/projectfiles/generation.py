@@ -8,7 +8,9 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from common.compose.errors import ComposeError
+from common.fs.local_git import GitError
 from common.project_paths import CONTENT_NAME, DATA, FILES, SEED, display_path, files_repository
+from common.projectfiles.checkout import FOLLOWED_CHECKOUT, PathCheckout
 from common.projectfiles.comparison import (
     CheckFiles,
     Comparison,
@@ -17,11 +19,17 @@ from common.projectfiles.comparison import (
     compare_files,
     keeps_deployed_files,
 )
-from common.projectfiles.conflicts import check_no_conflicts, describe_comparison, format_names
+from common.projectfiles.conflicts import (
+    check_checkout_is_complete,
+    check_no_conflicts,
+    describe_comparison,
+    describe_replaced_files,
+    format_names,
+)
 from common.projectfiles.contents import PathContent, PathSource
 from common.projectfiles.deployed import DeployedPaths
-from common.projectfiles.listing import DIRECTORY, Listing, encode_name, listing_digest
-from common.projectfiles.manifest import FilesManifest, read_ignore_files
+from common.projectfiles.listing import Listing, encode_name, listing_digest
+from common.projectfiles.manifest import FilesManifest, FileTracking, read_ignore_files
 
 _MAX_TAG_NAME_LENGTH = 60
 
@@ -50,14 +58,19 @@ class FileDelivery(NamedTuple):
 
 @dataclass
 class GenerationPlanner:
-    """Collects the deliveries and the notes of one deploy. Its methods block, and raise ComposeError."""
+    """Collects the deliveries and the notes of one deploy. Its methods block, and raise ComposeError.
+
+    `is_followed` means that the checkout is a followed repository's, which has only tracked files. `warnings` need the user's confirmation.
+    """
 
     stack: str
     deployed: DeployedPaths
     registry: str
     check: CheckFiles
+    is_followed: bool = False
     deliveries: list[FileDelivery] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
 
     def choose_image(self, source: PathSource, content: PathContent, listing: Listing) -> str:
         digest = listing_digest(listing)
@@ -66,12 +79,23 @@ class GenerationPlanner:
         if is_stored and not is_changed:
             return source.deployed.image
 
-        files = _describe_checkout(source, content, listing, digest)
-        if not (is_changed and self._needs_comparison(source, content, listing)):
+        files = self._describe_checkout(source, content, listing, digest)
+        if not (is_changed and self._needs_comparison(source, content)):
             return self._add_delivery(source, files, "")
-        comparison = self._compare(source, content, files)
+
+        checkout = PathCheckout(source.path, source.location)
+        comparison = self._compare(source, files)
+        if comparison.uncommitted and (deleted := checkout.find_deleted_versions({*comparison.uncommitted})):
+            files = files.with_tracking(deleted=deleted)
+            comparison = self._compare(source, files)
+
         check_no_conflicts(source, comparison.conflicts)
-        self.notes += describe_comparison(source.path, comparison)
+        if comparison.removals:
+            check_checkout_is_complete(source, comparison.removals, checkout.find_absent_parts())
+        self.notes += describe_comparison(source.path, source.policy, comparison)
+        if comparison.replaced:
+            self.warnings.append(describe_replaced_files(source.path, comparison.replaced))
+
         if is_stored and self._keeps_image(source, files, comparison):
             return source.deployed.image
         return self._add_delivery(source, apply_comparison(files, comparison), comparison.combined_digest)
@@ -81,9 +105,9 @@ class GenerationPlanner:
         if self._image_name(source, digest) == source.deployed.image:
             return
         changed = []
-        if self._needs_comparison(source, content, listing):
-            files = _describe_checkout(source, content, listing, digest)
-            comparison = self._compare(source, content, files)
+        if self._needs_comparison(source, content):
+            files = self._describe_checkout(source, content, listing, digest)
+            comparison = self._compare(source, files)
             if self._keeps_image(source, files, comparison):
                 return
             changed = sorted({*comparison.writes, *comparison.removals, *comparison.conflicts})
@@ -95,22 +119,41 @@ class GenerationPlanner:
             return keeps_deployed_files(files, comparison)
         return comparison.is_unchanged
 
-    def _needs_comparison(self, source: PathSource, content: PathContent, listing: Listing) -> bool:
+    def _describe_checkout(self, source: PathSource, content: PathContent, listing: Listing, digest: str) -> NextFiles:
+        manifest = read_ignore_files(source.path, source.location, listing)
+        tracking = self._read_tracking(source, listing)
+        manifest = manifest._replace(
+            kept=[*map(encode_name, content.databases)],
+            has_owners=sys.platform == "linux" and content.policy != DATA,
+            tracking=tracking._replace(senders={CONTENT_NAME: tracking.checkout}),
+        )
+        return NextFiles(listing, manifest, digest)
+
+    def _read_tracking(self, source: PathSource, listing: Listing) -> FileTracking:
+        if self.is_followed:
+            return FileTracking(FOLLOWED_CHECKOUT, untracked=[])
+        checkout = PathCheckout(source.path, source.location)
+        try:
+            return checkout.read_tracking(listing)
+        except GitError as error:
+            self.notes.append(f"using .gitignore to find the tracked files in {display_path(source.path)}: {error}")
+            return FileTracking(checkout.id)
+
+    def _needs_comparison(self, source: PathSource, content: PathContent) -> bool:
         if content.policy in (DATA, SEED):
             return False
-        is_directory = listing[CONTENT_NAME].kind == DIRECTORY
-        return source.path in self.deployed.volumes or (is_directory and self._is_stored(source.deployed.image))
+        return source.path in self.deployed.volumes or self._is_stored(source.deployed.image)
 
-    def _compare(self, source: PathSource, content: PathContent, files: NextFiles) -> Comparison:
+    def _compare(self, source: PathSource, files: NextFiles) -> Comparison:
         comparison = compare_files(
             self.check,
             files,
             volume=source.volume,
             has_volume=source.path in self.deployed.volumes,
             image=source.deployed.image,
-            policy=content.policy,
+            policy=source.policy,
         )
-        if content.policy == FILES and not comparison.is_complete:  # version 0.2.0 compares without the policy
+        if source.policy == FILES and not comparison.is_complete:  # version 0.2.0 compares without the policy
             return Comparison()
         return comparison
 
@@ -141,13 +184,6 @@ class GenerationPlanner:
             raise ComposeError(source.where, f"{message}: start the daemon with --registry localhost:5000")
         name = re.sub(r"[^a-zA-Z0-9_.]+", "-", source.path)[-_MAX_TAG_NAME_LENGTH:].lstrip(".-") or "project"
         return f"{self.registry}/{files_repository(self.stack)}:{name}-{digest}"
-
-
-def _describe_checkout(source: PathSource, content: PathContent, listing: Listing, digest: str) -> NextFiles:
-    manifest = read_ignore_files(source.path, source.location, listing)
-    has_owners = sys.platform == "linux" and content.policy != DATA
-    manifest = manifest._replace(kept=[*map(encode_name, content.databases)], has_owners=has_owners)
-    return NextFiles(listing, manifest, digest)
 
 
 def _tag(image: str) -> str:

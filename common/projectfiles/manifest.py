@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import posixpath
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -11,11 +10,31 @@ from pathlib import Path
 from typing import NamedTuple
 
 from common.fs.local_files import open_scanned_file
+from common.fs.local_git import find_work_tree
 from common.projectfiles.listing import Listing, as_valid_unicode, relative_name
 
 MANIFEST_NAME = "manifest.json"
+TRACKING_NAME = "tracking.json"  # separate, because version 0.3.0 rejects a manifest with more fields
 _IGNORE_FILE = ".gitignore"
 _MAX_IGNORE_FILE_SIZE = 1 << 18  # bytes
+
+
+class FileTracking(NamedTuple):
+    """Records where a generation's files came from, with encoded names. Versions before 0.4.0 have the defaults.
+
+    - `checkout`: the ID of the deploying checkout.
+    - `untracked`: the outermost files and directories that Git does not track. It is None without a repository.
+    - `senders`: the checkout that delivered each untracked file. A directory's entry applies to the files that have none.
+    - `deleted`: the digests of files that were committed and deleted since they were delivered.
+    """
+
+    checkout: str = ""
+    untracked: Sequence[str] | None = None
+    senders: Mapping[str, str] = {}
+    deleted: Mapping[str, str] = {}
+
+    def encode(self) -> bytes:
+        return json.dumps(self).encode()
 
 
 class FilesManifest(NamedTuple):
@@ -31,15 +50,18 @@ class FilesManifest(NamedTuple):
     ignore_files: Mapping[str, str] = {}
     kept: Sequence[str] = ()
     has_owners: bool = True
+    tracking: FileTracking = FileTracking()
 
     def encode(self) -> bytes:
-        return json.dumps(self).encode()
+        """Return the content of MANIFEST_NAME, which omits `tracking`."""
+        return json.dumps([self.location, self.ignore_files, self.kept, self.has_owners]).encode()
 
 
 def read_ignore_files(path: str, location: str, listing: Listing) -> FilesManifest:
     """Return a manifest with the `.gitignore` files above and inside the project path at `location`. Blocking."""
     source = Path(location)
-    root = _find_repository_root(path, source)
+    project_root = find_project_root(path, source)
+    root = find_work_tree(project_root) or project_root
     texts = {}
     for directory in _ignore_directories(root, source, listing):
         with suppress(OSError), open(directory / _IGNORE_FILE, "rb", opener=open_scanned_file) as file:
@@ -47,11 +69,10 @@ def read_ignore_files(path: str, location: str, listing: Listing) -> FilesManife
     return FilesManifest(_relative_to(root, source), texts)
 
 
-def _find_repository_root(path: str, source: Path) -> Path:
-    """Return the root of the working tree. In an exported tree, return the directory that contains the project and the path."""
+def find_project_root(path: str, source: Path) -> Path:
+    """Return the innermost directory that contains the project and its path `path`, which is at `source`."""
     depth = sum(component not in (".", "..", "~") for component in path.split("/"))
-    candidates = [source, *source.parents][min(depth, len(source.parents)) :]
-    return next((directory for directory in candidates if os.path.exists(directory / ".git")), candidates[0])
+    return [source, *source.parents][min(depth, len(source.parents))]
 
 
 def _ignore_directories(root: Path, source: Path, listing: Listing) -> Iterator[Path]:

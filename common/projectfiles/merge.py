@@ -10,10 +10,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import NamedTuple, Protocol
 
 from common.project_paths import CONTENT_NAME, FILES
-from common.projectfiles.gitignore import IgnoreRules
 from common.projectfiles.listing import (
     DIRECTORY,
     EMPTY_FILE,
@@ -21,11 +21,13 @@ from common.projectfiles.listing import (
     Listing,
     ancestors,
     decode_name,
+    encode_name,
     is_inside_any,
     is_placeholder,
     parent_name,
 )
 from common.projectfiles.manifest import FilesManifest
+from common.projectfiles.tracking import GitStatus
 
 
 class DeliveredFiles(NamedTuple):
@@ -34,11 +36,13 @@ class DeliveredFiles(NamedTuple):
     - `written`: the files that Shoal wrote, as it wrote them.
     - `offered`: the project's last version of files that are the application's.
     - `unverified`: the names in `written` that version 0.2.0 recorded. It also claimed files of the application.
+    - `manifest`: that of the last delivery.
     """
 
     written: Listing = {}
     offered: Listing = {}
     unverified: Collection[str] = ()
+    manifest: FilesManifest = FilesManifest()
 
 
 class CurrentFiles(Protocol):
@@ -65,23 +69,29 @@ class MergePlan:
         default_factory=list
     )  # ignored by Git, and would replace or join the application's files
     equal: list[str] = field(default_factory=list)  # the application's, and the project now has a copy
-    kept: list[str] = field(default_factory=list)  # missing from the project, but ignored by Git
+    kept: list[str] = field(default_factory=list)  # missing from the project, but untracked
+    uncommitted: list[str] = field(default_factory=list)  # the files that stay only if Git's history lacks them
+    added: list[str] = field(default_factory=list)  # the writes of new untracked files
+    replaced: list[str] = field(default_factory=list)  # the writes and removals of another checkout's untracked files
+    senders: dict[str, str] = field(default_factory=dict)  # the next `FileTracking.senders`
     unverified: list[str] = field(default_factory=list)  # missing from the project, but possibly the application's
 
 
 def plan_checkout(
     delivered: DeliveredFiles, current: CurrentFiles, project: Listing, manifest: FilesManifest, policy: str
 ) -> MergePlan:
-    """Plan the deploy of a checkout, which may lack files that Git ignores."""
+    """Plan the deploy of a checkout, which may lack untracked files or have its own versions of them."""
     planner = _MergePlanner(delivered, current, project, manifest, policy)
-    planner.keep_ignored_files()
-    return planner.plan()
+    planner.keep_untracked_files()
+    plan = planner.plan()
+    planner.compare_senders()
+    return plan
 
 
 def plan_merge(
     delivered: DeliveredFiles, current: CurrentFiles, project: Listing, manifest: FilesManifest, policy: str
 ) -> MergePlan:
-    """Plan the delivery of an image. Its manifest names the files to keep, so a rollback also removes ignored files added since."""
+    """Plan the delivery of an image. Its manifest names the files to keep, so a rollback also removes untracked files added since."""
     return _MergePlanner(delivered, current, project, manifest, policy).plan()
 
 
@@ -93,7 +103,9 @@ class _MergePlanner:
         self._current = current
         self._project = project
         self._policy = policy
-        self._ignored = IgnoreRules(manifest)
+        self._tracking = manifest.tracking
+        self._status = GitStatus(manifest)
+        self._former_status = GitStatus(delivered.manifest)
         self._kept = {decode_name(name) for name in manifest.kept}
         self._missing = sorted(delivered.written.keys() - project.keys())
         self._changed = sorted(name for name, entry in project.items() if entry != self._last_version(name))
@@ -101,18 +113,43 @@ class _MergePlanner:
         self._application_directories: dict[str, bool] = {}
         self._plan = MergePlan()
 
-    def keep_ignored_files(self) -> None:
-        """Keep the missing files that Git ignores, except for stale output in an ignored directory that was built again."""
-        new_files = (name for name in self._changed if self._has_new_content(name) and not is_placeholder(name))
-        rebuilt = {directory for name in new_files for directory in ancestors(name)}
-        kept = set()
+    def keep_untracked_files(self) -> None:
+        """Keep the untracked files that the checkout lacks, unless `content: files` deletes them."""
+        kept = []
+        deleted = []
         for name in filter(self._is_unchanged_file, self._missing):
-            root = self._ignored.find_root(name)
-            is_stale = root in rebuilt and not self._has_application_files(parent_name(name))
-            if root and not is_stale:
-                kept.add(name if root in self._project else root)
-        self._plan.kept = sorted(kept)
-        self._kept |= kept
+            if self._is_deletable(name):
+                deleted.append(name)
+            else:
+                kept.append(name)
+
+        shrinking = {directory for name in deleted for directory in ancestors(name)}
+        self._plan.kept = sorted({self._find_missing_root(name, shrinking) for name in kept})
+        self._kept.update(self._plan.kept)
+
+        unverified = (name for name in deleted if name in self._delivered.unverified)
+        self._plan.uncommitted = sorted(name for name in (*kept, *unverified) if not self._status.rules.find_root(name))
+
+    def compare_senders(self) -> None:
+        """Find the planned changes to untracked files of other checkouts, and record this checkout as the sender of its own."""
+        checkout = self._tracking.checkout
+        senders = dict(self._delivered.manifest.tracking.senders)
+        for name in self._plan.removals:
+            senders.pop(encode_name(name), None)
+            if self._is_from_other_checkout(name) and self._is_unchanged_file(name) and self._was_untracked(name):
+                self._plan.replaced.append(name)
+
+        for name in filter(self._is_from_other_checkout, self._plan.writes):
+            if self._project[name].kind == DIRECTORY or not self._has_new_content(name):
+                continue
+            is_untracked = self._status.is_untracked(name)
+            if is_untracked:
+                senders[encode_name(name)] = checkout
+            if self._is_unchanged_file(name) and (is_untracked or self._former_status.is_ignored(name)):
+                self._plan.replaced.append(name)
+
+        self._plan.replaced.sort()
+        self._plan.senders = senders
 
     def plan(self) -> MergePlan:
         self._plan_removals()
@@ -124,13 +161,14 @@ class _MergePlanner:
             else:
                 self._plan_file(name)
         self._plan.removals = sorted(self._removed)
+        self._plan.added = [name for name in self._plan.writes if self._is_new_untracked_file(name)]
         return self._plan
 
     def _plan_removals(self) -> None:
         for name in self._missing:
             if is_inside_any(name, self._kept) or not self._is_unchanged_file(name):
                 continue
-            if name in self._delivered.unverified:
+            if name in self._delivered.unverified and not self._is_in_history(name):
                 self._plan.unverified.append(name)
             else:
                 self._removed.add(name)
@@ -175,8 +213,7 @@ class _MergePlanner:
             self._plan_collision(name, can_overwrite=True)
 
     def _plan_addition(self, name: str) -> None:
-        directory = next(filter(self._current.is_directory, ancestors(name)), "")
-        if directory and self._has_application_files(directory) and self._is_ignored_in(directory, name):
+        if self._would_join_application_files(name):
             self._plan.skipped.append(name)
         else:
             self._plan.writes.append(name)
@@ -189,6 +226,55 @@ class _MergePlanner:
             self._plan.writes.append(name)
         else:
             self._plan.conflicts.append(name)
+
+    def _is_deletable(self, name: str) -> bool:
+        if not self._was_untracked(name):
+            return True
+        if self._policy != FILES:
+            return False
+        root = self._status.rules.find_root(name)
+        if not root or not self._is_from_other_checkout(name):
+            return True
+        # A clone lacks keys, dependencies and uploads altogether, but a build has its own version of `dist`.
+        return root in self._changed_directories and not self._has_application_files(parent_name(name))
+
+    def _was_untracked(self, name: str) -> bool:
+        """Return whether a delivered file that the checkout lacks was untracked, or has been ignored since."""
+        if self._status.rules.find_root(name) and not self._former_status.rules.find_root(name):
+            return True
+        return self._former_status.is_untracked(name) and not self._is_in_history(name)
+
+    def _is_in_history(self, name: str) -> bool:
+        return self._tracking.deleted.get(encode_name(name)) == self._delivered.written[name].content
+
+    def _is_from_other_checkout(self, name: str) -> bool:
+        sender = self._former_status.find_sender(name)
+        return not sender or sender != self._tracking.checkout
+
+    def _is_new_untracked_file(self, name: str) -> bool:
+        is_new_file = name not in self._delivered.written and self._project[name].kind != DIRECTORY
+        return is_new_file and self._status.is_untracked(name)
+
+    def _find_missing_root(self, name: str, excluded: Collection[str]) -> str:
+        """Return the outermost directory around `name` that the project lacks, or else `name`."""
+        root = name
+        for directory in ancestors(name):
+            if directory in self._project or directory in excluded:
+                break
+            root = directory
+        return root
+
+    @cached_property
+    def _changed_directories(self) -> set[str]:
+        new_files = (name for name in self._changed if self._has_new_content(name) and not is_placeholder(name))
+        return {directory for name in new_files for directory in ancestors(name)}
+
+    @cached_property
+    def _updated_directories(self) -> set[str]:
+        """The ignored directories in which this delivery updates a file. `dist/index.html` needs the files that are new with it."""
+        updated = (name for name in self._changed if self._has_new_content(name) and self._is_unchanged_file(name))
+        directories = {*map(parent_name, updated)} - {""}
+        return {directory for directory in directories if self._status.is_ignored(directory, is_directory=True)}
 
     def _last_version(self, name: str) -> FileEntry | None:
         return self._delivered.written.get(name) or self._delivered.offered.get(name)
@@ -215,13 +301,17 @@ class _MergePlanner:
     def _is_ignored(self, name: str) -> bool:
         if name == CONTENT_NAME and self._policy == FILES:  # the setting names this very file
             return False
-        return bool(self._ignored.find_root(name, is_directory=self._project[name].kind == DIRECTORY))
+        return self._status.is_ignored(name, is_directory=self._project[name].kind == DIRECTORY)
 
-    def _is_ignored_in(self, directory: str, name: str) -> bool:
-        """Return whether an ignored name joins `directory`. A new ignored directory in a tracked one, such as `dist`, does not."""
-        if directory == parent_name(name) and self._project[name].kind != DIRECTORY:
-            return self._is_ignored(name)
-        return bool(self._ignored.find_root(directory, is_directory=True))
+    def _would_join_application_files(self, name: str) -> bool:
+        """Return whether an ignored name would be added next to the application's files, as a laptop's cache or test data would."""
+        directory = next(filter(self._current.is_directory, ancestors(name)), "")
+        if not (directory and self._has_application_files(directory) and self._is_ignored(name)):
+            return False
+        if directory in self._updated_directories:
+            return False
+        is_file_in_directory = directory == parent_name(name) and self._project[name].kind != DIRECTORY
+        return is_file_in_directory or bool(self._status.rules.find_root(directory, is_directory=True))
 
     def _has_application_files(self, directory: str) -> bool:
         if directory not in self._application_directories:

@@ -59,7 +59,7 @@ MAX_VOLUME_NAME_LENGTH = 200  # leaves room in a file name for the suffixes of r
 
 
 class ProjectPathPlan(NamedTuple):
-    """Holds the rewritten project, the files to send, and notes for the user.
+    """Holds the rewritten project, the files to send, and notes for the user. `warnings` need confirmation.
 
     `new_volumes` lists the paths that get their first volume although no setting asks for one.
     """
@@ -67,6 +67,7 @@ class ProjectPathPlan(NamedTuple):
     project: dict[str, dict[str, dict[str, Any]]]
     deliveries: list[FileDelivery]
     notes: list[str]
+    warnings: list[str]
     new_volumes: list[PathSource]
 
 
@@ -81,6 +82,7 @@ def plan_project_paths(
     cache_directory: str = "",
     *,
     keeps_deployed_files: bool = False,
+    is_followed: bool = False,
 ) -> ProjectPathPlan:
     """Plan the paths that the `selected` services mount, or those of all services if it is empty. Blocking. Raises ComposeError.
 
@@ -88,7 +90,7 @@ def plan_project_paths(
     """
     moves = PathMoves(stack, paths, deployed.volumes)
     current = moves.with_current_paths(deployed)
-    generations = GenerationPlanner(stack, current, registry, check)
+    generations = GenerationPlanner(stack, current, registry, check, is_followed)
     planner = _MountPlanner(
         stack, project, without_move_settings(paths), current, moves, generations, cache_directory, keeps_deployed_files
     )
@@ -127,6 +129,7 @@ class _MountPlanner:
             {section: dict(entries) for section, entries in project.items()},
             deliveries=generations.deliveries,
             notes=generations.notes,
+            warnings=generations.warnings,
             new_volumes=[],
         )
 

@@ -22,11 +22,15 @@ VOLUME_PRIMARY_PATH = "/shoal/v1/volume-primary"  # on the manager's UNIX socket
 
 
 class CheckFilesRequest(Spec, frozen=True, kw_only=True):
-    """Lists the files that a deploy would deliver to `volume`. `image` has the deployed files. `manifest` is a FilesManifest."""
+    """Lists the files that a deploy would deliver to `volume`. `image` has the deployed files.
+
+    `manifest` is a FilesManifest, and `tracking` is its FileTracking.
+    """
 
     volume: str
     files: dict[str, FileEntry]
     manifest: str = "[]"
+    tracking: str = "[]"
     policy: str = ""
     image: str = ""
     has_volume: bool = True
@@ -37,7 +41,7 @@ class CheckFilesResponse(Spec, frozen=True, kw_only=True):
 
     - `is_complete`: false if the volume does not exist yet, and from version 0.2.0, which sets only `conflicts` and `kept`.
     - `is_unchanged`: the path has the files of the request's image, and the deploy would not change them.
-    - `combined_digest`: for a path without a volume, the digest of the request's files together with the ignored ones.
+    - `combined_digest`: for a path without a volume, the digest of the request's files together with the untracked ones that it lacks.
     """
 
     conflicts: list[str] = []
@@ -47,6 +51,10 @@ class CheckFilesResponse(Spec, frozen=True, kw_only=True):
     overwrites: list[str] = []
     skipped: list[str] = []
     ignored: list[str] = []
+    uncommitted: list[str] = []
+    added: list[str] = []
+    replaced: list[str] = []
+    senders: dict[str, str] = {}
     is_complete: bool = False
     is_unchanged: bool = False
     combined_digest: str = ""

@@ -2,6 +2,7 @@
 
 import io
 import shutil
+import subprocess
 import tarfile
 from pathlib import Path
 
@@ -36,12 +37,33 @@ class ProjectVolume:
         self.content = self.root / "content"
         self.checkout = directory / "project/app"
         self.deployed = DeployedContent()
+        self.warnings = ""
         self._images = directory / "images"
         for path in (self.root, self.checkout, self._images):
             path.mkdir(parents=True)
 
     def ignore(self, *patterns: str) -> None:
         (self.checkout.parent / ".gitignore").write_text("\n".join(patterns))
+
+    def git(self, *arguments: str) -> None:
+        settings = ["-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "protocol.file.allow=always"]
+        subprocess.run(["git", *settings, *arguments], cwd=self.checkout.parent, check=True, capture_output=True)
+
+    def commit(self, *forced: str) -> None:
+        self.git("init")
+        self.git("add", "--all")
+        self.git("add", "--force", *forced)
+        self.git("commit", "--allow-empty", "-m", "change")
+
+    def clone(self) -> None:
+        """Continue in another checkout: a clone of the repository, or a copy of a project that has none."""
+        project = self.checkout.parent
+        target = project.with_name(f"{project.name}-clone")
+        if (project / ".git").exists():
+            self.git("clone", ".", str(target))
+        else:
+            shutil.copytree(project, target)
+        self.checkout = target / "app"
 
     def files(self) -> dict[str, str]:
         return read_files(self.content)
@@ -53,6 +75,9 @@ class ProjectVolume:
     def deploy(self, files: dict[str, str], policy: str = AUTOMATIC) -> str:
         """Deploy a checkout with these files, and return the plan's notes."""
         self.check_out(files)
+        return self.up(policy)
+
+    def up(self, policy: str = AUTOMATIC) -> str:
         notes = self.send(policy)
         self.start_task()
         return notes
@@ -70,6 +95,7 @@ class ProjectVolume:
                     archive.extraction_filter = lambda member, path: member
                     archive.extractall(self._images / delivery.tag, numeric_owner=True)
         self.deployed = DeployedContent(image, DATA_PATH, content.policy)
+        self.warnings = "\n".join(planner.warnings)
         return "\n".join(planner.notes)
 
     def roll_back(self, generation: DeployedContent) -> None:

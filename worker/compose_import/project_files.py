@@ -7,7 +7,6 @@ from pathlib import Path
 
 from common.errors import Conflict
 from common.model.compose_import import ComposeImport
-from common.projectfiles.gitignore import IgnoreRules
 from common.projectfiles.listing import (
     DIRECTORY,
     FileEntry,
@@ -17,6 +16,7 @@ from common.projectfiles.listing import (
 )
 from common.projectfiles.merge import DeliveredFiles
 from common.projectfiles.node_files import describe_missing_files
+from common.projectfiles.tracking import GitStatus
 from worker.runtime.syscalls import open_directory
 from worker.volumes.project_record import DeliveryRecord, write_record
 from worker.volumes.project_tree import ProjectTree, read_manifest, scan_image
@@ -42,9 +42,9 @@ def _list_read_only_files(record: ComposeImport, source: str) -> Listing:
 
 
 def list_tracked_files(image_root: Path) -> Listing:
-    ignored = IgnoreRules(read_manifest(image_root))
+    status = GitStatus(read_manifest(image_root))
     files = _without_directories(scan_image(image_root))
-    return {name: entry for name, entry in files.items() if not ignored.find_root(name)}
+    return {name: entry for name, entry in files.items() if not status.is_ignored(name)}
 
 
 def adopt_files(volume: Path, checkout: Listing) -> list[str]:

@@ -23,7 +23,7 @@ from common.projectfiles.listing import (
     listing_digest,
     parent_name,
 )
-from common.projectfiles.manifest import FilesManifest
+from common.projectfiles.manifest import FilesManifest, FileTracking
 from common.projectfiles.merge import DeliveredFiles, plan_checkout
 from common.protocol.project_files_api import CheckFilesRequest, CheckFilesResponse
 from worker.runtime.syscalls import open_directory
@@ -42,14 +42,17 @@ def check_volume(volume: Path, request: CheckFilesRequest) -> CheckFilesResponse
 
 
 def check_image(image_root: Path, request: CheckFilesRequest) -> CheckFilesResponse:
-    """Compare with the deployed image of a path that has no volume. Its ignored files must be carried into the next image."""
+    """Compare with the deployed image of a path that has no volume. Its untracked files must be carried into the next image."""
     deployed = scan_image(image_root)
     project = _decode_files(request)
     with open_directory(image_root) as root:
-        response = _compare(DeliveredFiles(written=deployed), root, project, request)
+        response = _compare(
+            DeliveredFiles(written=deployed, manifest=read_manifest(image_root)), root, project, request
+        )
     carried = _find_carried_files(deployed, project, response.ignored)
     digest = listing_digest({**carried, **project}) if carried else ""
-    return replace(response, combined_digest=digest, conflicts=[], skipped=[])
+    replaced = sorted({*response.replaced, *response.conflicts, *response.skipped})  # a file in place of a directory
+    return replace(response, combined_digest=digest, replaced=replaced, conflicts=[], skipped=[])
 
 
 def stream_combined_image(deployed_root: Path, uploaded_root: Path) -> Iterator[bytes]:
@@ -84,10 +87,11 @@ def _decode_files(request: CheckFilesRequest) -> Listing:
 def _compare(delivered: DeliveredFiles, root: int, project: Listing, request: CheckFilesRequest) -> CheckFilesResponse:
     try:
         manifest = msgspec.json.decode(request.manifest, type=FilesManifest)
+        tracking = msgspec.json.decode(request.tracking, type=FileTracking)
     except msgspec.MsgspecError as error:
         raise ValueError(f"invalid manifest: {error}") from None
     tree = ProjectTree(root)
-    plan = plan_checkout(delivered, tree, project, manifest, request.policy)
+    plan = plan_checkout(delivered, tree, project, manifest._replace(tracking=tracking), request.policy)
     return CheckFilesResponse(
         is_complete=True,
         is_unchanged=not (plan.writes or plan.removals or plan.conflicts or plan.equal),
@@ -98,6 +102,10 @@ def _compare(delivered: DeliveredFiles, root: int, project: Listing, request: Ch
         skipped=_encode_outermost(plan.skipped),
         ignored=_encode_outermost(plan.kept),
         kept=_encode_outermost(plan.unverified),
+        uncommitted=[*map(encode_name, plan.uncommitted)],
+        added=[*map(encode_name, plan.added)],
+        replaced=[*map(encode_name, plan.replaced)],
+        senders=plan.senders,
     )
 
 

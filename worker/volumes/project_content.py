@@ -141,7 +141,7 @@ class _Delivery:
             for number, (name, entry) in enumerate(writes.items()):
                 _stage_file(self._source, name, entry, staging, str(number))
             syncfs(self._root)
-            write_journal(self._root, image, writes, plan.removals)
+            write_journal(self._root, image, writes, plan.removals, plan.added)
         except OSError:
             _remove_staging(self._root)
             raise
@@ -174,7 +174,7 @@ class _Delivery:
         offered |= {name: self._project[name] for name in plan.equal}
         retained = (name for name in files.written if name in self._project or is_inside_any(name, kept))
         written = {name: files.written[name] for name in retained if name not in offered}
-        return DeliveredFiles(written, offered, files.unverified)
+        return DeliveredFiles(written, offered, files.unverified, self._manifest)
 
     def _directory_mode(self, name: str) -> int:
         return _EMPTY_DIRECTORY_MODE if self._opens_directories else self._project[name].mode

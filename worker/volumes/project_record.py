@@ -29,6 +29,7 @@ from common.projectfiles.listing import (
     encode_listing,
     encode_name,
 )
+from common.projectfiles.manifest import FilesManifest
 from common.projectfiles.merge import DeliveredFiles
 from worker.runtime.syscalls import open_directory
 from worker.volumes.project_tree import ProjectTree, find_status, open_parent, read_json
@@ -50,6 +51,7 @@ class StoredDeliveryRecord(msgspec.Struct, frozen=True):
     retained: list[str] = []
     has_owners: bool = True
     is_root_only: bool = False
+    manifest: FilesManifest = FilesManifest()
 
 
 class DeliveryJournal(msgspec.Struct, frozen=True):
@@ -58,6 +60,7 @@ class DeliveryJournal(msgspec.Struct, frozen=True):
     image: str
     writes: dict[str, FileEntry]
     removals: list[str]
+    untracked: list[str] = []
 
 
 class DeliveryRecord(NamedTuple):
@@ -79,7 +82,10 @@ def read_record(root: int) -> DeliveryRecord:
     unverified = stored.files if stored.unverified is None else stored.unverified
     try:
         files = DeliveredFiles(
-            decode_listing(stored.files), decode_listing(stored.offered), {*map(decode_name, unverified)}
+            decode_listing(stored.files),
+            decode_listing(stored.offered),
+            {*map(decode_name, unverified)},
+            stored.manifest,
         )
         record = DeliveryRecord(
             stored.image,
@@ -110,7 +116,12 @@ def _apply_journal(root: int, record: DeliveryRecord, journal: DeliveryJournal) 
             unverified.discard(name)
         written[name] = entry
         offered.pop(name, None)
-    return record._replace(image=journal.image, files=DeliveredFiles(written, offered, unverified), is_complete=False)
+
+    # The manifest does not describe the files that this delivery has added.
+    manifest = record.files.manifest
+    added = {*map(encode_name, written.keys() - record.files.written.keys())}.intersection(journal.untracked)
+    files = DeliveredFiles(written, offered, unverified, manifest._replace(kept=[*manifest.kept, *sorted(added)]))
+    return record._replace(image=journal.image, files=files, is_complete=False)
 
 
 def write_record(root: int, record: DeliveryRecord) -> None:
@@ -124,12 +135,16 @@ def write_record(root: int, record: DeliveryRecord) -> None:
         retained=list(record.retained),
         has_owners=record.has_owners,
         is_root_only=record.is_root_only,
+        manifest=record.files.manifest,
     )
     write_json(root, RECORD_NAME, stored)
 
 
-def write_journal(root: int, image: str, writes: Listing, removals: Sequence[str]) -> None:
-    write_json(root, JOURNAL_NAME, DeliveryJournal(image, encode_listing(writes), [*map(encode_name, removals)]))
+def write_journal(root: int, image: str, writes: Listing, removals: Sequence[str], untracked: Sequence[str]) -> None:
+    journal = DeliveryJournal(
+        image, encode_listing(writes), [*map(encode_name, removals)], [*map(encode_name, untracked)]
+    )
+    write_json(root, JOURNAL_NAME, journal)
 
 
 def write_json(root: int, name: str, value: msgspec.Struct) -> None:

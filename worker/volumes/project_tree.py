@@ -17,7 +17,7 @@ import msgspec
 
 from common.project_paths import CONTENT_NAME
 from common.projectfiles.listing import SYMLINK, FileEntry, Listing, format_digest, scan_path
-from common.projectfiles.manifest import MANIFEST_NAME, FilesManifest
+from common.projectfiles.manifest import MANIFEST_NAME, TRACKING_NAME, FilesManifest, FileTracking
 from worker.runtime.syscalls import (
     lstat_without_symlinks,
     open_directory,
@@ -122,4 +122,6 @@ def scan_image(image_root: Path) -> Listing:
 
 def read_manifest(image_root: Path) -> FilesManifest:
     with open_directory(image_root) as root:
-        return read_json(root, MANIFEST_NAME, FilesManifest) or FilesManifest()
+        manifest = read_json(root, MANIFEST_NAME, FilesManifest) or FilesManifest()
+        tracking = read_json(root, TRACKING_NAME, FileTracking) or FileTracking()
+    return manifest._replace(tracking=tracking)

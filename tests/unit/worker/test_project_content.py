@@ -73,14 +73,17 @@ def test_ignored_test_data_is_skipped_without_a_restart(volume, policy):
     assert volume.deployed == before
 
 
-def test_a_clone_keeps_ignored_files_and_a_build_replaces_its_stale_output(volume):
+def test_a_clone_keeps_ignored_files_and_only_content_files_deletes_stale_output(volume):
     volume.ignore("*.pem", "vendor/", "dist/")
     volume.deploy({"app.py": "1", "key.pem": "key", "vendor/lib": "lib", "dist/1.js": "1"})
     before = volume.deployed
     assert volume.deploy({"app.py": "1"}).endswith("./app/dist, ./app/key.pem, ./app/vendor")
     assert volume.deployed == before
+    volume.clone()
     volume.deploy({"app.py": "2", "dist/2.js": "2"})
-    assert volume.files() == {"app.py": "2", "key.pem": "key", "vendor/lib": "lib", "dist/2.js": "2"}
+    assert "dist/1.js" in volume.files()
+    volume.deploy({"app.py": "2", "dist/3.js": "3"}, FILES)
+    assert volume.files() == {"app.py": "2", "key.pem": "key", "vendor/lib": "lib", "dist/3.js": "3"}
 
 
 def test_a_rollback_removes_an_ignored_file_but_a_clone_of_the_old_commit_does_not(volume):

@@ -69,7 +69,7 @@ class Scenario:
         self.start_task()
         deleted = before.keys() - self.volume.files().keys()
         assert all(f"./app/{name}" in notes for name in deleted)
-        assert not deleted & {"key.tmp", "uploads/b.tmp"}
+        assert not any(".tmp" in name for name in deleted)
 
     def roll_back(self) -> None:
         self.history.append(self.random.choice(self.history))

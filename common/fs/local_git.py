@@ -1,0 +1,43 @@
+"""Runs read-only git commands in the user's checkout."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from pathlib import Path
+
+_GIT_TIMEOUT = 20  # seconds
+# Git sets these for hooks, often as relative paths. They would select another repository than the directory's.
+_HOOK_VARIABLES = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE")
+
+
+class GitError(Exception):
+    """Git is not installed, or a command failed."""
+
+
+def find_work_tree(path: Path) -> Path | None:
+    """Return the root of the innermost working tree that contains the resolved `path`."""
+    return next((directory for directory in (path, *path.parents) if os.path.exists(directory / ".git")), None)
+
+
+def run_git(directory: Path, *arguments: str) -> bytes:
+    """Return the command's output. Blocking. Raises GitError."""
+    command = ["git", "-C", str(directory), "--no-optional-locks", "-c", "core.fsmonitor=false", *arguments]
+    environment = {name: value for name, value in os.environ.items() if name not in _HOOK_VARIABLES}
+    try:
+        result = subprocess.run(
+            command, stdin=subprocess.DEVNULL, capture_output=True, env=environment, timeout=_GIT_TIMEOUT, check=False
+        )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise GitError(f"cannot run git: {error}") from None
+    if result.returncode:
+        raise GitError(result.stderr.decode(errors="replace").partition("\n")[0])
+    return result.stdout
+
+
+def query_git(directory: Path, *arguments: str) -> str:
+    """Return the command's output as text, or "" if it fails. Blocking."""
+    try:
+        return run_git(directory, *arguments).decode(errors="replace").strip()
+    except GitError:
+        return ""

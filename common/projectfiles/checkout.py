@@ -1,0 +1,93 @@
+"""Reads from Git which files of a project path are tracked. Everything here blocks."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import socket
+import unicodedata
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from common.fs.local_git import GitError, find_work_tree, query_git, run_git
+from common.project_paths import CONTENT_NAME
+from common.projectfiles.listing import Listing, ancestors, encode_name, format_digest, parent_name
+from common.projectfiles.manifest import FileTracking, find_project_root
+
+FOLLOWED_CHECKOUT = "followed"
+_SUBMODULE_MODE = "160000"
+_CHECKOUT_ID_LENGTH = 12
+
+
+class PathCheckout:
+    """Queries the working tree that holds the project path `path`, which is at `location`."""
+
+    def __init__(self, path: str, location: str) -> None:
+        self._project_root = find_project_root(path, Path(location))
+        source = Path(os.path.realpath(location))
+        self._is_directory = source.is_dir()
+        self._directory = source if self._is_directory else source.parent
+        self._pathspec = "." if self._is_directory else f":(literal){source.name}"
+
+    @property
+    def id(self) -> str:
+        """Distinguishes this checkout from others, also from one at the same path on another machine."""
+        inode = os.stat(self._project_root).st_ino if self._project_root.exists() else 0
+        description = ascii((socket.gethostname(), str(self._project_root), inode))
+        return hashlib.sha256(description.encode()).hexdigest()[:_CHECKOUT_ID_LENGTH]
+
+    def read_tracking(self, listing: Listing) -> FileTracking:
+        """Describe the files of the listing. Raises GitError."""
+        if not (self._directory.exists() and find_work_tree(self._directory)):
+            return FileTracking(self.id)
+        tracked = {self._listing_name(name) for name in self._list("ls-files", "--recurse-submodules")}
+        if not tracked and not query_git(self._project_root, "ls-tree", "--name-only", "HEAD"):
+            return FileTracking(self.id)  # an unrelated repository, such as a home directory, surrounds the project
+
+        for directory in {*map(parent_name, tracked)}:
+            tracked.update((directory, *ancestors(directory)))
+        # On macOS, Git precomposes names that the file system keeps decomposed.
+        untracked = {name for name in listing.keys() - tracked if unicodedata.normalize("NFC", name) not in tracked}
+        outermost = (name for name in untracked if parent_name(name) not in untracked)
+        return FileTracking(self.id, untracked=sorted(map(encode_name, outermost)))
+
+    def find_absent_parts(self) -> set[str]:
+        """Return the submodules that are not initialized, and the files that a sparse checkout omits."""
+        absent = set()
+        with suppress(GitError):
+            for line in self._list("ls-files", "-t", "--stage"):
+                details, _, name = line.partition("\t")
+                status, mode, *_ = details.split()
+                is_empty_submodule = mode == _SUBMODULE_MODE and not (self._directory / name / ".git").exists()
+                if is_empty_submodule or status == "S":
+                    absent.add(self._listing_name(name))
+        return absent
+
+    def find_deleted_versions(self, encoded_names: Collection[str]) -> dict[str, str]:
+        """Return the content digest of the last committed version of each of the files that was deleted from Git."""
+        digests: dict[str, str] = {}
+        with suppress(GitError):  # the files are then kept
+            for name, blob in self._list_deletions():
+                if name in encoded_names and name not in digests:
+                    content = run_git(self._directory, "cat-file", "blob", blob)
+                    digests[name] = format_digest(hashlib.sha256(content))
+        return digests
+
+    def _list_deletions(self) -> Iterator[tuple[str, str]]:
+        """Yield the encoded name and the blob of each deleted file, newest first."""
+        options = ("--raw", "--diff-filter=D", "--no-renames", "--no-abbrev", "--relative", "HEAD")
+        fields = self._list("diff-index", *options)
+        fields += self._list("log", "--format=", "--no-show-signature", *options)
+        for details, name in zip(fields[::2], fields[1::2], strict=False):
+            _, _, old_blob, *_ = details.split()
+            yield encode_name(self._listing_name(name)), old_blob
+
+    def _list(self, command: str, *options: str) -> list[str]:
+        output = run_git(self._directory, command, "-z", *options, "--", self._pathspec)
+        return output.decode(errors="surrogateescape").split("\0")[:-1]
+
+    def _listing_name(self, relative: str) -> str:
+        if not self._is_directory or relative == "./":
+            return CONTENT_NAME
+        return f"{CONTENT_NAME}/{relative}"

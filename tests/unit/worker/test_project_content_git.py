@@ -1,0 +1,141 @@
+"""Tests with real Git repositories that tracked files follow the checkout, and that untracked ones are protected."""
+
+import pytest
+
+from common.compose.errors import ComposeError
+from common.project_paths import FILES
+from tests.harness.project_volume import ProjectVolume, write_files
+from worker.volumes import project_content
+
+pytestmark = pytest.mark.needs("git")
+
+
+@pytest.fixture
+def volume(tmp_path, monkeypatch):
+    monkeypatch.setattr(project_content, "syncfs", lambda root: None)
+    volume = ProjectVolume(tmp_path)
+    volume.check_out({"main": "1"})
+    volume.commit()
+    return volume
+
+
+@pytest.mark.parametrize("patterns", [["uploads/"], []])
+def test_a_test_upload_in_a_clone_deletes_no_deployed_upload(volume, patterns):
+    volume.ignore(*patterns)
+    volume.commit()
+    volume.deploy({"main": "1", "uploads/a/photo": "real"})
+    volume.clone()
+    notes = volume.deploy({"main": "1", "uploads/local/photo": "test"})
+    assert "adding untracked files: ./app/uploads/local/photo" in notes
+    volume.deploy({"main": "2"})
+    assert volume.files()["uploads/a/photo"] == "real"
+
+
+def test_tracked_files_that_match_an_ignore_rule_follow_the_commit(volume):
+    volume.ignore("/app/**")
+    volume.check_out({"index": "home", "debug": "1"})
+    volume.commit("app")
+    volume.up()
+    write_files(volume.content, {"error_log": "warning"})
+    volume.check_out({"index": "require cart", "cart": "1"})
+    volume.commit("app")
+    volume.up()
+    assert volume.files() == {"index": "require cart", "cart": "1", "error_log": "warning"}
+
+    write_files(volume.content, {"cart": "edited on the server"})
+    with pytest.raises(ComposeError, match=r"would overwrite \./app/cart"):
+        volume.deploy({"index": "new", "cart": "2"})
+
+
+def test_only_replacing_another_checkouts_untracked_file_needs_confirmation(volume):
+    volume.ignore("config/")
+    volume.commit()
+    volume.deploy({"main": "1", "config/db": "first", "config/key": "production"})
+    volume.deploy({"main": "1", "config/db": "production", "config/key": "production"})
+    assert not volume.warnings
+
+    volume.clone()
+    volume.deploy({"main": "2", "config/db": "production"})
+    assert not volume.warnings
+    volume.deploy({"main": "3", "config/db": "laptop"})
+    assert volume.warnings.endswith(": ./app/config/db")
+    volume.deploy({"main": "3", "config/db": "laptop again", "config/key": "laptop"})
+    assert volume.warnings.endswith(": ./app/config/key")
+
+
+@pytest.mark.parametrize("commits_deletion", [True, False])
+def test_a_file_that_was_committed_after_its_deploy_is_deleted_with_the_checkouts(volume, commits_deletion):
+    volume.deploy({"main": "1", "new": "1"})
+    volume.commit()
+    volume.check_out({"main": "1"})
+    if commits_deletion:
+        volume.commit()
+        volume.clone()
+    volume.up()
+    assert volume.files() == {"main": "1"}
+    assert not volume.warnings
+
+
+def test_an_untracked_file_is_kept_if_the_history_has_only_another_version(volume):
+    for files in ({"main": "1", "db": "example"}, {"main": "1"}):
+        volume.check_out(files)
+        volume.commit()
+    volume.deploy({"main": "1", "db": "production"})
+    volume.deploy({"main": "2"})
+    assert volume.files() == {"main": "2", "db": "production"}
+
+
+def test_a_file_that_a_commit_untracks_and_ignores_is_kept(volume):
+    volume.check_out({"main": "1", "db": "production"})
+    volume.commit()
+    volume.up()
+    volume.ignore("db")
+    volume.git("rm", "--cached", "app/db")
+    volume.commit()
+    volume.clone()
+    volume.deploy({"main": "2"})
+    volume.deploy({"main": "3"})
+    assert volume.files() == {"main": "3", "db": "production"}
+
+
+def test_content_files_deletes_the_checkouts_own_untracked_files(volume):
+    volume.ignore("*.pem")
+    volume.deploy({"main": "1", "scratch": "1", "key.pem": "key"})
+    assert "content: files" in volume.deploy({"main": "1"})
+    assert len(volume.files()) == 3
+    volume.up(FILES)
+    assert volume.files() == {"main": "1"}
+
+
+def test_a_rebuilt_directory_is_delivered_whole_next_to_the_applications_file(volume):
+    volume.ignore("dist/")
+    volume.commit()
+    volume.deploy({"main": "1", "dist/index": "1.js", "dist/1.js": "1"})
+    write_files(volume.content, {"dist/settings.js": "generated at startup"})
+    volume.clone()
+    build = {"main": "1", "dist/index": "2.js", "dist/2.js": "2"}
+    volume.deploy(build)
+    assert build.items() <= volume.files().items()
+
+
+@pytest.mark.parametrize("location", ["app/theme", "app"])
+def test_a_clone_without_its_submodule_is_refused(volume, tmp_path, location):
+    theme = ProjectVolume(tmp_path / "theme")
+    theme.check_out({"style": "1"})
+    theme.commit()
+    volume.git("rm", "-r", "app")
+    volume.git("submodule", "add", str(theme.checkout.parent), location)
+    volume.commit()
+    volume.up()
+    volume.clone()
+    with pytest.raises(ComposeError, match="git submodule update"):
+        volume.up()
+    volume.git("submodule", "update", "--init")
+    assert not volume.up()
+
+
+def test_a_repository_that_git_cannot_read_deletes_no_untracked_file(volume):
+    volume.deploy({"main": "1", "upload": "real"})
+    (volume.checkout.parent / ".git/index").write_text("damaged")
+    assert "using .gitignore" in volume.deploy({"main": "2"})
+    assert volume.files() == {"main": "2", "upload": "real"}
