@@ -98,6 +98,8 @@ class ComposeProject(NamedTuple):
     options: ComposeProjectOptions = ComposeProjectOptions()
     pulls_always: bool = False  # services with data follow their tags too
     import_choice: str = ASK_ABOUT_IMPORT
+    is_followed: bool = False  # the checkout is the cluster's own, of a followed repository
+    is_confirmed: bool = False  # differences from the deployed checkout are only reported, as with --yes
 
 
 class ProjectLoader:

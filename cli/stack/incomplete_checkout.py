@@ -31,14 +31,17 @@ def find_setting_differences(
 
     The losses of all services count, also in a partial deploy, because its origin replaces the one that later deploys are compared with.
     """
+    has_stored_variables = bool(project.compose.variables.stored.values)
     if not origin:
-        return find_local_value_differences(project, lambda _: False)
+        return find_local_value_differences(project, lambda _: False) if has_stored_variables else []
     comparison = _CheckoutComparison(client, project, origin)
     differences = []
     if losses := [*comparison.describe_other_compose_files(), *comparison.describe_missing_env_files()]:
         lines = [f"Stack {project.name} was last deployed with other files.", *map(escape_control_chars, losses)]
         differences.append(CheckoutDifference("\n".join(lines), stops_script=True))
-    return differences + find_local_value_differences(project, comparison.keeps_setting)
+    if has_stored_variables or origin.get("Directory") != project.files.directory:
+        differences += find_local_value_differences(project, comparison.keeps_setting)
+    return differences
 
 
 class _CheckoutComparison:

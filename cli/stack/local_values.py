@@ -1,4 +1,4 @@
-"""Finds the values from a shell or an uncommitted env file that would change a stack with stored variables."""
+"""Finds the values from a shell or an uncommitted env file that would change a stack."""
 
 from __future__ import annotations
 
@@ -35,8 +35,6 @@ def find_local_value_differences(
     project: ComposeProject, keeps_setting: Callable[[Sequence[str]], bool]
 ) -> list[CheckoutDifference]:
     """`keeps_setting` returns whether the deploy leaves the setting at a path as it is. Raises ComposeError."""
-    if not project.compose.variables.stored.values:
-        return []
     names_by_file = defaultdict(set)
     for local in (*_find_interpolated_values(project), *_find_env_file_values(project)):
         if _is_selected(project, local) and not _is_deployed(project, local) and not keeps_setting(local.setting):
@@ -50,7 +48,8 @@ def find_local_value_differences(
     ]
     if not lines:
         return []
-    heading = f"Stack {project.name} has stored variables, but these local values would change it:"
+    reason = "has stored variables" if project.compose.variables.stored.values else "was deployed from another checkout"
+    heading = f"Stack {project.name} {reason}, but these local values would change it:"
     remedy = "Store the stack's values with `shoal env set` or `shoal env import`, and remove the others."
     return [CheckoutDifference("\n".join([heading, *lines, remedy]))]
 

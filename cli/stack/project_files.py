@@ -61,6 +61,7 @@ class ProjectFileSender:
                 self._check,
                 user_scan_cache_directory(),
                 keeps_deployed_files=project.keeps_deployed_files,
+                is_followed=project.is_followed,
             )
             is_undecided = project.import_choice == ASK_ABOUT_IMPORT
             if self._plan.new_volumes and is_undecided and not node.sees_project_files(project.compose):
@@ -74,6 +75,11 @@ class ProjectFileSender:
     @property
     def notes(self) -> list[str]:
         return [escape_control_chars(note) for note in self._plan.notes]
+
+    @property
+    def warnings(self) -> list[str]:
+        """The changes that need confirmation."""
+        return [escape_control_chars(warning) for warning in self._plan.warnings]
 
     @property
     def has_uploads(self) -> bool:

@@ -18,10 +18,12 @@ from cli.credentials import image_auth_headers, stack_auth_headers
 from cli.image_digest import resolve_image_digest
 from cli.stack.backup_notes import find_backup_notes
 from cli.stack.client_mounts import find_bind_mount_notes
+from cli.stack.differences import CheckoutDifference, confirm_differences
 from cli.stack.node import DeployTargetNode
 from cli.stack.origin import describe_origin
 from cli.stack.plan import Plan
 from cli.stack.project_files import ProjectFileSender
+from cli.stack.repository import find_project_id
 from cli.stack.shared_images import find_image_building_services, with_built_image_mounts
 from cli.stack.source import read_checkout_source
 from common.compose.errors import ComposeError
@@ -75,6 +77,7 @@ def build_deployment(
     prepared = {**sections, "services": prepare_services(sections["services"])}
     origin = {
         "Directory": project.files.directory,
+        "ProjectID": find_project_id(project),
         "MovedTags": FOLLOW_ALL if project.pulls_always else KEEP_OFFICIAL,
         "KeepOrphans": project.keep_orphans,
         "ImportChoice": project.import_choice,
@@ -154,10 +157,14 @@ def send_deployment(
 
     files = ProjectFileSender(node, project, body["Project"])
     body = {**body, "Project": files.project}
-    if files.has_uploads and not dry_run:
+    if dry_run:
+        return _with_notes(files.add_to_plan(post(body, dry_run=True)), files.warnings)
+
+    confirm_differences([*map(CheckoutDifference, files.warnings)], prompt=not project.is_confirmed)
+    if files.has_uploads:
         post(body, dry_run=True)  # an upload can take long, so report errors in the file first
         files.upload()
-    return files.add_to_plan(post(body, dry_run=dry_run))
+    return files.add_to_plan(post(body, dry_run=False))
 
 
 def _post_deployment(

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import subprocess
 from pathlib import Path
 from typing import Any
 
+from common.fs.local_git import GitError, find_work_tree, run_git
 from common.text.commits import MAX_SUBJECT_LENGTH
-
-_GIT_TIMEOUT = 20  # seconds
 
 
 def read_checkout_source(directory: str) -> dict[str, Any] | None:
@@ -18,13 +16,13 @@ def read_checkout_source(directory: str) -> dict[str, Any] | None:
     """
     try:
         path = Path(directory).resolve()
-        if not _is_in_repository(path):
+        if not find_work_tree(path):
             return None
         if not _run_git(path, "ls-tree", "--name-only", "HEAD"):
             return None  # an unrelated repository, such as a home directory, surrounds the project
         head = _run_git(path, "log", "-1", "--no-show-signature", "--encoding=UTF-8", "--format=%H %s")
         changes = _run_git(path, "status", "--porcelain", "--untracked-files=normal")
-    except (OSError, subprocess.SubprocessError):
+    except (OSError, GitError):
         return None
 
     commit, _, subject = head.partition(" ")
@@ -35,13 +33,9 @@ def read_head_commit(directory: str) -> str:
     """Return the hash of the commit that is checked out, or ""."""
     path = Path(directory).resolve()
     try:
-        return _run_git(path, "rev-parse", "--verify", "HEAD") if _is_in_repository(path) else ""
-    except (OSError, subprocess.SubprocessError):
+        return _run_git(path, "rev-parse", "--verify", "HEAD") if find_work_tree(path) else ""
+    except (OSError, GitError):
         return ""
-
-
-def _is_in_repository(path: Path) -> bool:
-    return any((parent / ".git").exists() for parent in (path, *path.parents))
 
 
 def is_committed_file(file: str) -> bool:
@@ -50,11 +44,9 @@ def is_committed_file(file: str) -> bool:
     try:
         _run_git(path.parent, "ls-files", "--error-unmatch", "--", path.name)
         return not _run_git(path.parent, "status", "--porcelain", "--", path.name)
-    except (OSError, subprocess.SubprocessError):
+    except (OSError, GitError):
         return False
 
 
 def _run_git(directory: Path, *arguments: str) -> str:
-    command = ["git", "-C", str(directory), "--no-optional-locks", "-c", "core.fsmonitor=false", *arguments]
-    result = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=_GIT_TIMEOUT, check=True)
-    return result.stdout.decode(errors="replace").strip()
+    return run_git(directory, *arguments).decode(errors="replace").strip()

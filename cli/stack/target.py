@@ -21,7 +21,8 @@ from cli.session import CliSession
 from cli.show.prompt import is_interactive
 from cli.stack.differences import CheckoutDifference, confirm_differences
 from cli.stack.incomplete_checkout import find_setting_differences
-from cli.stack.request import stack_api_path
+from cli.stack.repository import describe_missing_commit, find_project_id, has_commit
+from cli.stack.request import deploying_user, stack_api_path
 from cli.stack.variables import fetch_stored_variables, warn_about_env_files
 
 
@@ -48,16 +49,43 @@ def announce_target(session: CliSession, stack: str, files: ProjectFiles | None)
     echo(f"Stack {stack} on context {session.context_name} ({session.endpoint.url}), {source}", err=True)
 
 
-def confirm_project_origin(client: DaemonClient, project: ComposeProject, *, prompt: bool = True) -> None:
+def confirm_project_origin(client: DaemonClient, project: ComposeProject) -> None:
     """Act like `confirm_origin` before a deploy, but raise CliError in a script if the checkout would strip the stack."""
     deployed = _fetch_stack_summary(client, project.name)
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
         differences = find_setting_differences(client, project, deployed.get("Origin"))
 
-    if not any(difference.stops_script for difference in differences):
+    prompt = not project.is_confirmed
+    is_clone = _is_other_clone(project, deployed)
+    if not is_clone and not any(difference.stops_script for difference in differences):
         services = (project.only or project.compose["services"]) if project.keep_orphans else ()
         differences += _find_other_files(deployed, project.name, project.files, services, "replaces", prompt=prompt)
+    differences += _find_missing_commit(project, deployed)
     confirm_differences(differences, prompt=prompt)
+
+
+def _is_other_clone(project: ComposeProject, deployed: dict[str, Any]) -> bool:
+    """Return whether the last deploy read the same compose files in another checkout of this repository."""
+    origin = deployed.get("Origin")
+    if not origin or origin["Directory"] == project.files.directory:
+        return False
+    if deployed_id := deployed.get("ProjectIDs", {}).get(origin["Directory"]):
+        return bool(deployed_id == find_project_id(project))
+
+    # Followed repositories and versions before 0.4.0 record no ID.
+    source = deployed.get("Source")
+    has_same_files = {*origin["Files"], ".env"} == {*project.files.names, ".env"}
+    return bool(source and has_same_files and has_commit(project.compose.directory, source["Commit"]))
+
+
+def _find_missing_commit(project: ComposeProject, deployed: dict[str, Any]) -> list[CheckoutDifference]:
+    """Report a checkout that is behind the stack. Users can amend or leave the commits that they deployed themselves."""
+    origin = deployed.get("Origin") or {}
+    is_own_deploy = origin.get("Directory") == project.files.directory and deployed.get("By") == deploying_user()
+    if is_own_deploy or project.is_followed:
+        return []
+    warning = describe_missing_commit(project, deployed.get("Source"))
+    return [CheckoutDifference(escape_control_chars(warning))] if warning else []
 
 
 def confirm_origin(

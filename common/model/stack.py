@@ -106,6 +106,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `volumes`: this stack's volumes on the node that received the request.
     - `stale_tasks`: the IDs of that node's tasks whose image tag now refers to another image there.
     - `directory`: the project directory on the client.
+    - `project_id`: identifies the compose files in all clones of their Git repository.
     - `keep_orphans`: keep services that were deployed from another directory, because they may belong to another project.
     - `origin`: the files that the project was read from, which clients compare before the next deploy.
     - `source`: the commit of the project's checkout, if it has one.
@@ -137,6 +138,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     volumes: list[str] = []
     stale_tasks: list[str] = []
     directory: str = ""
+    project_id: str = ""
     keep_orphans: bool = False
     origin: ProjectOrigin | None = None
     source: RevisionSource | None = None
@@ -267,6 +269,7 @@ class Stack(Object, frozen=True, kw_only=True):
     - `sync_requests`, `syncs_served`: how many polls users have requested, and how many of those have finished.
     - `files`: the generation of each project volume, by name (manager/state/path_files.py).
     - `directories`: the project directory from which `shoal up` last deployed each service, by compose key.
+    - `project_ids`: the `Deployment.project_id` of each of those directories.
     """
 
     spec: StackSpec
@@ -281,6 +284,7 @@ class Stack(Object, frozen=True, kw_only=True):
     known_hosts: str = msgspec.field(name="Hosts", default="")
     credentials: bytes = msgspec.field(name="Accounts", default=b"")
     directories: dict[str, str] = {}
+    project_ids: dict[str, str] = {}
     files: dict[str, FilesGeneration] = {}
 
     @property

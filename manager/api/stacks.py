@@ -101,7 +101,11 @@ class StacksApi(Endpoints):
         stack, services = find_stack(view, name), len(view.find(Service, "stack", name))
         if stack is None and not services:
             raise NotFound(f"nothing found in stack: {name}", ("stack", name), code=ErrorCode.NO_SUCH_STACK)
-        origins = {"Directories": stack.directories if stack else {}, "Origin": stack.origin if stack else None}
+        origins = {
+            "Directories": stack.directories if stack else {},
+            "ProjectIDs": stack.project_ids if stack else {},
+            "Origin": stack.origin if stack else None,
+        }
         if http.query_bool(request, "summary"):
             return http.json_response({**_stack_json(stack, name, services), **origins})
         with_projects = http.query_bool(request, "projects", default=True)

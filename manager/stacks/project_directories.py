@@ -1,7 +1,7 @@
 """Separates projects that share a stack only because their directories have the same name.
 
 A stack remembers the directory from which each service was deployed. A client that named the stack after its directory leaves alone
-the services that came from another directory and are not in its own file.
+the services that came from another directory and are not in its own file. Clones of one repository count as one directory.
 """
 
 from __future__ import annotations
@@ -19,17 +19,23 @@ from manager.state.lookup import summarize_names
 from manager.store.base import StoreView
 
 MAX_DIRECTORY_LENGTH = 4096  # PATH_MAX
+MAX_PROJECT_ID_LENGTH = 64
 MAX_ORIGIN_LENGTH = 16 << 10  # characters in the names of a project's directory and files
 
 
-def find_foreign_services(view: StoreView, name: str, directory: str, own: Collection[str]) -> dict[str, str]:
+def find_foreign_services(
+    view: StoreView, name: str, directory: str, own: Collection[str], project_id: str = ""
+) -> dict[str, str]:
     """Map the compose keys of the stack's services from other directories to those directories. Keys in `own` are omitted."""
     stack = find_stack(view, name)
+    if stack is None:
+        return {}
+    clones = {directory, *(other for other, id in stack.project_ids.items() if id == project_id)}
     existing = {service.spec.name for service in view.find(Service, "stack", name) if not service.pending_delete}
     return {
         key: origin
-        for key, origin in (stack.directories if stack else {}).items()
-        if origin != directory and key not in own and cluster_service_name(name, key) in existing
+        for key, origin in stack.directories.items()
+        if origin not in clones and key not in own and cluster_service_name(name, key) in existing
     }
 
 
@@ -52,6 +58,8 @@ def keep_foreign_services(view: StoreView, prepared: PreparedDeployment) -> Prep
     name, deployment = prepared.name, prepared.deployment
     if len(deployment.directory) > MAX_DIRECTORY_LENGTH:
         raise InvalidArgument(f"the project directory is longer than {MAX_DIRECTORY_LENGTH} characters")
+    if len(deployment.project_id) > MAX_PROJECT_ID_LENGTH:
+        raise InvalidArgument(f"the project ID is longer than {MAX_PROJECT_ID_LENGTH} characters")
     source = deployment.origin
     if source and sum(len(name) for name in (source.directory, *source.files)) > MAX_ORIGIN_LENGTH:
         raise InvalidArgument(
@@ -59,7 +67,7 @@ def keep_foreign_services(view: StoreView, prepared: PreparedDeployment) -> Prep
         )
     if not deployment.keep_orphans:
         return prepared
-    foreign = find_foreign_services(view, name, deployment.directory, deployment.inactive)
+    foreign = find_foreign_services(view, name, deployment.directory, deployment.inactive, deployment.project_id)
     kept = {key: origin for key, origin in foreign.items() if key not in deployment.project["services"]}
     notes = [describe_foreign_services(name, kept)] if kept else []
     if replaced := sorted(foreign.keys() - kept.keys()):
@@ -79,4 +87,8 @@ def record_project_directory(stack: Stack, deployment: Deployment) -> Stack:
     deployed = dict.fromkeys(deployment.project["services"], deployment.directory) if deployment.directory else {}
     current = stack.current_revision.project.get("services", {})
     directories = {key: origin for key, origin in (stack.directories | deployed).items() if key in current}
-    return stack if directories == stack.directories else replace(stack, directories=directories)
+    known_ids = stack.project_ids | {deployment.directory: deployment.project_id}
+    project_ids = {directory: known_ids[directory] for directory in directories.values() if known_ids.get(directory)}
+    if directories == stack.directories and project_ids == stack.project_ids:
+        return stack
+    return replace(stack, directories=directories, project_ids=project_ids)

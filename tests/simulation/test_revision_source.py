@@ -1,10 +1,12 @@
 """Tests that revisions name the commit that they were deployed from, with real checkouts and the real CLI."""
 
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from cli.stack.repository import normalize_remote
 from common.model import Service
 from manager.controllers.notifications.alert_rules import DEPLOYS, service_alerts
 from tests.harness.git_repository import GitRepository
@@ -57,6 +59,53 @@ def test_status_and_history_name_the_commit_through_a_rollback(
 
     shoal(cluster, directory, "rollback")
     assert f"Commit: {first} (Öffnen" in shoal(cluster, directory, "status")
+
+
+def clone(checkout: GitRepository, parent: Path, *options: str) -> Path:
+    subprocess.run(["git", "clone", "-q", *options, f"file://{checkout.directory}", parent / STACK], check=True)
+    return parent / STACK
+
+
+def test_only_a_clone_that_is_behind_the_stack_gets_a_warning(
+    cluster: VirtualCluster, checkout: GitRepository, tmp_path: Path
+) -> None:
+    checkout.commit({"compose.yaml": "services: {web: {image: busybox}, old: {image: busybox}}"})
+    shoal(cluster, checkout.directory, "up", "--no-start")
+    behind = clone(checkout, tmp_path / "behind")
+    commit = checkout.commit({"compose.yaml": "services: {web: {image: busybox}}"})
+
+    for directory in (clone(checkout, tmp_path / "ci", "--depth=1"), clone(checkout, tmp_path / "teammate")):
+        output = shoal(cluster, directory, "up", "--no-start")
+        assert "deployed from" not in output
+        assert "runs commit" not in output
+        assert shoal(cluster, directory, "service", "ls", "--format", "{{.Name}}").split() == [f"{STACK}_web"]
+    assert f"runs commit {commit[:12]}" in shoal(cluster, behind, "plan")
+
+    (tmp_path / "unrelated").mkdir()
+    unrelated = GitRepository(tmp_path / "unrelated" / STACK)
+    unrelated.commit({"compose.yaml": "services: {web: {image: busybox, command: other}}"})
+    assert "takes over web" in shoal(cluster, unrelated.directory, "plan")
+
+
+def test_a_clones_env_file_is_named_only_if_it_changes_the_stack(
+    cluster: VirtualCluster, checkout: GitRepository, tmp_path: Path
+) -> None:
+    checkout.commit({"compose.yaml": "services: {web: {image: busybox, env_file: .env}}"})
+    checkout.write({".env": "MODE=production"})
+    shoal(cluster, checkout.directory, "up", "--no-start")
+    teammate = clone(checkout, tmp_path / "teammate")
+    (teammate / ".env").write_text("MODE=production")
+    assert "WARNING" not in shoal(cluster, teammate, "plan")
+    (teammate / ".env").write_text("MODE=debug")
+    assert ".env: MODE" in shoal(cluster, teammate, "plan")
+
+
+@pytest.mark.parametrize(
+    "remote",
+    ["git@example.com:team/shop.git", "https://ci:token@example.com/Team/shop/", "ssh://git@example.com:22/team/shop"],
+)
+def test_all_addresses_of_a_repository_are_equal(remote: str) -> None:
+    assert normalize_remote(remote) == "example.com/team/shop"
 
 
 def test_notification_names_the_commit_that_was_rolled_back(cluster: VirtualCluster, checkout: GitRepository) -> None:

@@ -59,10 +59,10 @@ def create(
     if build and no_build:
         raise CliError("--build and --no-build are mutually exclusive")
     project = load_and_announce_project(session, ProjectLoader(project_options_from(session, given)))
-    project = project._replace(keep_orphans=project.keep_orphans and not remove_orphans)
+    project = project._replace(keep_orphans=project.keep_orphans and not remove_orphans, is_confirmed=yes)
     if pull:
         project = override_pull_policy(project, pull)
-    confirm_project_origin(session.client, project, prompt=not yes)
+    confirm_project_origin(session.client, project)
 
     node = DeployTargetNode(session.client)
     built = find_or_build_images(node, project, rebuild=build, no_build=no_build)

@@ -157,7 +157,7 @@ def up(session: CliSession, /, **given: Any) -> None:
         options = options._replace(names=tuple(project.options.services), exit_code_from=watched_service)
         options.warn_about_ignored()
         project = _apply_options(client, project, options)
-        confirm_project_origin(client, project, prompt=not (options.yes or options.dry_run))
+        confirm_project_origin(client, project)
         if options.dry_run:
             preview = _compute_plan(node, project, options.build_flags)
             _print_plan(preview, project, as_json=options.as_json, show_values=options.show_values)
@@ -190,7 +190,7 @@ def up(session: CliSession, /, **given: Any) -> None:
 
 def _apply_options(client: DaemonClient, project: ComposeProject, options: UpOptions) -> ComposeProject:
     """Return the project as the options modify it. Raises CliError if --exit-code-from names none of its services."""
-    project = project._replace(import_choice=options.import_choice)
+    project = project._replace(import_choice=options.import_choice, is_confirmed=options.yes or options.dry_run)
     if options.remove_orphans:
         project = project._replace(keep_orphans=False)
     if options.no_deps and options.names:
@@ -366,7 +366,7 @@ def plan(
     with prefetch_deploy_state(node, loader):
         server_env = ServerEnvFiles(session.client, loader) if import_project else None
         project = load_and_announce_project(session, loader, server_env)._replace(import_choice=import_choice)
-        confirm_project_origin(session.client, project, prompt=False)
+        confirm_project_origin(session.client, project._replace(is_confirmed=True))
         result = _compute_plan(node, project, BuildFlags())
     _print_plan(result, project, as_json=as_json, show_values=show_values)
     if result["Changed"]:

@@ -1,0 +1,64 @@
+"""Relates a checkout to the one that last deployed the stack, by their repositories and commits."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from cli.compose.find import ComposeProject
+from common.fs.local_git import find_work_tree, query_git
+
+_URL = re.compile(r"[\w+]+://(?:[^/]*@)?(?P<host>[^/:]+)(?::\d+)?/(?P<path>.*)")
+_SCP_ADDRESS = re.compile(r"(?:[^/]*@)?(?P<host>[^/:]{2,}):(?!//)(?P<path>.*)")
+_ID_LENGTH = 16
+_SHORT_COMMIT_LENGTH = 12
+
+
+def find_project_id(project: ComposeProject) -> str:
+    """Return an ID that the same compose files have in all clones of a repository, or "" outside of one."""
+    directory = Path(project.compose.directory).resolve()
+    root = find_work_tree(directory)
+    if root is None or project.is_followed:
+        return ""
+    remote = query_git(root, "config", "--get", "remote.origin.url") or str(root)
+    files = [*map(project.files.relative_name, project.compose.paths)]
+    description = ascii((normalize_remote(remote), directory.relative_to(root).as_posix(), files))
+    return hashlib.sha256(description.encode()).hexdigest()[:_ID_LENGTH]
+
+
+def normalize_remote(remote: str) -> str:
+    """Return the same text for a repository's SSH and HTTPS addresses, with any credentials."""
+    if match := _URL.fullmatch(remote) or _SCP_ADDRESS.fullmatch(remote):
+        location = f"{match['host']}/{match['path'].strip('/')}".lower()
+    else:
+        location = os.path.realpath(remote.removeprefix("file://"))
+    return location.removesuffix(".git").rstrip("/")
+
+
+def has_commit(directory: str, commit: str) -> bool:
+    return bool(query_git(Path(directory), "rev-parse", "--verify", "--end-of-options", f"{commit}^{{commit}}"))
+
+
+def describe_missing_commit(project: ComposeProject, source: Mapping[str, Any] | None) -> str:
+    """Return a warning if the deployed commit, the RevisionSource `source`, is not in the history of the checkout's."""
+    if not source:
+        return ""
+    directory = Path(project.compose.directory)
+    commit = source["Commit"]
+    head = query_git(directory, "rev-parse", "HEAD")
+    if head in ("", commit):
+        return ""
+
+    common = query_git(directory, "merge-base", "--end-of-options", commit, head)
+    if common == commit:
+        return ""
+    if not common and query_git(directory, "rev-parse", "--is-shallow-repository") == "true":
+        return ""  # a CI job's clone has no history to compare
+    return (
+        f"Stack {project.name} runs commit {commit[:_SHORT_COMMIT_LENGTH]} ({source.get('Subject', '')}), which this "
+        "checkout does not include. Unless you want to undo it, run `git pull` first."
+    )
