@@ -173,7 +173,11 @@ class WorkerDaemon:
         self._execs = ExecManager(runtime, events)
         self._sharing = PeerBlobSharing(images.components, self._peers, self._peer_server)
         self._registry = ClusterRegistryServer(
-            settings, images.components, RetryingManagerClient(manager, membership), self._sharing
+            settings,
+            images.components,
+            RetryingManagerClient(manager, membership),
+            self._sharing,
+            lambda: self._session_metrics.sessions,
         )
         self._distribution = RegistryOperations(settings, images, self._sharing, self._registry)
         self._import_host = ImportHost(settings, images, self._distribution, self._volumes, networks, self._containers)

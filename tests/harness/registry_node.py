@@ -83,7 +83,10 @@ class RegistryNode:
         self.settings = DaemonSettings(root=root, state=root / "state", registry_caches=[*caches])
         self.components = LocalImageStore(self.settings, EventBus()).components
         self.components.layout.create_directories()
-        self.registry = ClusterRegistryServer(self.settings, self.components, self.managers, self)
+        self.sessions = 1
+        self.registry = ClusterRegistryServer(
+            self.settings, self.components, self.managers, self, lambda: self.sessions
+        )
         self.up = True
         self.url = ""
         self._others = others

@@ -192,7 +192,7 @@ def _context(authority: CertificateAuthority, files: tuple[Path, Path] | None) -
 async def test_every_registry_route_requires_credentials_beyond_loopback(tmp_path: Path) -> None:
     (tmp_path / "users").write_text("")
     settings = DaemonSettings(root=tmp_path, state=tmp_path)
-    registry = ClusterRegistryServer(settings, MagicMock(), MagicMock(), MagicMock())
+    registry = ClusterRegistryServer(settings, MagicMock(), MagicMock(), MagicMock(), lambda: 1)
     app = stub_handlers(create_registry_app(registry.routes(), RegistryAuthenticator(str(tmp_path / "users"))))
     async with TestClient(TestServer(app)) as client:
         for method, path in routes_of(app):

@@ -5,6 +5,7 @@ A marker is synced to disk before its blob is announced. For a pushed blob, the 
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -39,9 +40,17 @@ class RetainedBlobs:
             file = self._marker_path(digest)
             new = digest not in self._markers()
             file.touch()
+            os.truncate(file, 0)
             if new:
                 fsync_directory(self._marker_dir)
         self._markers()[digest] = time.time()
+
+    def mark_orphaned(self, digest: str) -> None:
+        """Restart the marker's age, unless that was done since the last `add`. Blocking."""
+        file = self._marker_path(digest)
+        if not file.stat().st_size:
+            os.truncate(file, 1)  # a hole, which needs no disk space
+            self._markers()[digest] = time.time()
 
     def remove(self, digest: str) -> None:
         """Remove the marker. Idempotent and blocking."""

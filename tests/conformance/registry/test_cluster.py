@@ -10,6 +10,7 @@ from common.protocol import registry_api
 from tests.harness.registry_client import RegistryClient, digest_of, registry_client
 from tests.harness.registry_node import RegistryGroup, registry_group
 from tests.harness.wait import eventually
+from worker.images.registry import replicator
 
 LAYER = b"a layer of an image"
 DIGEST = digest_of(LAYER)
@@ -84,6 +85,26 @@ async def test_garbage_collection_deletes_blobs_from_all_nodes(
     assert report.blobs == 2
     await eventually(lambda: not any(node_has_blob(group, name) for name in group.nodes))
     assert (await clients["c"].request("GET", f"blobs/{DIGEST}")).status == 404
+
+
+async def test_blob_that_restored_managers_do_not_know_is_kept(
+    group: RegistryGroup, clients: dict[str, RegistryClient], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await clients["a"].put_image("1", LAYER)
+    node = group.nodes["a"]
+    blobs = node.registry._replicator
+    blobs.grace_period = 0.0
+    monkeypatch.setattr(node.registry, "set_desired", lambda *_, **__: None)
+
+    node.sessions += 1
+    blobs.set_desired({})
+    await blobs._release_unassigned()
+    await blobs.release_orphans()
+    assert node_has_blob(group, "a")
+
+    monkeypatch.setattr(replicator, "ORPHAN_RETENTION", 0.0)
+    await blobs.release_orphans()
+    assert not node_has_blob(group, "a")
 
 
 async def test_raising_replica_count_replicates_existing_blobs(

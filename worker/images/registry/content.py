@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
-from common.errors import NotFound, Unavailable
+from common.errors import NotFound, ShoalError, Unavailable
 from worker.images.components import ImageStoreComponents
-from worker.images.p2p.partial_blob import SEND_CHUNK_SIZE, BlobStream, PartialBlob
+from worker.images.p2p.partial_blob import CONNECTION_ERRORS, SEND_CHUNK_SIZE, BlobStream, PartialBlob
 from worker.images.p2p.source import BlobRequest, BlobUpstream
 from worker.images.registry.base import PeerBlobs
 from worker.images.registry.metadata import RegistryMetadataClient
@@ -91,6 +91,15 @@ class RegistryContentStore:
                 except NotFound as error:
                     raise Unavailable(f"{error.message}: try again later") from None
             yield self._components.blobs.path(digest)
+
+    async def is_held_elsewhere(self, digest: str) -> bool:
+        """Return whether another recorded holder serves the last byte of a local blob. Raises Unavailable, OSError."""
+        size = self._components.blobs.path(digest).stat().st_size
+        for source in await self._metadata.find_sources(digest):
+            with suppress(ShoalError, *CONNECTION_ERRORS):
+                async with self.peers.open(source, digest, max(size - 1, 0)) as stream:
+                    return bool([chunk async for chunk in stream.chunks])
+        return False
 
     def replica_upstream(self) -> ReplicaBlobUpstream:
         return ReplicaBlobUpstream(self._metadata, self.peers)

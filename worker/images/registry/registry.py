@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from aiohttp import web
 from aiohttp.typedefs import Middleware
@@ -41,6 +41,7 @@ class ClusterRegistryServer:
         components: ImageStoreComponents,
         managers: RegistryManagerClient,
         peers: PeerBlobs,
+        count_sessions: Callable[[], int],
     ) -> None:
         self._settings = settings
         self._retained = retained = components.garbage.retained
@@ -48,7 +49,7 @@ class ClusterRegistryServer:
         self.content = RegistryContentStore(components, retained, peers, self.metadata)
         self._uploads = BlobUploadStore(settings.root)
         self._caches = PullThroughCache(settings, self.metadata, self.content)
-        self._replicator = BlobReplicator(self.metadata, self.content, retained, components)
+        self._replicator = BlobReplicator(self.metadata, self.content, retained, components, count_sessions)
         self._assignments = Assignments()
 
     def routes(self) -> list[web.RouteDef]:

@@ -1,9 +1,13 @@
-"""Stores the registry blobs that the managers assign to this node, reports them, and releases unassigned ones."""
+"""Stores the registry blobs that the managers assign to this node, reports them, and releases unassigned ones.
+
+A blob is released promptly only if its assignment ends during a session. Any other unassigned blob is an orphan: the managers may
+have been restored from an older state, and this may be its only copy. It stays until another holder serves it, or for a week.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Mapping
 
 import structlog
 
@@ -21,6 +25,8 @@ MAX_CONCURRENT_FETCHES = 4
 RETRY_BACKOFF = (0.25, 30.0)  # initial and maximum delay in seconds
 GRACE_PERIOD = 600.0  # seconds that a new blob is kept without being assigned
 WITHDRAWN_GRACE_PERIOD = 60.0  # the same for a blob whose assignment has just ended, in case it is being pushed again
+ORPHAN_RETENTION = 7 * 86400.0  # seconds
+ORPHAN_POLL_INTERVAL = 600.0  # seconds
 RESYNC_INTERVAL = 60.0
 
 log = structlog.get_logger()
@@ -33,7 +39,10 @@ class BlobReplicator:
         content: RegistryContentStore,
         retained: RetainedBlobs,
         components: ImageStoreComponents,
+        count_sessions: Callable[[], int],
     ) -> None:
+        self._count_sessions = count_sessions
+        self._session = 0  # that sent `_desired`
         self._metadata = metadata
         self._content = content
         self._retained = retained
@@ -43,18 +52,23 @@ class BlobReplicator:
         self._fetches = KeyedTasks("replicate", self._replicate)
         self._confirmed: set[str] = set()  # recently confirmed to be on disk
         self._withdrawn: set[str] = set()  # no longer assigned since the last release
+        self._releasable: set[str] = set()  # withdrawn earlier, and still in their grace period
         self._slots = asyncio.Semaphore(MAX_CONCURRENT_FETCHES)
         self.grace_period = GRACE_PERIOD
 
     def set_desired(self, assignments: Mapping[str, BlobAssignment]) -> None:
+        is_same_session = self._session == self._count_sessions()
+        self._session = self._count_sessions()
         if assignments != self._desired:
-            self._withdrawn.update(digest for digest in self._desired or () if digest not in assignments)
+            if is_same_session:
+                self._withdrawn.update(digest for digest in self._desired or () if digest not in assignments)
             self._desired = assignments
             self._changed.set()
 
     async def run(self) -> None:
         """Reconcile the retained blobs with the assignments until canceled."""
         async with asyncio.TaskGroup() as group:
+            group.create_task(self._poll_orphans(), name="orphaned blobs")
             while True:
                 self._changed.clear()
                 for blob in (self._desired or {}).values():
@@ -84,17 +98,44 @@ class BlobReplicator:
             await asyncio.sleep(backoff.next_delay())
 
     async def _release_unassigned(self) -> None:
-        """Release blobs that are unassigned and past their grace period."""
+        """Release blobs that were withdrawn and are past their grace period."""
         desired = self._desired
         if desired is None:
             return
         grace = dict.fromkeys(self._withdrawn, min(self.grace_period, WITHDRAWN_GRACE_PERIOD))
+        withdrawn = self._releasable | self._withdrawn
+        self._releasable = {name for name in withdrawn if name in self._retained and name not in desired}
         self._withdrawn.clear()
-        stale = [
-            name
-            for name in self._retained
-            if name not in desired and self._retained.age(name) > grace.get(name, self.grace_period)
+        await self._release(
+            [name for name in self._releasable if self._retained.age(name) > grace.get(name, self.grace_period)]
+        )
+
+    async def _poll_orphans(self) -> None:
+        while True:
+            await asyncio.sleep(ORPHAN_POLL_INTERVAL)
+            try:
+                await self.release_orphans()
+            except (ShoalError, OSError) as error:
+                log.info("failed to check unassigned registry blobs", reason=str(error))
+
+    async def release_orphans(self) -> None:
+        expendable = [
+            digest for digest in self._retained if self._is_orphan(digest) and await self._is_expendable(digest)
         ]
+        await self._release([digest for digest in expendable if self._is_orphan(digest)])
+
+    def _is_orphan(self, digest: str) -> bool:
+        if self._desired is None or digest in self._desired:
+            return False
+        return self._retained.age(digest) > self.grace_period
+
+    async def _is_expendable(self, digest: str) -> bool:
+        if digest not in self._content or await self._content.is_held_elsewhere(digest):
+            return True
+        await asyncio.to_thread(self._retained.mark_orphaned, digest)
+        return self._retained.age(digest) > ORPHAN_RETENTION
+
+    async def _release(self, stale: Collection[str]) -> None:
         self._confirmed.difference_update(stale)
         for digest in stale:
             self._components.blobs.unmark_cached(digest)
