@@ -276,6 +276,7 @@ class WorkerDaemon:
             reporters=[
                 self._networks.firewall_watcher,
                 self._volume_remover,
+                self._backups,
                 self._task_volumes,
                 self._proxy,
                 self._standby_images,

@@ -1,4 +1,4 @@
-"""Removes hosts from a cluster: drain, wait for registry blobs, demote, leave, and delete the node.
+"""Removes hosts from a cluster: drain, wait for registry blobs and backups, demote, leave, and delete the node.
 
 The node is deleted last, and its label records the SSH address, so a repeated command finds it even after the host has left.
 """
@@ -50,6 +50,7 @@ class NodeData(NamedTuple):
 
     warnings: list[str]
     unique_blobs: int | None
+    syncing_targets: list[str]
 
 
 def plan_removals(
@@ -111,7 +112,7 @@ def check_quorum(removals: Sequence[NodeRemoval], nodes: Sequence[ClusterNode]) 
 
 def fetch_node_data(manager: DaemonClient, node_id: str, *, images: bool = True) -> NodeData:
     response = manager.get(object_path(_NODE_DATA_PATH, node_id), images=str(int(images)))
-    return NodeData(response["Warnings"], response.get("UniqueBlobs"))
+    return NodeData(response["Warnings"], response.get("UniqueBlobs"), response.get("SyncingTargets", []))
 
 
 def check_node_data(manager: DaemonClient, removal: NodeRemoval, *, force: bool, images: bool) -> Iterator[Finding]:
@@ -162,6 +163,14 @@ def wait_for_registry_blobs(manager: DaemonClient, removal: NodeRemoval, report:
 
     what = "registry images to be copied to other nodes (see `shoal registry df`)"
     wait_until(is_finished, what, report, timeout=float("inf"))
+
+
+def wait_for_backups(manager: DaemonClient, removal: NodeRemoval, report: Report) -> None:
+    """Wait without a time limit while other nodes are receiving the backups that this node hosts."""
+    what = "backups to be copied to other nodes (`shoal doctor` reports failures)"
+    wait_until(
+        lambda: not fetch_node_data(manager, removal.node.id).syncing_targets, what, report, timeout=float("inf")
+    )
 
 
 def remove_node(manager: DaemonClient, host: RemoteHost | None, removal: NodeRemoval, report: Report) -> None:

@@ -73,6 +73,7 @@ DOCKER_SOCKET = "Docker's socket"  # an older node would not mount its own socke
 MANUAL_FAILOVER = (
     "manual failover"  # an older manager cannot parse `failover_after: never`, and would drop the replicas
 )
+REPOSITORY_REPORTS = "repository reports"  # an older node does not report which backups it hosts
 BACKUP_IDS = "backup IDs"  # an older node of a recovered cluster would expire the original cluster's backups
 # An older manager would create unencrypted networks, and an older node cannot switch a network that is in use.
 DATA_PATH_ENCRYPTION = "data path encryption"
@@ -117,6 +118,7 @@ SUPPORTED_FEATURES = [
     SLOT_PINS,
     CLUSTER_BACKUPS,
     BACKUP_IDS,
+    REPOSITORY_REPORTS,
     ONE_OFF,
     LOG_SEARCH,
     IMAGE_COLLECTION,

@@ -67,6 +67,13 @@ class WireGuard(Spec, frozen=True, kw_only=True):
     port: int = 51820
 
 
+class HostedRepository(Spec, frozen=True, kw_only=True):
+    """Describes a node's copy of a backup repository. `snapshots_digest` is "" if it has no snapshots. `size` is in bytes."""
+
+    snapshots_digest: str = ""
+    size: int = 0
+
+
 class NodeDescription(Spec, frozen=True, kw_only=True):
     """Holds what a worker reports about itself at the start of a session and on every change.
 
@@ -84,6 +91,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `volumes`: its volume names; None for an earlier release or if there are too many. `volume_stacks`: their stacks.
     - `volume_fingerprints`: of each volume's driver options, by name (common/ids.py); None if not reported.
     - `volume_copies`: the lineage and epoch of its volumes and replicas, by name; None for an earlier release or if there are too many.
+    - `backup_repositories`: the repositories that it hosts, by target name.
     - `anonymous_volumes`: those of `shoal up` tasks; None for an earlier release.
     - `current_anonymous_volumes`: those that their slot's next task would mount, by name.
     - `standby_pulls`: the IDs of the services whose images it is pulling for a failover or a move.
@@ -122,6 +130,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     volume_stacks: list[str] = []
     volume_fingerprints: dict[str, str] | None = field(name="VolumeMarks", default=None)
     volume_copies: dict[str, list[VolumeCopy]] | None = None
+    backup_repositories: dict[str, HostedRepository] = {}
     anonymous_volumes: list[AnonymousVolume] | None = None
     current_anonymous_volumes: dict[str, AnonymousVolume] = {}
     standby_pulls: list[str] = []

@@ -42,9 +42,21 @@ class BackupTargetSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
     repository: str = ""
     variables: list[str] = []
 
+    @property
+    def node_ids(self) -> list[str]:
+        """Return the nodes that host the repository, including removed ones that have not been replaced."""
+        if not self.repository.startswith(NODES_PREFIX):
+            return []
+        return self.repository.removeprefix(NODES_PREFIX).split(",")
+
 
 class BackupTarget(Object, frozen=True, kw_only=True):
-    """Stores a backup target. `sealed` is the encrypted Target (manager/state/backup_targets.py)."""
+    """Stores a backup target. `sealed` is the encrypted Target (manager/state/backup_targets.py).
+
+    `holders` maps each HostedRepository digest that a node reports to all nodes that have reported it. It shows that the backups of
+    a failed node were copied, even after the other nodes have received more.
+    """
 
     spec: BackupTargetSpec
     sealed: bytes = b""
+    holders: dict[str, list[str]] = {}

@@ -12,6 +12,7 @@ from common.errors import Conflict, NotFound
 from common.masking import mask_credentials
 from common.model import BackupTarget, Cluster, Node, Target, VolumePlacement
 from common.model.feature_gates import BACKUP_TARGETS as FIELD
+from common.model.feature_gates import REPOSITORY_REPORTS
 from common.net.tunnel_api import NodeLocation
 from common.protocol.backup_api import (
     BACKUP_SITE_PATH,
@@ -27,6 +28,7 @@ from common.protocol.backup_api import (
 from manager.api.base import Endpoints
 from manager.api.locate import node_location_fields
 from manager.recovery.backup.schedule import describe_cluster_backup_problem
+from manager.state.backup_repositories import check_repository_change
 from manager.state.backup_targets import (
     find_backup_target,
     resolve_backup_target_nodes,
@@ -83,7 +85,12 @@ class BackupTargetsApi(Endpoints):
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             current = _require_target(view, target.name)
-            updated = seal_backup_target(self._context.vault, target, current.id)
+            is_unchanged = target.repository == current.spec.repository  # it may list removed nodes
+            resolved = target if is_unchanged else resolve_backup_target_nodes(view, target)
+            updated = seal_backup_target(self._context.vault, resolved, current.id)
+            check_repository_change(view, current, updated.spec)
+            if updated.spec.node_ids != current.spec.node_ids:
+                check_managers_support(view, REPOSITORY_REPORTS, "changing the nodes of a backup target")
             changes = [PutObject(replace(current, spec=updated.spec, sealed=updated.sealed))]
             cluster = next(iter(view.all(Cluster)), None)
             if cluster and (plan := cluster.backup_plan):

@@ -283,6 +283,7 @@ def check_rehearsal(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
 
 def check_data(state: ClusterCheckInput) -> Iterator[DoctorFinding]:
     yield from volume_checks.check_losses(state.view)
+    yield from volume_checks.check_backup_hosts(state.view)
     yield from volume_checks.check_conflicts(state.view)
     yield from volume_checks.check_replicas(state.view)
     yield from volume_checks.check_sole_manager(state.view)

@@ -9,6 +9,7 @@ from common.model import Node
 from common.protocol.node_data import LEAVE_WARNINGS_PATH, NODE_DATA_PATH, DataLossWarnings, NodeDataReport
 from manager.api.base import Endpoints
 from manager.auth.ca.authorizer import PEER_KEY
+from manager.state.backup_repositories import can_copy_backups, find_targets_lost_with_node
 from manager.state.lookup import require_object
 from manager.state.node_data import describe_data_lost_with_cluster, describe_data_lost_with_node, find_unique_content
 
@@ -22,7 +23,9 @@ class NodeRemovalWarningsApi(Endpoints):
         node = require_object(view, Node, request.match_info["id"])
         warnings = describe_data_lost_with_node(view, node, images=http.query_bool(request, "images", default=True))
         unique_blobs = sum(1 for _ in find_unique_content(view, node))
-        return http.json_response(NodeDataReport(warnings=warnings, unique_blobs=unique_blobs))
+        targets = find_targets_lost_with_node(view, node)
+        syncing = [target.spec.name for target in targets if can_copy_backups(view, target, node)]
+        return http.json_response(NodeDataReport(warnings=warnings, unique_blobs=unique_blobs, syncing_targets=syncing))
 
 
 class LeaveWarningsApi(Endpoints):

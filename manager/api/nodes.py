@@ -19,6 +19,7 @@ from manager.api import serializers
 from manager.api.base import Endpoints
 from manager.auth.ca import removal
 from manager.scheduling.allocator.nodes import node_network_errors
+from manager.state.backup_repositories import describe_unique_backups, find_targets_lost_with_node
 from manager.state.lookup import node_name, require_object
 from manager.state.node_data import describe_data_lost_with_node, record_node_losses
 from manager.store.base import Change, PutObject, StoreView
@@ -88,6 +89,8 @@ class NodesApi(Endpoints):
                 raise Conflict(
                     f"node {node.id} is not down and can't be removed: run `shoal swarm leave` on it first, or use --force"
                 )
+            if not force and (target := next(find_targets_lost_with_node(view, node), None)):
+                raise Conflict(f"{describe_unique_backups(view, target, node)}. To abandon them, use --force")
             changes = [*removal.node_removal_changes(view, node), *record_node_losses(view, node)]
             return changes, describe_data_lost_with_node(view, node)
 

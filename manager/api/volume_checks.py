@@ -6,10 +6,11 @@ from collections.abc import Iterator
 from datetime import timedelta
 
 from common.clock import is_in_future
-from common.model import Service, VolumePlacement
+from common.model import BackupTarget, Service, VolumePlacement
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding
 from manager.scheduling.scheduler.replicas import has_current_replica, replica_shortage_reason, replication_lag
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
+from manager.state.backup_repositories import find_repository_hosts
 from manager.state.lookup import node_name, summarize_names
 from manager.state.pin_findings import data_location_findings
 from manager.state.replication_speed import slow_sync_findings
@@ -38,6 +39,20 @@ def loss_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Docto
     for loss in reversed(placement.losses):
         text, hint = describe_volume_loss(view, placement, loss), suggest_loss_remedy(view, placement, loss)
         yield DoctorFinding(level=ERROR, topic="volumes", text=text, next=hint)
+
+
+def check_backup_hosts(view: StoreView) -> Iterator[DoctorFinding]:
+    """Report the `nodes:` targets with removed nodes that could not be replaced."""
+    for target in view.all(BackupTarget):
+        name = target.spec.name
+        count = len(find_repository_hosts(view, target.spec))
+        if count < len(target.spec.node_ids):
+            yield DoctorFinding(
+                level=WARNING,
+                topic="backups",
+                text=f"backup target {name} has {count} of its {len(target.spec.node_ids)} nodes left in the cluster",
+                next=f"choose its nodes with `shoal volume target update {name} --repository nodes:NODE,NODE`",
+            )
 
 
 def check_conflicts(view: StoreView) -> Iterator[DoctorFinding]:

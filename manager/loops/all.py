@@ -7,6 +7,7 @@ from collections.abc import Callable
 from common.ids import random_object_id
 from common.model.image_collection import ImageRetentionPolicy
 from manager.loops.allocator import NetworkAllocationLoop
+from manager.loops.backup_repositories import BackupRepositoryLoop
 from manager.loops.balance import TaskRebalancer
 from manager.loops.base import ControlLoop
 from manager.loops.blob_replication import BlobGarbageCollector, BlobReplicationLoop
@@ -86,5 +87,6 @@ def create_control_loops(
         ManifestGarbageCollector(image_retention),
         BlobReplicationLoop(),
         BlobGarbageCollector(),
+        BackupRepositoryLoop(),
         *([KeyRotationLoop(vault)] if vault else []),
     ]

@@ -13,6 +13,7 @@ from common.masking import mask_credentials
 from common.model import BackupTarget, BackupTargetSpec, Cluster, Node, Target, VolumePlacement
 from common.model.target import NODES_PREFIX
 from common.net.tunnel_api import NodeLocation
+from manager.state.backup_repositories import find_repository_hosts
 from manager.state.lookup import node_name, require_object
 from manager.state.vault import Vault
 from manager.store.base import StoreView
@@ -43,13 +44,14 @@ def seal_backup_target(vault: Vault, target: Target, id: str = "") -> BackupTarg
 def unseal_backup_target(view: StoreView, unseal: Callable[[str, bytes], bytes], target: BackupTarget) -> Target:
     """Decrypt a target and add the addresses of its nodes. Raises Unavailable."""
     decrypted = msgspec.msgpack.decode(unseal(target.id, target.sealed), type=Target)
+    if target.spec.node_ids:  # removed nodes are replaced only in the spec
+        decrypted = replace(decrypted, repository=target.spec.repository)
     return replace(decrypted, nodes=backup_repository_nodes(view, target.spec))
 
 
 def backup_repository_nodes(view: StoreView, spec: BackupTargetSpec) -> list[NodeLocation]:
     """Return the nodes that store the repository, skipping those that have left the cluster."""
-    ids = spec.repository.removeprefix(NODES_PREFIX).split(",") if spec.repository.startswith(NODES_PREFIX) else ()
-    nodes = filter(None, (view.get(Node, id) for id in ids))
+    nodes = find_repository_hosts(view, spec)
     return [
         NodeLocation(node_id=node.id, host=node_name(node), address=node.description.peer_address) for node in nodes
     ]

@@ -18,6 +18,7 @@ from common.model import (
 )
 from common.specs.bind_mounts import writable_host_paths
 from common.specs.volume_placement import has_volume_affinity
+from manager.state.backup_repositories import can_copy_backups, describe_unique_backups, find_targets_lost_with_node
 from manager.state.lookup import node_name, summarize_names
 from manager.state.references import ReferenceReason, find_references, referencing_services
 from manager.state.slot_pins import all_pins, describe_pin_reasons, repin_command
@@ -27,12 +28,20 @@ from manager.store.base import Change, PutObject, StoreView
 
 
 def describe_data_lost_with_node(view: StoreView, node: Node, *, images: bool = True) -> list[str]:
-    """Return warnings for the volumes, host paths and registry images whose latest data only this node has."""
+    """Return warnings for the volumes, host paths, backups and registry images whose latest data only this node has.
+
+    Without `images`, it omits the data that is copied automatically: images, and backups that another node is receiving.
+    """
     return [
         *(_describe_primary(view, placement, node) for placement in primary_volumes(view, node)),
         *_describe_unplaced_volumes(view, node),
         *_describe_bind_mounts(view, node),
         *_describe_pinned_data(view, node),
+        *(
+            describe_unique_backups(view, target, node)
+            for target in find_targets_lost_with_node(view, node)
+            if images or not can_copy_backups(view, target, node)
+        ),
         *(_describe_images(view, node) if images else ()),
     ]
 

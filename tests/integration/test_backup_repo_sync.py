@@ -1,5 +1,6 @@
 """Tests restic repositories stored on nodes, over real TLS: delete permissions, full disks and catching up after an outage."""
 
+import hashlib
 import os
 import shutil
 import tempfile
@@ -8,6 +9,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import cast
 
+import aiohttp
 import msgspec
 import pytest
 from msgspec.structs import replace
@@ -32,6 +34,7 @@ from worker.storage.backups.repo_store import BackupRepoStore
 from worker.storage.backups.repo_sync import BackupRepoSync, sync_backup_repositories
 from worker.storage.backups.repository import BackupRepository
 from worker.storage.backups.restic import ResticRunner
+from worker.storage.backups.restic_proxy import ResticProxy
 from worker.storage.replication import steps
 from worker.volumes.local import LocalVolumeStore
 
@@ -212,3 +215,27 @@ async def test_different_repositories_are_not_merged(cluster: BackupCluster) -> 
     (repository / "config").write_bytes(b"another")
     with pytest.raises(Unavailable, match="different repositories"):
         await cluster.sync_nodes()
+
+
+async def test_restored_node_requests_the_backups_that_it_lost(cluster: BackupCluster) -> None:
+    await cluster.back_up(cluster.restic("c"))
+    shutil.rmtree(cluster.nodes["b"].directory / "repositories/spare/snapshots")
+    sync_needed = cluster.nodes["a"].repo_store.sync_needed
+    sync_needed.clear()
+    sync = cluster.create_sync("b")
+    sync.set_desired({"spare": cluster.target()})
+    async with background_tasks(sync.run()):
+        await eventually(sync_needed.is_set)
+
+
+async def test_listed_lock_stays_readable_after_its_release(cluster: BackupCluster) -> None:
+    lock = cluster.nodes["a"].directory / "repositories/spare/locks" / hashlib.sha256(b"lock").hexdigest()
+    lock.write_bytes(b"lock")
+    proxy = ResticProxy(cluster.nodes["c"].peers, cluster.target(), lambda: None)
+    async with proxy.serve() as repository, aiohttp.ClientSession(raise_for_status=True) as client:
+        url = repository.removeprefix("rest:") + "locks/"
+        async with client.get(url) as listing:
+            assert lock.name in await listing.text()
+        lock.unlink()
+        async with client.get(url + lock.name) as response:
+            assert await response.read() == b"lock"

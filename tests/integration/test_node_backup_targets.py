@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from common.protocol.node_data import NODE_DATA_PATH
 from tests.harness.cluster import LONG_HEARTBEAT_FLAGS, DaemonCluster, daemon_cluster
 from tests.harness.daemon import Daemon
 from tests.harness.machine import run
@@ -73,3 +74,30 @@ def test_backups_are_replicated_to_all_target_nodes(cluster: DaemonCluster) -> N
     )
     assert restored.returncode == 0, restored.stderr
     assert (mountpoint.parents[1] / "before/_data/file").read_text() == "here\n"
+
+
+def test_backups_survive_the_replacement_of_all_target_nodes(cluster: DaemonCluster) -> None:
+    manager, first, second = cluster.daemons
+    manager_id, first_id, second_id = map(cluster.node_id, cluster.daemons)
+    mountpoint = Path(manager.call_api("/volumes/create", "POST", body={"Name": "data"})["Mountpoint"])
+    (mountpoint / "file").write_text("here")
+    assert manager.shoal("volume", "target", "add", "spare", f"nodes:{first_id}").returncode == 0
+    back_up_volume(manager)
+
+    def warnings(node_id: str) -> str:
+        return "".join(manager.call_api(f"{NODE_DATA_PATH}/{node_id}")["Warnings"])
+
+    until(lambda: "shoal volume target update spare" in warnings(first_id), "the only copy is reported")
+    update = "volume", "target", "update", "spare", "--repository"
+    assert "the listed nodes lack" in manager.shoal(*update, f"nodes:{second_id}").stderr
+    assert manager.shoal(*update, f"nodes:{first_id},{second_id}").returncode == 0
+
+    for node, node_id in ((first, first_id), (second, second_id)):
+        until(lambda id=node_id: not warnings(id), "another node has the backups", timeout=3 * RETRY_DELAY)
+        node.kill()
+        assert manager.shoal("node", "rm", "--force", node_id).returncode == 0
+
+    restored = manager.shoal("volume", "restore", "data", "--from", "spare", "--to", "copy", "--on", manager_id)
+    assert restored.returncode == 0, restored.stderr
+    assert (mountpoint.parents[1] / "copy/_data/file").read_text() == "here"
+    assert "backup target spare has 1 of its 2 nodes" in manager.shoal("doctor").stdout

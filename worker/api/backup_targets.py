@@ -63,8 +63,8 @@ class UpdateBackupTargetRequest(EngineSpec, frozen=True, kw_only=True):
 
     def apply_to(self, current: Target) -> Target:
         """Return the changed target. Raises InvalidArgument."""
-        if self.repository and any(text.startswith(NODES_PREFIX) for text in (self.repository, current.repository)):
-            raise InvalidArgument("cannot move a repository to, from or between cluster nodes: add another target")
+        if self.repository and self.repository.startswith(NODES_PREFIX) != current.repository.startswith(NODES_PREFIX):
+            raise InvalidArgument("cannot move a repository to or from cluster nodes: add another target")
         removed = {*self.remove_env}
         if unknown := sorted(removed - current.environment.keys()):
             raise InvalidArgument(
@@ -236,6 +236,8 @@ class BackupTargetEndpoints:
 
     async def _verify_update(self, current: Target, updated: Target) -> None:
         """Open the repository. One that wrong credentials kept from being created is left to the first backup."""
+        if updated.repository.startswith(NODES_PREFIX) and updated.key == current.key:
+            return  # nodes serve only stored targets, so the managers check a change of nodes
         try:
             await self._backups.repository(updated).restic.verify_access()
         except NotFound:

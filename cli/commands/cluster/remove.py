@@ -40,6 +40,7 @@ from cli.provision.removal import (
     drain_node,
     plan_removals,
     remove_node,
+    wait_for_backups,
     wait_for_registry_blobs,
 )
 from cli.provision.repair import find_cluster_id
@@ -251,6 +252,8 @@ def _remove_nodes(
 
     for removal in plan.removals:  # in turn, because a blob's other holder may be the next node
         progress.run_on_each({removal.name: removal}, partial(wait_for_registry_blobs, manager))
+        if not force:
+            progress.run_on_each({removal.name: removal}, partial(wait_for_backups, manager))
         raise_errors(check_node_data(manager, removal, force=force, images=True), f"The node is drained. {_FORCE_HINT}")
         progress.run_on_each({removal.name: removal}, partial(remove_node, manager, inspection.hosts.get(removal.name)))
         progress.report(removal.name, "removed", "green")

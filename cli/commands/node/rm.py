@@ -15,7 +15,9 @@ from cli.show.objects import for_each_name
 
 
 @click.command(cls=ShoalCommand, usage="NODE [NODE...]")
-@click.option("-f", "--force", is_flag=True, help="Remove the node even if it is not down")
+@click.option(
+    "-f", "--force", is_flag=True, help="Remove the node even if it is not down, or has the only copy of backups"
+)
 @yes_option
 @names_argument("NODE")
 @click.pass_obj

@@ -114,6 +114,7 @@ def key(session: CliSession, name: str) -> None:
     examples=[
         "shoal volume target update offsite --env-file new.env",
         "shoal volume target update nas --repository rest:https://backup:new-password@nas/",
+        "shoal volume target update spare --repository nodes:node2,node4",
     ],
 )
 @click.option("-e", "--env", multiple=True, metavar="NAME[=VALUE]", help="Add or replace a variable; repeatable")

@@ -12,7 +12,7 @@ import msgspec
 from common.errors import ShoalError, Unavailable
 from common.net.tunnel_api import NodeLocation
 from worker.peers.client import CONNECT_TIMEOUT, PeerClient
-from worker.storage.backups.repo_store import REPOSITORIES_PATH, BackupRepoFile
+from worker.storage.backups.repo_store import REPOSITORIES_PATH, SYNC_ROUTE, BackupRepoFile
 
 REPO_ERRORS = (aiohttp.ClientError, TimeoutError, OSError, ShoalError)
 _RESPONSE_TIMEOUT = 30.0  # seconds for a node to respond or accept the next chunk
@@ -49,6 +49,10 @@ class BackupRepoClient:
 
     async def remove(self, file: str) -> None:
         async with self.request_file("DELETE", file):
+            pass
+
+    async def request_sync(self) -> None:
+        async with self.request_file("POST", SYNC_ROUTE):
             pass
 
     def _request(

@@ -31,6 +31,7 @@ from common.fs.durable import ensure_private_dir, fsync_directory, write_all
 from common.identity.tls import PeerIdentity
 from common.ids import random_hex_id
 from common.model import Target
+from common.model.node import HostedRepository
 from worker.host.locks import KeyedLocks
 from worker.images.layout import translate_disk_full
 from worker.peers.server import PeerRoute
@@ -49,6 +50,7 @@ RESTIC_FILE_TYPES = (
 CONFIG, SNAPSHOTS, LOCKS = "config", "snapshots", "locks"
 FILE_ROUTE = "{file:config|(?:data|index|keys|locks|snapshots)/[0-9a-f]{64}}"
 LIST_ROUTE = "{kind:data|index|keys|locks|snapshots}/"
+SYNC_ROUTE = "sync"
 _FILE_NAME_PATTERN = re.compile("[0-9a-f]{64}")
 _ASSIGNMENT_WAIT_TIMEOUT = 5.0  # seconds to wait for a new target to be assigned
 _TOMBSTONE_TTL = 3600.0  # seconds; longer than any upload can be in flight
@@ -62,10 +64,15 @@ class BackupRepoFile(msgspec.Struct, frozen=True):
 
 
 class BackupRepoStore:
-    """Serves the repositories that this node hosts. `sync_needed` is set when a snapshot arrives."""
+    """Serves the repositories that this node hosts. `sync_needed` is set when a snapshot arrives, or on request.
+
+    `summaries` describes them by target name while `update_summaries` runs.
+    """
 
     def __init__(self, directory: Path, node_id: Callable[[], str]) -> None:
         self.sync_needed = asyncio.Event()
+        self.summaries: dict[str, HostedRepository] = {}
+        self._summaries_outdated = asyncio.Event()
         self._directory = directory / "repositories"
         self._upload_dir = self._directory / ".arriving"
         self._node_id = node_id
@@ -81,6 +88,14 @@ class BackupRepoStore:
             name: target for name, target in targets.items() if local_id in [node.node_id for node in target.nodes]
         }
         self._targets_changed.set()
+        self._summaries_outdated.set()
+
+    async def update_summaries(self) -> None:
+        """Run until canceled. It includes unassigned repositories, because targets are unknown until a manager sends them."""
+        while True:
+            self._summaries_outdated.clear()
+            self.summaries = await asyncio.to_thread(_summarize_repositories, self._directory, [*self._targets])
+            await self._summaries_outdated.wait()
 
     def routes(self) -> Sequence[PeerRoute]:
         repository = REPOSITORIES_PATH + "{target}/"
@@ -90,7 +105,13 @@ class BackupRepoStore:
             PeerRoute("HEAD", repository + FILE_ROUTE, self._handle_download),
             PeerRoute("POST", repository + FILE_ROUTE, self._handle_upload),
             PeerRoute("DELETE", repository + FILE_ROUTE, self._handle_delete),
+            PeerRoute("POST", repository + SYNC_ROUTE, self._handle_sync_request),
         )
+
+    async def _handle_sync_request(self, request: web.Request, _: PeerIdentity) -> web.Response:
+        await self._resolve_target(request)
+        self.sync_needed.set()
+        return http.empty_response(200)
 
     async def _resolve_target(self, request: web.Request) -> Target:
         """Return the requested target, waiting briefly for it to be assigned. Raises Unavailable."""
@@ -138,6 +159,7 @@ class BackupRepoStore:
             temp.unlink(missing_ok=True)
         if file.startswith(SNAPSHOTS):
             self.sync_needed.set()
+            self._summaries_outdated.set()
         return http.empty_response(200)
 
     async def _handle_delete(self, request: web.Request, peer: PeerIdentity) -> web.Response:
@@ -155,6 +177,8 @@ class BackupRepoStore:
                 path.unlink()
             except FileNotFoundError:
                 raise NotFound(f"file {file} does not exist") from None
+        if file.startswith(SNAPSHOTS):
+            self._summaries_outdated.set()
         return http.empty_response(200)
 
     def _add_tombstone(self, path: Path) -> None:
@@ -164,13 +188,25 @@ class BackupRepoStore:
             self._tombstones.popitem(last=False)
 
 
+def _summarize_repositories(directory: Path, assigned: Sequence[str]) -> dict[str, HostedRepository]:
+    """Identify each copy by its snapshots. They are copied last, so equal copies also have the data that those need."""
+    summaries = {name: HostedRepository() for name in assigned}
+    for repository in directory.glob("[!.]*/"):
+        if names := sorted(file.name for file in _list_files(repository / SNAPSHOTS)):
+            digest = hashlib.sha256("".join(names).encode()).hexdigest()[:16]
+            size = sum(file.size for file in _list_files(repository / "data"))
+            summaries[repository.name] = HostedRepository(snapshots_digest=digest, size=size)
+    return summaries
+
+
 def _list_files(directory: Path) -> Iterator[BackupRepoFile]:
     with suppress(FileNotFoundError), os.scandir(directory) as entries:
         for entry in entries:
             if entry.is_dir(follow_symlinks=False):
                 yield from _list_files(Path(entry.path))
             elif _FILE_NAME_PATTERN.fullmatch(entry.name):
-                yield BackupRepoFile(entry.name, entry.stat(follow_symlinks=False).st_size)
+                with suppress(FileNotFoundError):  # a deleted file must not end the listing
+                    yield BackupRepoFile(entry.name, entry.stat(follow_symlinks=False).st_size)
 
 
 async def _receive_file(path: Path, size: int, chunks: AsyncIterator[bytes]) -> str:

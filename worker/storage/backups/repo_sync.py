@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
@@ -85,6 +86,7 @@ class BackupRepoSync:
                 reachable = [await _is_reachable(remote) for remote in remotes] if rank else []
                 if any(reachable[:rank]):
                     self._failures.pop(target.name, None)
+                    await _request_sync_if_different(remotes[reachable.index(True)], remotes[rank])
                     # an earlier node does the sync, but could fail while another node is down
                     return SYNC_INTERVAL if all(reachable) else RETRY_DELAY
                 snapshots = await sync_backup_repositories(remotes)
@@ -155,6 +157,13 @@ async def sync_backup_repositories(remotes: Sequence[BackupRepoClient]) -> froze
     if failed:
         raise Unavailable(describe_node_errors(failed))
     return frozenset(file for files in listings.values() for file in files if file.startswith(SNAPSHOTS))
+
+
+async def _request_sync_if_different(maintainer: BackupRepoClient, local: BackupRepoClient) -> None:
+    """Report a difference that the maintaining node may not expect, as after this node's disk was restored."""
+    with suppress(*REPO_ERRORS):  # the periodic sync also repairs it
+        if {*await maintainer.list(SNAPSHOTS)} != {*await local.list(SNAPSHOTS)}:
+            await maintainer.request_sync()
 
 
 async def _is_reachable(remote: BackupRepoClient) -> bool:

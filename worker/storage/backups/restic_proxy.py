@@ -22,7 +22,7 @@ from common.model import Target
 from common.net.error_messages import describe_request_error
 from worker.peers.client import PeerClient
 from worker.storage.backups.repo_client import REPO_ERRORS, BackupRepoClient
-from worker.storage.backups.repo_store import FILE_ROUTE, LIST_ROUTE, LOCKS
+from worker.storage.backups.repo_store import FILE_ROUTE, LIST_ROUTE, LOCKS, BackupRepoFile
 
 _REST_V2_CONTENT_TYPE = "application/vnd.x.restic.rest.v2"
 _FORWARDED_HEADERS = "Content-Length", "Content-Range"
@@ -43,6 +43,7 @@ class ResticProxy:
         self._peers = peers
         self._remotes = [BackupRepoClient(peers, node, target.name) for node in target.nodes]
         self._lock_files: set[tuple[BackupRepoClient, str]] = set()  # lock files that this run created, per node
+        self._listed_locks: dict[str, bytes] = {}  # contents, by path
         self._password = secrets.token_urlsafe(24)
 
     @asynccontextmanager
@@ -101,10 +102,12 @@ class ResticProxy:
 
     async def _handle_list(self, request: web.Request) -> web.Response:
         """List the union of the files on all available nodes."""
+        kind = request.match_info["kind"]
         sizes: dict[str, int] = {}
         for remote in self._require_available_nodes():
             try:
-                sizes |= {file.name: file.size for file in await remote.list(request.match_info["kind"])}
+                files = await (self._load_locks(remote) if kind == LOCKS else remote.list(kind))
+                sizes |= {file.name: file.size for file in files}
             except REPO_ERRORS as error:
                 self._exclude_node(remote, error)
         self._require_available_nodes()
@@ -112,7 +115,21 @@ class ResticProxy:
         response.content_type = _REST_V2_CONTENT_TYPE
         return response
 
+    async def _load_locks(self, remote: BackupRepoClient) -> list[BackupRepoFile]:
+        """List the locks and keep their contents. restic would retry for a minute to read one that is released meanwhile."""
+        locks = []
+        for lock in await remote.list(LOCKS):
+            path = f"{LOCKS}/{lock.name}"
+            with suppress(NotFound):
+                async with remote.request_file("GET", path) as response:
+                    self._listed_locks[path] = await response.read()
+                locks.append(lock)
+        return locks
+
     async def _handle_download(self, request: web.Request) -> web.StreamResponse:
+        if lock := self._listed_locks.get(request.match_info["file"]):
+            return web.Response(body=lock)  # restic reads locks whole
+
         async with AsyncExitStack() as stack:
             remote, upstream = await self._open_on_any_node(request, stack)
             headers = {name: upstream.headers[name] for name in _FORWARDED_HEADERS if name in upstream.headers}

@@ -6,8 +6,10 @@ import asyncio
 import time
 from collections.abc import Mapping, Sequence
 
+from msgspec.structs import replace
+
 from common.aio.supervise import run_with_restarts
-from common.model import VolumeState
+from common.model import NodeDescription, VolumeState
 from common.protocol.checkup import DoctorFinding
 from common.protocol.wire import Assignments
 from common.settings import DaemonSettings
@@ -71,6 +73,9 @@ class BackupService:
             self.scheduler.set_desired(placements, assignments.targets)
             self._repo_sync.set_desired(assignments.targets)
 
+    def describe(self, node: NodeDescription) -> NodeDescription:
+        return replace(node, backup_repositories=self._repo_store.summaries)
+
     def volume_states(self) -> Mapping[str, VolumeState]:
         return status.backup_states(self.scheduler.active_plans(), self.backups.in_progress)
 
@@ -81,3 +86,7 @@ class BackupService:
         async with asyncio.TaskGroup() as group:
             group.create_task(run_with_restarts("backups", self.scheduler.run), name="backups")
             group.create_task(run_with_restarts("repository sync", self._repo_sync.run), name="repository sync")
+            group.create_task(
+                run_with_restarts("repository summaries", self._repo_store.update_summaries),
+                name="repository summaries",
+            )

@@ -5,9 +5,19 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from common.model import BackupSchedule, BackupTarget, Node, VolumePlacement, VolumePlacementSpec
-from common.model.node import NodeStatus
+from common.model import (
+    BackupSchedule,
+    BackupTarget,
+    Node,
+    NodeDescription,
+    NodeSpec,
+    VolumePlacement,
+    VolumePlacementSpec,
+)
+from common.model.feature_gates import SUPPORTED_FEATURES
+from common.model.node import HostedRepository, NodeStatus
 from common.protocol.backup_api import BACKUP_SITE_PATH, RESTORED_VOLUME_PATH, TARGETS_PATH
+from manager.loops.backup_repositories import BackupRepositoryLoop
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import NODE, Api
 
@@ -97,3 +107,24 @@ async def test_restore_changes_the_primary_only_if_the_old_primary_is_down(manag
         after = manager.store.view().get(VolumePlacement, "h")
         assert after is not None
         assert (after.primary, after.epoch, [*after.states]) == (NODE, 2, ["n2"])
+
+
+async def report_repository(manager: Api, id: str, state: str, digest: str) -> None:
+    repositories = {"spare": HostedRepository(snapshots_digest=digest, size=1)}
+    description = NodeDescription(hostname=id, features=SUPPORTED_FEATURES, backup_repositories=repositories)
+    node = manager.store.view().get(Node, id) or Node(id=id, spec=NodeSpec(role="worker"))
+    await manager.store.commit([PutObject(replace(node, description=description, status=NodeStatus(state=state)))])
+    if changes := BackupRepositoryLoop().reconcile(manager.store.view(), ""):
+        await manager.store.commit(changes)
+
+
+async def test_failed_node_is_removed_only_if_its_backups_were_copied(manager: Api) -> None:
+    await report_repository(manager, "n2", "down", "tuesday")
+    await report_repository(manager, "n3", "ready", "monday")
+    await manager.post(TARGETS_PATH, {"name": "spare", "repository": "nodes:n2,n3"})
+    status, message = await manager.expect_error("DELETE", "/nodes/n2", None)
+    assert (status, "available only on node n2" in message) == (409, True)
+
+    for digest in ("tuesday", "wednesday"):
+        await report_repository(manager, "n3", "ready", digest)
+    assert await manager.call("DELETE", "/nodes/n2") == (200, None)
