@@ -18,6 +18,7 @@ from common.errors import InvalidArgument
 DEFAULT_ROOT = "/var/lib/shoal"
 DEFAULT_STATE = "/run/shoal"
 DEFAULT_GROUP = "shoal"
+DEFAULT_REGISTRY_PORT = 5000
 
 
 def group_id(name: str) -> int | None:
@@ -111,7 +112,7 @@ class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", fo
     peers_port: int = 7946  # TCP, for the cluster's other nodes
     managers_reach: str = "tasks"  # containers on this node that managers can access: tasks or all
     # listen addresses of the cluster's registry, or off
-    registry: list[str] = msgspec.field(default_factory=lambda: ["localhost:5000"])
+    registry: list[str] = msgspec.field(default_factory=lambda: [f"localhost:{DEFAULT_REGISTRY_PORT}"])
     registry_users: str = ""  # for non-loopback access: an htpasswd -B file, then a certificate and key
     registry_cert: str = ""
     registry_key: str = ""

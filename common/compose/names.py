@@ -16,6 +16,7 @@ COMPOSE_MODE_LABEL = "shoal.as-project"  # marks a service that is parsed, stopp
 RETAINS_DATA_LABEL = "shoal.retains-data"  # replaces COMPOSE_MODE_LABEL when another client deploys a service with data
 VOLUMES_RENEWED_LABEL = "shoal.volumes-renewed"  # the service version at which anonymous volumes were last recreated
 READY_TIMEOUT_LABEL = "shoal.ready-timeout"  # on a service: the seconds that a new task has to become ready
+NO_AUTOMATIC_ROUTE_LABEL = "shoal.no-automatic-route"  # on a service with `web: false`
 EXPOSE_LABEL = "shoal.expose"  # on a service: the TCP port for routes that name none, instead of the image's
 EXTENSION_KEY = "x-shoal"
 PINNED_NODE_KEY = "x-shoal-place"  # {"id": node the service is pinned to, "reason": explanation}

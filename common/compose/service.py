@@ -18,6 +18,7 @@ from common.compose.keys import check_compose_keys, require_compose_map, with_x_
 from common.compose.names import (
     EXTENSION_KEY,
     IMAGE_LABEL,
+    NO_AUTOMATIC_ROUTE_LABEL,
     PINNED_NODE_KEY,
     READY_TIMEOUT_LABEL,
     StackContext,
@@ -49,7 +50,7 @@ from common.compose.values import (
     parse_each,
     translate_keys_to_api_fields,
 )
-from common.compose.web import apply_default_route_port, translate_web_routes
+from common.compose.web import apply_default_route_port, is_web_disabled, translate_web_routes
 from common.model.service import ServiceMode
 from common.model.shared import Mount
 from common.notation import autoscale
@@ -137,7 +138,9 @@ def translate_service_spec(name: str, service: Spec, names: StackContext) -> Spe
     }
     if schedule:
         spec["Schedule"] = schedule
-    if web := translate_web_routes(extension.get("web"), names, f"{where}.{EXTENSION_KEY}.web"):
+    if is_web_disabled(extension.get("web")):
+        spec["Labels"][NO_AUTOMATIC_ROUTE_LABEL] = "true"
+    elif web := translate_web_routes(extension.get("web"), names, f"{where}.{EXTENSION_KEY}.web"):
         spec["Web"] = web
     if as_bool(extension.get("ordered_start"), f"{where}.{EXTENSION_KEY}.ordered_start"):
         spec["OneByOne"] = True

@@ -34,6 +34,7 @@ from common.notation.web import (
     WEB_LABEL,
     parse_web_route,
 )
+from common.text.booleans import parse_yaml_bool
 
 TRAEFIK_PORT_LABEL = "shoal.traefik-port"  # on a container: the lowest TCP port in `expose` and `ports`
 _PARSERS: dict[str, ValueParser] = {
@@ -52,6 +53,11 @@ _REFERENCE_SECTIONS = {
     "client_ca": "secrets",
     "error_pages": "configs",
 }
+
+
+def is_web_disabled(value: Any) -> bool:
+    """Return whether `web` is false. A variable yields it as text."""
+    return parse_yaml_bool(str(value)) is False
 
 
 def translate_web_routes(value: Any, names: StackContext, where: str) -> list[dict[str, Any]]:
@@ -90,6 +96,8 @@ def has_traefik_router(labels: Iterable[str]) -> bool:
 
 def _translate_route(value: Any, names: StackContext, where: str) -> dict[str, Any]:
     if not isinstance(value, dict):
+        if str(value).lower() in ("true", "false"):
+            raise ComposeError(where, "a route needs a hostname, such as shop.example.com")
         if isinstance(value, str) and "," in value:
             routes = ", ".join(f'"{route.strip()}"' for route in value.split(","))
             raise ComposeError(where, f"invalid web route {value!r}: write several routes as a list: [{routes}]")

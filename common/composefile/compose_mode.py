@@ -12,6 +12,7 @@ from common.compose.errors import ComposeError
 from common.compose.keys import require_compose_map
 from common.compose.names import COMPOSE_MODE_LABEL, EXTENSION_KEY
 from common.compose.values import as_bool, as_labels, as_str, as_str_list
+from common.compose.web import is_web_disabled
 from common.composefile.load import MergedComposeFiles
 from common.composefile.merge import deduplicate_service_lists
 from common.notation.web import WEB_LABEL
@@ -116,7 +117,7 @@ def _deploy_with_restart_policy(service: Entry, where: str) -> Entry:
 
 def _has_route(service: Entry, deploy: Entry, where: str) -> bool:
     extension = service.get(EXTENSION_KEY)
-    if isinstance(extension, dict) and extension.get("web"):
+    if isinstance(extension, dict) and extension.get("web") and not is_web_disabled(extension["web"]):
         return True
     labels = {**as_labels(service.get("labels"), f"{where.removesuffix('.deploy')}.labels"), **deploy["labels"]}
     return any(name == WEB_LABEL or name.lower().startswith("traefik.http.routers.") for name in labels)

@@ -91,6 +91,8 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     # extension: the container has no writable mount; reported only for routed and `shoal up` tasks
     stateless: bool = False
     hostname: str = ""  # extension: set if later tasks must inherit it (worker/agent/slot_hostname.py)
+    dns_name: str = ""  # extension: the container's actual hostname; reported only if it is on a network
+    volume_paths: tuple[str, ...] | None = None  # extension: where it mounts volumes; only if it retains data
     recorded_reason: RecordedReason | None = None  # extension
 
     @property
@@ -103,9 +105,6 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     def with_reason(self, reason: str) -> TaskStatus:
         recorded = record_reason(reason, self.message + self.err) if reason else None
         return msgspec.structs.replace(self, recorded_reason=recorded)
-
-    dns_name: str = ""  # extension: the container's actual hostname; reported only if it is on a network
-    volume_paths: tuple[str, ...] | None = None  # extension: where it mounts volumes; only if it retains data
 
 
 class NetworkAttachment(Spec, frozen=True, kw_only=True):

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from common.compose.names import EXPOSE_LABEL, STACK_LABEL
+from common.compose.names import EXPOSE_LABEL, NO_AUTOMATIC_ROUTE_LABEL, STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import compose_service_key
 from common.model import ServiceSpec, WebRoute
@@ -146,6 +146,8 @@ def _localhost_route(spec: ServiceSpec) -> Iterator[WebRoute]:
     """Yield https://SERVICE.STACK.localhost for a service from `shoal up` that publishes exactly one likely HTTP port."""
     stack, endpoint = spec.labels.get(STACK_LABEL, ""), spec.endpoint_spec
     if not runtime_policy(spec.labels).has_project_names or not stack or endpoint is None:
+        return
+    if NO_AUTOMATIC_ROUTE_LABEL in spec.labels:
         return
     ports = {port.target_port for port in endpoint.ports if (port.protocol, port.publish_mode) == ("tcp", "ingress")}
     if len(ports) == 1 and not ports & _NON_HTTP_PORTS:

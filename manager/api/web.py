@@ -13,12 +13,13 @@ from common.model import Node, Service, WebRoute
 from common.model.web import HTTP_PORT, HTTPS_PORT, TLS_OFF
 from common.protocol.checkup import ERROR
 from common.web.idn import display_hostname
-from common.web.service_routes import all_web_routes, is_localhost_name
+from common.web.service_routes import is_localhost_name
 from manager.api import route_problems, web_details
 from manager.api.base import Endpoints
 from manager.api.verdict import ServiceAssessor
 from manager.state.health import assess_health
 from manager.state.problems import CERTIFICATE, exposed_port
+from manager.state.served_routes import served_web_routes
 from manager.store.base import StoreView
 
 PATH = "/shoal/v1/cluster/web"
@@ -31,7 +32,8 @@ class WebRoutesApi(Endpoints):
     async def list(self, request: web.Request) -> web.Response:
         checker = self._context.hostname_checker
         services = sorted(self._context.view.all(Service), key=lambda service: service.spec.name)
-        routes = [(service, route) for service in services for route in all_web_routes(service.spec)]
+        view = self._context.store.view()
+        routes = [(service, route) for service in services for route in served_web_routes(view, service.spec)]
         hosts = {host for _, route in routes for host in (route.host, *route.redirect_from)}
         await checker.recheck_failed(self._context.store.view(), hosts)
         assessor = ServiceAssessor(self._context.store.view(), checker, self._context.vault.unseal_secret)
@@ -75,7 +77,7 @@ class WebRoutesApi(Endpoints):
 
 def service_urls(view: StoreView, service: Service) -> list[str]:
     """Return the URLs of the service's routes, or an empty list if no node has a working proxy."""
-    routes = all_web_routes(service.spec)
+    routes = served_web_routes(view, service.spec)
     routable = routes and any(
         node.status.state != "down" and not node.description.proxy_error for node in view.all(Node)
     )

@@ -16,7 +16,7 @@ from common.model.service import NetworkAttachmentConfig
 from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Backend, ServiceEndpoint
 from common.web.route_support import disable_route, has_gated_access_control
-from common.web.service_routes import all_web_routes
+from common.web.service_routes import all_web_routes, explicit_web_routes, is_localhost_name
 from manager.state.replacement import is_replacing_task
 from manager.state.scale import wakes_on_request
 from manager.state.slots import is_job, is_on_lost_node
@@ -61,6 +61,14 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
         backends=backends,
         stack="" if network.spec.ingress else service.spec.labels.get(STACK_LABEL, ""),
     )
+
+
+def without_automatic_route(view: StoreView, endpoint: ServiceEndpoint) -> ServiceEndpoint:
+    """Return the endpoint for a server, which must not take ports 80 and 443 for a route that no user asked for."""
+    service = view.get(Service, endpoint.service_id)
+    explicit = {route.host_path for route in explicit_web_routes(service.spec)} if service else set()
+    routes = [route for route in endpoint.web if route.host_path in explicit or not is_localhost_name(route.host)]
+    return replace(endpoint, web=routes)
 
 
 def without_gated_routes(endpoint: ServiceEndpoint) -> ServiceEndpoint:

@@ -93,7 +93,10 @@ class NodeAssignments:
         on_dirty: Callable[[], None],
         on_close: Callable[[str], None],
         features: Collection[str] = SUPPORTED_FEATURES,
+        *,
+        is_server: bool = False,
     ) -> None:
+        self._is_server = is_server
         self.node_id = node_id
         self.close = on_close
         self._subscriptions = subscriptions
@@ -236,6 +239,8 @@ class NodeAssignments:
     def _desired_endpoint(self, view: StoreView, id: str) -> object:
         on_network = id.partition("/")[2] in self._sent["networks"]
         endpoint = self._subscriptions.endpoint(view, id) if on_network else None
+        if endpoint and endpoint.web and self._is_server:
+            endpoint = endpoints.without_automatic_route(view, endpoint)
         return endpoints.without_gated_routes(endpoint) if endpoint and not self._supports_route_options else endpoint
 
     def _desired_peer(self, view: StoreView, id: str) -> Peer | None:

@@ -90,7 +90,12 @@ class WorkerSession:
         self._socket = socket
         self._context = context
         self._assignments = NodeAssignments(
-            hello.node_id, context.subscriptions, self._schedule_flush, self.close, hello.description.features
+            hello.node_id,
+            context.subscriptions,
+            self._schedule_flush,
+            self.close,
+            hello.description.features,
+            is_server=hello.description.is_server,
         )
         self.endpoint_acks = EndpointAcks(lambda: not self._sequence or self._assignments.has_dirty_endpoints)
         self._control_queue: deque[wire.FromManager] = deque()

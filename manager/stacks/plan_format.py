@@ -10,9 +10,9 @@ from common.model.shared import Mount
 from common.project_paths import CONTENT_NAME, display_path, is_files_image, path_of_volume, stack_of_project_volume
 from common.specs.project_mounts import mounted_image
 from common.specs.volume_labels import PLACEMENT_LABELS
-from common.web.service_routes import all_web_routes
 from manager.stacks.spec_diff import FieldChange
 from manager.state import cluster_credentials
+from manager.state.served_routes import served_web_routes
 from manager.store.base import StoreView
 
 _WEB_FIELD = "x-shoal.web"
@@ -21,11 +21,11 @@ _SHORT_DIGEST_LENGTH = 8
 _NEW_SERVICE_FIELDS = ("image", "deploy.replicas", "deploy.update_config.canary", "deploy.update_config.then")
 
 
-def describe_new_service(spec: ServiceSpec, fields: Sequence[FieldChange]) -> list[FieldChange]:
+def describe_new_service(view: StoreView, spec: ServiceSpec, fields: Sequence[FieldChange]) -> list[FieldChange]:
     """Summarize a new service. Environment variables are listed by name only, because their values may be secret."""
     container = spec.task_template.container_spec or ContainerSpec()
     sections = {
-        _WEB_FIELD: _route_urls(spec),
+        _WEB_FIELD: _route_urls(view, spec),
         "deploy.autoscale": [f"{spec.autoscale.min} to {spec.autoscale.max} tasks"] if spec.autoscale else [],
         "x-shoal.schedule": [f"{spec.schedule.cron} ({spec.schedule.timezone or 'UTC'})"] if spec.schedule else [],
         "ports": _format_ports(spec),
@@ -42,9 +42,15 @@ def describe_new_service(spec: ServiceSpec, fields: Sequence[FieldChange]) -> li
     ]
 
 
-def describe_changed_service(old: ServiceSpec, new: ServiceSpec, fields: Iterable[FieldChange]) -> list[FieldChange]:
+def describe_changed_service(
+    view: StoreView, old: ServiceSpec, new: ServiceSpec, fields: Iterable[FieldChange]
+) -> list[FieldChange]:
     before, after = (
-        {_WEB_FIELD: ", ".join(_route_urls(spec)), "ports": ", ".join(_format_ports(spec)), **_format_mounts(spec)}
+        {
+            _WEB_FIELD: ", ".join(_route_urls(view, spec)),
+            "ports": ", ".join(_format_ports(spec)),
+            **_format_mounts(spec),
+        }
         for spec in (old, new)
     )
     diffs = [FieldChange(name=name, old=text, new=after.get(name, "")) for name, text in before.items()]
@@ -75,8 +81,8 @@ def _is_volume_setting(field: FieldChange) -> bool:
     return field.name.startswith("volumes.") and field.name.partition(".VolumeOptions.Labels.")[2] in PLACEMENT_LABELS
 
 
-def _route_urls(spec: ServiceSpec) -> list[str]:
-    return [route.url for route in all_web_routes(spec)]
+def _route_urls(view: StoreView, spec: ServiceSpec) -> list[str]:
+    return [route.url for route in served_web_routes(view, spec)]
 
 
 def _format_ports(spec: ServiceSpec) -> list[str]:

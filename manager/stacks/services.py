@@ -144,7 +144,7 @@ def _plan_new_service(
     _check_image_exists(desired)
 
     fields = diff_service_specs(view, ServiceSpec(), service.spec)
-    shown = [*describe_new_service(service.spec, fields), *describe_registry_credentials(view, None, service)]
+    shown = [*describe_new_service(view, service.spec, fields), *describe_registry_credentials(view, None, service)]
     step = replace(_keep_step(desired), action="create", fields=fields, display_fields=shown)
     return ObjectDeployPlan(step, (PutObject(service),))
 
@@ -192,7 +192,7 @@ def _describe_update(view: StoreView, desired: DesiredService, existing: Service
         fields.append(FieldChange(name="update", old=failure, new="resumed"))
 
     shown = [
-        *describe_changed_service(existing.spec, updated.spec, fields),
+        *describe_changed_service(view, existing.spec, updated.spec, fields),
         *describe_registry_credentials(view, existing, updated),
     ]
     step = replace(_keep_step(desired), action="update", fields=fields, display_fields=shown)

@@ -272,6 +272,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
             lambda node: ("blocking",) if node.description.blocking_firewall_chain else ()
         ),
         "standby_error": _index_on("description.standby_errors")(lambda node: node.description.standby_errors),
+        "server": _index_on("description.is_server")(lambda node: ("true",) if node.description.is_server else ()),
         "taken": _index_on("description.taken_ports")(lambda node: node.description.taken_ports),
         "volume": _index_on("description.volumes")(lambda node: node.description.volumes or ()),
         "anonymous_volume": _index_on("description.anonymous_volumes")(

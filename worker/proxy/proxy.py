@@ -266,7 +266,10 @@ class WebProxy:
 
     def _describe_listen_errors(self) -> Iterator[str]:
         for port in sorted(self._sockets.conflicts):
-            yield f"port {port} is in use by {self._describe_port_owner(port) or 'another process'}"
+            if owner := self._describe_port_owner(port):
+                yield f"port {port} is in use by {owner}"
+            else:
+                yield self._sockets.describe_foreign_port(port) or f"port {port} is in use by another process"
         for address in sorted(self._sockets.missing_addresses):
             yield f"the node does not have the address {address} from --web-addresses"
 

@@ -48,7 +48,7 @@ def log_listen_failure(error: OSError, host: str, port: int) -> None:
 
 
 class LoopbackListener:
-    """Takes the port whenever it is free.
+    """Takes the port whenever it is free, unless it belongs to another program.
 
     `is_assigned(port)` keeps the registry off a service's port between two of its tasks, so that requests for a crashing application
     never reach the registry.
@@ -78,6 +78,9 @@ class LoopbackListener:
             if self._sockets.is_published(self._port) or self._is_assigned(self._port):
                 self._sockets.yield_port(self._port)
                 break
+            if self._sockets.is_foreign(self._port):
+                has_conflict = True
+                break
             try:
                 await self._listen(host)
             except OSError as error:
@@ -87,10 +90,7 @@ class LoopbackListener:
                 if not had_conflict:
                     log_listen_failure(error, host, self._port)
 
-        if has_conflict:
-            self._sockets.conflicts.add(self._port)
-        else:
-            self._sockets.conflicts.discard(self._port)
+        self._sockets.record_bind_result(self._port, is_in_use=has_conflict)
 
     async def _listen(self, host: str) -> None:
         if not self._sockets.is_listening(host, self._port):

@@ -27,7 +27,7 @@ from common.net.mtu import MTU_OPTION
 from common.protocol.data_path import DataPathProbe, DataPathReport
 from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import Peer, ServiceEndpoint
-from common.settings import DaemonSettings
+from common.settings import DEFAULT_REGISTRY_PORT, DaemonSettings
 from worker.host.events import EventBus
 from worker.network.assembly.attachments import ClusterNetworkAttachments
 from worker.network.assembly.cluster import ClusterNetworkManager
@@ -74,6 +74,7 @@ from worker.network.probe.prober import DataPathProber
 from worker.network.sandbox.sandboxes import NetworkSandboxes
 from worker.network.services import return_path
 from worker.network.services.balance import IngressMesh
+from worker.network.services.foreign_ports import ForeignPorts
 from worker.network.services.healthports import HealthPortServer
 from worker.network.services.ingress import IngressPorts
 from worker.network.services.proxy_sockets import ProxySockets
@@ -127,8 +128,16 @@ class LocalNetworkManager:
             http_port=settings.web_http_port,
             https_port=settings.web_https_port,
         )
-        self.proxy_sockets = ProxySockets(listen, self.ingress_changed.set, self._is_exposed_on_host)
-        self.registry_sockets = RegistrySockets(self._is_used_on_loopback)
+        self._foreign_ports = ForeignPorts(
+            settings.root / "foreign-ports",
+            (*listen.ports, DEFAULT_REGISTRY_PORT),
+            self._is_used_on_loopback,
+            partial(self._yield_port, "tcp"),
+        )
+        self.proxy_sockets = ProxySockets(
+            listen, self.ingress_changed.set, self._is_exposed_on_host, self._foreign_ports
+        )
+        self.registry_sockets = RegistrySockets(self._is_used_on_loopback, self._foreign_ports)
         self._health_ports = HealthPortServer()
         self._lifecycle = NetworkLifecycle(self._records, self._catalog, self._bridges, self._firewall)
         self._cluster = ClusterNetworkManager(
@@ -236,6 +245,11 @@ class LocalNetworkManager:
             (self._relays.run, "published port relay"),
             (self._attachments.retry_failed_detaches, "network detach retries"),
         )
+        if (
+            not self._settings.instance_suffix
+        ):  # a daemon with another root, such as a test's, ignores the host's Docker
+            await self._foreign_ports.scan_docker()
+            loops += ((self._foreign_ports.watch_docker, "Docker's ports"),)
         for work, name in loops:
             self._stack.callback(group.create_task(run_with_restarts(name, work), name=name).cancel)
         for cluster in (False, True):

@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from common.model.web import ProxyListenConfig
+from worker.network.services.foreign_ports import ForeignPorts
 from worker.runtime.syscalls import dup_from_process
 
 _LOOPBACK_ADDRESSES, _WILDCARD_ADDRESSES = ("127.0.0.1", "::1"), ("0.0.0.0", "::")
@@ -25,7 +26,7 @@ class ProxySockets:
 
     `conflicts` lists the ports in use elsewhere, and `missing_addresses` the configured addresses that the host does not have.
     `on_yield` is called after a port was released to a container or service. `is_exposed(port)` returns whether a container in the
-    host network exposes the port, which then takes precedence over routes that are served only on loopback.
+    host network exposes the port, which then takes precedence over routes that are served only on loopback. So do `foreign` ports.
     """
 
     def __init__(
@@ -33,7 +34,9 @@ class ProxySockets:
         config: ProxyListenConfig,
         on_yield: Callable[[], None],
         is_exposed: Callable[[int], bool] = lambda _: False,
+        foreign: ForeignPorts | None = None,
     ) -> None:
+        self._foreign = foreign
         self._is_exposed = is_exposed
         self.config = config
         self._ports = {"PLAIN": config.http_port, "SECURE": config.https_port}  # keyed by environment variable prefix
@@ -55,6 +58,7 @@ class ProxySockets:
         for kind, port in self._ports.items():
             bound = {sock.getsockname()[:2] for sock in self._listeners[kind]}
             is_taken = bool(published(port)) or (loopback_only and self._is_exposed(port))
+            is_taken = is_taken or bool(self.describe_foreign_port(port))
             if is_taken or bound - {(address, port) for address in addresses}:
                 self._shut_down_port(kind)
             if is_taken:
@@ -67,6 +71,14 @@ class ProxySockets:
                     raise
                 self._shut_down_port(kind)
                 self.conflicts.add(port)
+            if self._foreign is not None:
+                self._foreign.record_bind_result(port, is_in_use=port in self.conflicts)
+
+    def describe_foreign_port(self, port: int) -> str:
+        """Explain why `localhost` routes do not use the port even if it is free, or return ""."""
+        if self._loopback_only and self._foreign is not None and port in self._foreign:
+            return self._foreign.describe(port)
+        return ""
 
     def _listen(self, kind: str, port: int, addresses: tuple[str, ...]) -> None:
         for address in addresses:

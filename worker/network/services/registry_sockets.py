@@ -12,18 +12,31 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from common.api import http
+from worker.network.services.foreign_ports import ForeignPorts
 
 
 class RegistrySockets:
     """Holds the listening sockets. `is_published(port)` returns whether a container or service uses the port on loopback.
 
-    `conflicts` lists the ports that another process holds.
+    `conflicts` lists the ports that another process holds, or that are left to it because they are `foreign`.
     """
 
-    def __init__(self, is_published: Callable[[int], bool]) -> None:
+    def __init__(self, is_published: Callable[[int], bool], foreign: ForeignPorts | None = None) -> None:
+        self._foreign = foreign
         self.is_published = is_published
         self.conflicts: set[int] = set()
         self._listeners: dict[int, dict[str, socket.socket]] = {}  # by port and address
+
+    def is_foreign(self, port: int) -> bool:
+        return self._foreign is not None and port in self._foreign
+
+    def record_bind_result(self, port: int, *, is_in_use: bool) -> None:
+        if is_in_use:
+            self.conflicts.add(port)
+        else:
+            self.conflicts.discard(port)
+        if self._foreign is not None:
+            self._foreign.record_bind_result(port, is_in_use=is_in_use)
 
     def is_listening(self, address: str, port: int) -> bool:
         return address in self._listeners.get(port, {})

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.names import COMPOSE_MODE_LABEL, NO_AUTOMATIC_ROUTE_LABEL
 from common.compose.project import translate_project
 from common.model import SECOND, BackupSchedule, VolumePlacementSpec
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL
@@ -325,6 +325,18 @@ def test_autoscale_options_are_translated() -> None:
     }
     errors = dict(translation_errors(services={"web": {"image": "x", "deploy": {"autoscale": {"cpu": "much"}}}}))
     assert "expected an integer such as 70%" in errors["services.web.deploy.autoscale.cpu"]
+
+
+@pytest.mark.parametrize("value", [False, "false"])
+def test_web_false_means_no_route(value: object) -> None:
+    spec = translate_project("shop", {"services": {"web": {"image": "x", "x-shoal": {"web": value}}}}).services["web"]
+    assert "Web" not in spec
+    assert NO_AUTOMATIC_ROUTE_LABEL in spec["Labels"]
+
+
+def test_web_true_is_rejected() -> None:
+    [(_, message)] = translation_errors(services={"web": {"image": "x", "x-shoal": {"web": True}}})
+    assert "needs a hostname" in message
 
 
 def test_route_errors_are_reported_at_their_keys() -> None:
