@@ -84,6 +84,7 @@ IMPORT_FENCES = "import fences"  # an older manager or node would let Compose st
 CLUSTER_API = "cluster API"  # an older manager would not listen on the cluster's TCP port
 RETAINED_DATA = "retained data"  # an older node would ignore the label that retains a Swarm service's data
 STANDBY_IMAGES = "standby images"  # an older node would drop `Assignments.standby`, and its digest would differ
+IMAGE_COPIES = "image copies"  # likewise for `Task.image_copies`
 SLOT_HOSTNAMES = "slot hostnames"  # an older node would drop `Task.inherited_hostname`, and its digest would differ
 SLOT_VOLUME_MOVES = "anonymous volume moves"  # an older manager or node would drop `VolumePlacement.owner`
 COMPOSE_IMPORTS = "compose imports"  # an older manager would publish the stack early, and never finish the import
@@ -137,6 +138,7 @@ SUPPORTED_FEATURES = [
     MANUAL_FAILOVER,
     RETAINED_DATA,
     STANDBY_IMAGES,
+    IMAGE_COPIES,
     SLOT_HOSTNAMES,
     SLOT_VOLUME_MOVES,
     COMPOSE_IMPORTS,

@@ -566,6 +566,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `policy`: read it through `service_policy` (manager/state/policy.py).
     - `restored_ports`: the fallback's `open_ports`, which the tasks of a rollback must open again.
     - `slot_hostnames`: the default hostnames that new tasks inherit, by slot key (manager/loops/slot_hostnames.py).
+    - `image_copies`: the built-in registry's copy, with its digest, of an imported image that no other registry has, by name.
     - `import_node`: the node on which its tasks must run while its stack is being imported (manager/stacks/compose_import).
     - `unpublished`: nodes get none of its ports and routes, because the import can still be reverted.
     - `updated_by`: the deploy user who made the last update, or "" for an admin. An automatic rollback has that user's permissions.
@@ -596,6 +597,7 @@ class Service(Object, frozen=True, kw_only=True):
     fallback: UpdateFallback | None = None
     slot_hostnames: dict[str, str] = {}
     import_node: str = ""
+    image_copies: dict[str, str] = {}
     unpublished: bool = False
     updated_by: str = ""
     pending_delete: bool = False

@@ -32,6 +32,7 @@ class SlotPin(Object, frozen=True, kw_only=True):
     - `service_id`: the service that owns `volume_paths`. A service that is created again gets new anonymous volumes.
     - `node_name`: names the node after its removal.
     - `host_paths`: the host directories that the slot writes to.
+    - `imported_paths`: the host paths that it only reads, and that were on the node when its stack was imported.
     - `volume_paths`: the container paths of its anonymous volumes that are not empty.
     - `writer_image`: the Docker Official Image that last wrote to the host paths, with its digest.
     - `has_ports`: it publishes a fixed port only on its own node.
@@ -46,10 +47,16 @@ class SlotPin(Object, frozen=True, kw_only=True):
     node_id: str = ""
     node_name: str = ""
     host_paths: list[str] = []
+    imported_paths: list[str] = []
     volume_paths: list[str] = []
     writer_image: str = ""
     has_ports: bool = False
     repinned_at: datetime = EPOCH
+
+    @property
+    def local_paths(self) -> list[str]:
+        """The host paths for which another node would mount an empty directory."""
+        return [*self.host_paths, *self.imported_paths]
 
 
 def slot_pin_name(service_name: str, slot: int) -> str:

@@ -28,6 +28,7 @@ class ImportReport(Spec, frozen=True, kw_only=True):
     error: str = ""
     notes: list[str] = []
     sizes: dict[str, int] = {}
+    image_copies: dict[str, str] = {}  # for `Service.image_copies`
     read_only_files: dict[str, dict[str, FileEntry]] = {}
 
 

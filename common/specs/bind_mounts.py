@@ -15,6 +15,7 @@ _SYSTEM_PATHS = (
     "/etc/localtime", "/etc/timezone", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/etc/passwd", "/etc/group",
     "/etc/machine-id", "/etc/os-release", "/etc/ssl/certs",
 )  # fmt: skip
+_PROGRAM_DIRECTORIES = ("/bin", "/lib", "/lib64", "/sbin", "/usr", "/usr/bin", "/usr/lib")  # every node has its own
 _DATA_IN_SYSTEM_PATHS = ("/dev/shm/", "/run/media/")
 
 
@@ -29,6 +30,12 @@ def mounted_host_paths(template: TaskSpec) -> list[str]:
     """Return the host paths that can hold data, including those that are mounted read-only."""
     mounts = template.container_spec.mounts if template.container_spec else ()
     return [*dict.fromkeys(filter(can_hold_data, map(mount_host_path, mounts)))]
+
+
+def read_only_host_paths(template: TaskSpec) -> list[str]:
+    """Return the host paths that the task only reads, and that other nodes may lack."""
+    excluded = {*writable_host_paths(template).values(), *_PROGRAM_DIRECTORIES}
+    return [path for path in mounted_host_paths(template) if path not in excluded]
 
 
 def is_within(path: str, directories: Iterable[str]) -> bool:

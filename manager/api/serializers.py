@@ -62,6 +62,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "past_templates",
         "past_ports",
         "slot_hostnames",
+        "image_copies",
         "import_node",
         "unpublished",
         "restored_ports",

@@ -32,6 +32,7 @@ from common.model import (
 )
 from common.model.feature_gates import (
     FILE_GENERATIONS,
+    IMAGE_COPIES,
     PEER_LIVENESS,
     PEER_SOURCES,
     RETAINED_DATA,
@@ -108,6 +109,7 @@ class NodeAssignments:
         self._supports_peer_liveness = PEER_LIVENESS in features
         self._supports_retained_data = RETAINED_DATA in features
         self._supports_slot_hostnames = SLOT_HOSTNAMES in features
+        self._supports_image_copies = IMAGE_COPIES in features
         self._supports_standby = STANDBY_IMAGES in features
         self._sent: dict[str, dict[str, Any]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._dirty: dict[str, dict[str, None]] = {kind: {} for kind in ASSIGNMENT_KINDS}
@@ -290,6 +292,7 @@ class NodeAssignments:
                 route_ports=self._route_ports(service, task),
                 has_credentials=registry_auth.has_registry_credentials(view, service),
                 inherited_hostname=self._inherited_hostname(service, task),
+                image_copies=service.image_copies if service.image_copies and self._supports_image_copies else None,
                 confined=service.spec.confined,
                 foreign_images=find_foreign_images(view, service, resolved.spec),
                 fresh=service.spec.schedule is not None or ONE_OFF_LABEL in service.spec.labels,

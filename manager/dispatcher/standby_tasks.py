@@ -38,6 +38,7 @@ def _build_standby_task(view: StoreView, service: Service) -> Task:
         spec=TaskSpec(container_spec=images),
         service_annotations={STACK_LABEL: service.spec.labels.get(STACK_LABEL, "")},
         has_credentials=has_registry_credentials(view, service),
+        image_copies=service.image_copies or None,
         confined=service.spec.confined,
         foreign_images=find_foreign_images(view, service, template),
     )

@@ -169,6 +169,8 @@ class SubscriptionIndex:
             self._mark_credentials(view, change.object.id)
         if len(services) > 1 and (_spec_changed_in_place(*services) or _route_ports_changed(*services)):
             self._mark_service_tasks(view, change.object.id)
+        if services[0].image_copies != services[-1].image_copies:
+            self._mark_service_tasks(view, change.object.id)
         if len(services) == 1 or _affects_standby(*services):
             for service in services:
                 self._mark_standby_service(service)
@@ -293,7 +295,11 @@ def _only_status_changed(before: Task | None, after: Task | None) -> bool:
 
 
 def _affects_standby(before: Service, after: Service) -> bool:
-    return before.spec != after.spec or before.pending_delete != after.pending_delete
+    return (
+        before.spec != after.spec
+        or before.image_copies != after.image_copies
+        or before.pending_delete != after.pending_delete
+    )
 
 
 def _route_ports_changed(before: Service, after: Service) -> bool:

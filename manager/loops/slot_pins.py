@@ -110,7 +110,7 @@ def _store_pin(view: StoreView, service: Service, slot: int) -> Iterator[Change]
 
     stored = view.get(SlotPin, pin.id)
     if stored is None:
-        if pin.host_paths or pin.volume_paths or pin.has_ports:
+        if pin.local_paths or pin.volume_paths or pin.has_ports:
             yield PutObject(replace(pin, id=pin_id(pin.spec.name)))
     elif pin != stored:
         yield PutObject(pin)
@@ -133,7 +133,7 @@ def _delete_obsolete_pins(view: StoreView, service_name: str) -> Iterator[Change
     if view.size(Service, "name", service_name):
         return
     for pin in view.find(SlotPin, "service", service_name):
-        if not pin.host_paths and not pin.has_ports:
+        if not pin.local_paths and not pin.has_ports:
             yield DeleteObject(pin)
 
 

@@ -25,6 +25,7 @@ from manager.loops.base import Requeue, TaskEvent
 from manager.state.colocation import SERVICE_LINKS, find_group
 from manager.state.slot_pins import (
     current_slot_pin,
+    find_imported_path_pins,
     find_path_pins,
     has_task_started,
     inherited_volumes,
@@ -144,6 +145,8 @@ def _passes_volumes_on(service: Service) -> bool:
 
 
 def _uses_host_paths(view: StoreView, service: Service) -> bool:
+    if find_imported_path_pins(view, service, service.spec.task_template):
+        return True
     if find_path_pins(view, mounted_local_paths(view, service.spec.task_template)):
         return True
     return bool(find_group(view, service, SERVICE_LINKS).written_paths)

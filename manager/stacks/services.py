@@ -123,6 +123,8 @@ def plan_service(
     if desired.renew_volumes and step.restarts:
         labels = {**spec.labels, VOLUMES_RENEWED_LABEL: str(updated.spec_version.index)}
         updated = admit_service_update(view, existing, replace(spec, labels=labels), desired.middlewares)
+    if is_retagged:
+        updated = replace(updated, image_copies={})  # the name no longer stands for the imported image
     updated = replace(updated, credentials=credentials, previous_credentials=previous_credentials)
 
     if reruns and not updated.stopped and (tasks := finished_tasks(view, updated)):  # only those of this version

@@ -115,7 +115,7 @@ def _remove_anonymous_volumes_and_pins(
     if any(runtime_policy(service.spec.labels).retains_data for service in removed):
         yield from _request_volume_removal(view, anonymous_volume_pattern(stack), stack, ids)
     for pin in view.find(SlotPin, "stack", stack):
-        if not pin.host_paths:  # host paths are not deleted, so their pins stay
+        if not pin.local_paths:  # host paths are not deleted, so their pins stay
             yield DeleteObject(pin)
 
 

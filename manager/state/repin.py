@@ -14,6 +14,7 @@ from manager.state.lookup import find_object, node_name
 from manager.state.slot_pins import (
     current_slot_pins,
     describe_pin_reasons,
+    find_imported_path_pins,
     find_path_pins,
     is_pinnable,
     mounted_local_paths,
@@ -83,6 +84,7 @@ def _service_pins(view: StoreView, service: Service) -> list[SlotPin]:
         return own
     group = find_group(view, service, SERVICE_LINKS)
     shared = find_path_pins(view, (*mounted_local_paths(view, service.spec.task_template), *group.written_paths))
+    shared += find_imported_path_pins(view, service, service.spec.task_template)
     if group.written_paths:
         shared += [pin for member in group.services for pin in current_slot_pins(view, member) if pin.volume_paths]
     return shared or [*view.find(SlotPin, "service", service.spec.name)]
@@ -106,7 +108,7 @@ def _select_source(name: str, pins: Sequence[SlotPin], source: str) -> str:
 def _check_port_can_move(view: StoreView, service: Service, pins: Sequence[SlotPin]) -> None:
     """Raise Conflict if only a port pins the service, because its tasks would stay with their named volume anyway."""
     volumes = placed_volume_names(service)
-    if volumes and not any(without_shared_paths(view, pin.host_paths) or pin.volume_paths for pin in pins):
+    if volumes and not any(without_shared_paths(view, pin.local_paths) or pin.volume_paths for pin in pins):
         raise Conflict(
             f"service {service.spec.name} runs on the node of volume {volumes[0]}: use `shoal volume move {volumes[0]} NODE`",
             ("service", service.spec.name),

@@ -105,6 +105,14 @@ def find_path_pins(view: StoreView, paths: Iterable[str]) -> list[SlotPin]:
     return [*{pin.id: pin for key in keys for pin in view.find(SlotPin, "host_path", key)}.values()]
 
 
+def find_imported_path_pins(view: StoreView, service: Service, template: TaskSpec) -> list[SlotPin]:
+    """Return the pins in the service's stack that locate an imported path which `template` mounts. Its own come first."""
+    paths = set(mounted_local_paths(view, template))
+    pins = view.find(SlotPin, "imported", service.spec.labels.get(STACK_LABEL, "")) if paths else ()
+    matches = (pin for pin in pins if not paths.isdisjoint(pin.imported_paths))
+    return sorted(matches, key=lambda pin: (pin.service_name != service.spec.name, pin.spec.name))
+
+
 def current_slot_pins(view: StoreView, service: Service) -> list[SlotPin]:
     """Return the pins of all slots that the service has or had, in order."""
     pins = (current_slot_pin(view, service, slot) for slot in known_slots(view, service))
@@ -148,7 +156,9 @@ def current_slot_pin(view: StoreView, service: Service, slot: int) -> SlotPin | 
 
     pin = stored or new_slot_pin(service, slot)
     if pin.node_id != node_id:
-        pin = replace(pin, node_id=node_id, node_name=node_id, host_paths=[], volume_paths=[], has_ports=False)
+        pin = replace(
+            pin, node_id=node_id, node_name=node_id, host_paths=[], imported_paths=[], volume_paths=[], has_ports=False
+        )
     if pin.service_id != service.id:
         pin = replace(pin, service_id=service.id, volume_paths=[])
     if task is not None and task.node_id == node_id:
@@ -163,7 +173,7 @@ def current_slot_pin(view: StoreView, service: Service, slot: int) -> SlotPin | 
 
 def describe_pinned_data(view: StoreView, pin: SlotPin, template: TaskSpec) -> str:
     """Name the data on the pin's node that a task of `template` would mount, such as "host path /srv/db", or return ""."""
-    recorded = without_shared_paths(view, pin.host_paths)
+    recorded = without_shared_paths(view, pin.local_paths)
     for path in mounted_local_paths(view, template) if recorded else ():
         if paths_overlap(path, recorded):
             return f"host path {path}"
@@ -172,7 +182,7 @@ def describe_pinned_data(view: StoreView, pin: SlotPin, template: TaskSpec) -> s
 
 def describe_pin_reasons(view: StoreView, pin: SlotPin) -> list[str]:
     """List everything that the slot keeps on its node."""
-    reasons = [f"host path {path}" for path in without_shared_paths(view, pin.host_paths)]
+    reasons = [f"host path {path}" for path in without_shared_paths(view, pin.local_paths)]
     reasons += [f"anonymous volume {path}" for path in pin.volume_paths]
     return [*reasons, "node-local port"] if pin.has_ports else reasons
 
@@ -270,7 +280,10 @@ def _with_task_usage(view: StoreView, pin: SlotPin, service: Service, task: Task
     has_ports = has_served and bool(node_local_ports(service.spec))
     paths = written_local_paths(view, template)
     image = pinned_official_image(template) if paths else ""
-    return replace(pin, host_paths=paths, writer_image=image, has_ports=has_ports)
+    neighbors = (other for other in find_imported_path_pins(view, service, template) if other.node_id == pin.node_id)
+    shared = {path for other in neighbors for path in other.imported_paths}.intersection(mounted_host_paths(template))
+    imported = sorted({*pin.imported_paths, *shared})
+    return replace(pin, host_paths=paths, imported_paths=imported, writer_image=image, has_ports=has_ports)
 
 
 def _reported_volumes(node: Node) -> Iterable[AnonymousVolume]:

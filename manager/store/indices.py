@@ -43,7 +43,7 @@ from common.web.service_routes import (
     referenced_traefik_middlewares,
 )
 from manager.store.host_path_keys import host_path_keys, service_host_path_keys
-from manager.store.resource_keys import revision_resource_keys, spec_resource_keys, template_resource_keys
+from manager.store.resource_keys import resource_key, revision_resource_keys, spec_resource_keys, template_resource_keys
 
 KeyExtractor = Callable[[Any], Iterable[str]]
 
@@ -237,6 +237,11 @@ def placement_node_ids(placement: VolumePlacement) -> Iterable[str]:
     )
 
 
+def _used_resource_keys(service: Service) -> Iterable[str]:
+    copies = (resource_key("image", copy) for copy in service.image_copies.values())
+    return dict.fromkeys((*spec_resource_keys(service.spec), *copies))
+
+
 def _previous_spec_keys(service: Service) -> Iterable[str]:
     return dict.fromkeys(spec_resource_keys(service.previous_spec)) if service.previous_spec else ()
 
@@ -285,7 +290,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
     },
     Service: {
         "network": _index_on("spec", "endpoint")(networks_of_service),
-        "uses": _index_on("spec")(lambda service: dict.fromkeys(spec_resource_keys(service.spec))),
+        "uses": _index_on("spec", "image_copies")(_used_resource_keys),
         "past_uses": _index_on("past_templates")(_past_template_keys),
         "rollback": _index_on("previous_spec")(_previous_spec_keys),
         "port": _index_on("spec", "endpoint")(lambda service: dict.fromkeys(map(port_key, ports_of_service(service)))),
@@ -329,6 +334,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "service": _index_on("service_name")(lambda pin: _optional_key(pin.service_name)),
         "stack": _index_on("stack")(lambda pin: _optional_key(pin.stack)),
         "node": _index_on("node_id")(lambda pin: (pin.node_id,)),
+        "imported": _index_on("imported_paths", "stack")(lambda pin: (pin.stack,) if pin.imported_paths else ()),
         "host_path": _index_on("host_paths")(lambda pin: host_path_keys(pin.host_paths)),
     },
     Stack: {"rollback": _index_on("revisions")(_revision_keys)},

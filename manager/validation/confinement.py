@@ -106,7 +106,7 @@ def _deletes_own_pin(change: Change, identity: Caller) -> bool:
     """Return whether the change deletes a pin that `down --volumes` of the caller's stack makes obsolete."""
     match change:
         case DeleteObject(object=SlotPin() as pin):
-            return pin.stack in identity.stacks and not pin.host_paths
+            return pin.stack in identity.stacks and not pin.local_paths
     return False
 
 

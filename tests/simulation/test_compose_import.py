@@ -86,6 +86,9 @@ class SimulatedNode:
     async def prepare_images(self, record):
         self.step()
 
+    def find_image_copies(self, record):
+        return {}
+
     async def measure_volumes(self, record):
         return {}
 

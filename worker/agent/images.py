@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from common.errors import NotFound, ShoalError
 from common.model import Task
 from common.project_paths import is_files_image
@@ -35,6 +37,8 @@ async def ensure_task_images(
         credentials = select_pull_credentials(task, assignments, reference)
         name = str(reference) if task.confined else image
         policy = "missing" if is_files_image(image) else spec.pull_policy  # the tag of a project's files never moves
+        if copy := (task.image_copies or {}).get(image):
+            await _pull_copy_if_missing(images, distribution, reference, copy)
         with confine_registry_requests(confined=task.confined):
             await _ensure_image(images, distribution, name, reference, policy, credentials)
 
@@ -43,6 +47,17 @@ def task_image_names(task: Task) -> list[str]:
     """Return every image that the task reads."""
     spec = container_spec(task)
     return [spec.image, *mounted_images(spec.mounts)]
+
+
+async def _pull_copy_if_missing(
+    images: LocalImageStore, distribution: RegistryOperations, reference: ImageReference, copy: str
+) -> None:
+    """Get an imported image from the built-in registry. Its own name may belong to a stranger at an outside registry."""
+    with suppress(NotFound):
+        images.find(str(reference))
+        return
+    await _ensure_image(images, distribution, copy, parse_reference(copy), "missing", [])
+    images.tag(images.find(copy), reference._replace(tag="") if reference.digest else reference, collectible=True)
 
 
 async def _ensure_image(

@@ -12,6 +12,7 @@ from common.aio.shielded_thread import run_in_thread_shielded
 from common.compose.service_names import cluster_service_name
 from common.errors import Conflict, NoSpace
 from common.model.compose_import import ComposeImport, ImportedVolume
+from common.net.registry_address import local_registry_domain
 from common.net.tcp_sockets import process_net_dir, read_tcp_sockets
 from common.project_paths import AUTOMATIC, CONTENT_POLICY_LABEL, DELIVERY_LABELS, FILES_IMAGE_LABEL
 from common.projectfiles.listing import Listing
@@ -21,7 +22,13 @@ from common.text.sizes import format_size
 from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
 from worker.compose_import.copying import PathCopy, measure_source
 from worker.compose_import.engine import ComposeEngine, connect_engine
-from worker.compose_import.images import prefetch_image, take_image
+from worker.compose_import.images import (
+    check_image_name_free,
+    find_image_copy,
+    prefetch_image,
+    push_image_copy,
+    take_image,
+)
 from worker.compose_import.project_files import adopt_files, check_read_only_path, list_tracked_files
 from worker.engine.container.container import SERVICE_LABEL, SERVICE_NAME_LABEL, Container
 from worker.engine.containers import ContainerManager
@@ -76,7 +83,24 @@ class ImportHost:
             async with self.images.mount_image(image) as root:
                 await run_in_thread_shielded(check_read_only_path, record, source, root)
         for name, id in record.kept_images.items():
-            await take_image(self.images, self.connect_engine(record), name, id)
+            await take_image(self.images, self.distribution, self.connect_engine(record), name, id)
+            if prefix := self._registry_prefix(record):
+                await push_image_copy(self.images, self.distribution, name, prefix)
+
+    async def check_image_names(self, record: ComposeImport) -> None:
+        for name, id in record.kept_images.items():
+            await check_image_name_free(self.images, self.connect_engine(record), name, id)
+
+    def find_image_copies(self, record: ComposeImport) -> dict[str, str]:
+        prefix = self._registry_prefix(record)
+        if not prefix:
+            return {}
+        return {name: copy for name in record.kept_images if (copy := find_image_copy(self.images, name, prefix))}
+
+    def _registry_prefix(self, record: ComposeImport) -> str:
+        """Return the stack's namespace in the built-in registry, or "" if that is off."""
+        domain = local_registry_domain(self.settings.registry)
+        return f"{domain}/{record.stack.lower()}" if domain else ""
 
     @asynccontextmanager
     async def stage_volumes(self, record: ComposeImport, notes: list[str]) -> AsyncIterator[list[PathCopy]]:

@@ -57,9 +57,10 @@ class ComposeImporter:
                     return await self._complete(record)
                 return await self._advance_transfer(record)
         except (ShoalError, OSError) as error:
-            return ImportReport(error=describe_failure(error))
+            return ImportReport(error=describe_failure(error), image_copies=self._host.find_image_copies(record))
 
     async def _plan(self, record: ComposeImport) -> ImportReport:
+        await self._host.check_image_names(record)
         sizes = await self._host.measure_volumes(record)
         files = await asyncio.to_thread(encode_read_only_files, record)
         return ImportReport(is_done=True, sizes=sizes, read_only_files=files)
@@ -79,7 +80,7 @@ class ComposeImporter:
         if record.engine == SHOAL_ENGINE:
             await ComposeContainers(self._host.connect_engine(record), record).remove()
         await self._fence_of(record).activate_placeholders()
-        return ImportReport(is_done=True)
+        return ImportReport(is_done=True, image_copies=self._host.find_image_copies(record))
 
     async def _revert(self, record: ComposeImport) -> ImportReport:
         transfer = await self._end_transfer(record.id)

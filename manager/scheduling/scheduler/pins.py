@@ -1,6 +1,7 @@
 """Decides to which node a task of a `shoal up` service is pinned. The first rule that applies wins:
 
 1. The node on which its slot has written to a host path or an anonymous volume. A drain turns the latter into case 2.
+   A read-only path counts if its stack was imported with it.
 2. The node of its named volumes, which `VolumeLocalityFilter` enforces. They can move and fail over, and the task follows them.
 3. The node of the services with which it shares a host path, unless its placement excludes that node.
 4. The node on which its slot has published a node-local port, unless that node was removed or its placement excludes it.
@@ -33,6 +34,7 @@ from manager.state.slot_pins import (
     current_slot_pins,
     describe_pinned_data,
     describe_pinned_node,
+    find_imported_path_pins,
     find_node_with_anonymous_volumes,
     find_path_pins,
     is_pinnable,
@@ -95,6 +97,8 @@ def find_node_affinity(
     pin = current_slot_pin(view, service, slot) if has_slot_affinity(view, service) else None
     if pin and (data := _describe_immovable_data(view, pin, template)):
         return _require_data(view, service, pin, data)
+    if imported := find_imported_path_pins(view, service, template):
+        return _require_data(view, service, imported[0], describe_pinned_data(view, imported[0], template))
     if follows_volumes:
         return NO_AFFINITY
 

@@ -28,6 +28,7 @@ from common.model.compose_import import (
     ComposeImport,
 )
 from common.protocol.compose_import_api import ImportReport
+from common.specs.bind_mounts import read_only_host_paths
 from manager.stacks.teardown import plan_stack_removal, remove_in_order
 from manager.state import health
 from manager.state.compose_imports import store_import
@@ -126,11 +127,12 @@ def _publish(view: StoreView, record: ComposeImport) -> list[Change]:
 
 
 def _pin_host_paths(view: StoreView, record: ComposeImport, service: Service) -> Iterator[Change]:
-    """Record where the service's host paths are, in case none of its tasks starts before the import ends."""
+    """Record where the service's host paths are. Its tasks record only those that they write to, and only if they start."""
     paths = written_local_paths(view, service.spec.task_template)
-    if paths and is_pinnable(service.spec) and not find_stored_pin(view, service.spec.name, 1):
-        pin = new_slot_pin(service, 1)
-        pin = replace(pin, id=pin_id(pin.spec.name), service_id=service.id, host_paths=paths)
+    read_only = sorted(read_only_host_paths(service.spec.task_template))
+    if (paths or read_only) and is_pinnable(service.spec):
+        pin = find_stored_pin(view, service.spec.name, 1) or new_slot_pin(service, 1)
+        pin = replace(pin, id=pin_id(pin.spec.name), service_id=service.id, host_paths=paths, imported_paths=read_only)
         yield PutObject(replace(pin, node_id=record.node_id, node_name=record.node_name))
 
 
@@ -142,8 +144,14 @@ def _finish_when_started(view: StoreView, record: ComposeImport, report: ImportR
     if record.placeholders and not report.is_done:
         names = ", ".join(record.placeholders)
         record = replace(record, notes=[*record.notes, f"WARNING: Docker can still start {names}: {report.error}"])
-    released = (replace(service, import_node="") for service in _services(view, record))
+    released = (_release(service, report) for service in _services(view, record))
     return [_end(view, record, IMPORTED), *map(PutObject, released)]
+
+
+def _release(service: Service, report: ImportReport) -> Service:
+    container = service.spec.task_template.container_spec
+    copies = {name: copy for name, copy in report.image_copies.items() if container and name == container.image}
+    return replace(service, import_node="", image_copies=copies)
 
 
 def _find_failure(view: StoreView, record: ComposeImport) -> str:

@@ -1,0 +1,69 @@
+"""Tests the pulls that precede a task, for a failover or an import, with a real image store and registry client."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from common.errors import Conflict
+from common.model import NodeDescription
+from common.protocol.wire import Assignments
+from common.settings import DaemonSettings
+from tests.harness.image_store import image_store
+from tests.harness.images import layer
+from tests.harness.registry import FakeRegistry
+from tests.harness.tasks import task
+from worker.agent.standby_images import StandbyImages
+from worker.api.image_presence import has_image
+from worker.compose_import.images import take_image
+from worker.images.distribution.distribution import RegistryOperations
+from worker.images.store import LocalImageStore
+
+
+@asynccontextmanager
+async def empty_node() -> AsyncIterator[tuple[LocalImageStore, RegistryOperations, str]]:
+    """Yield a node's store and registry client, and the pinned name of an image that only a registry has."""
+    registry = FakeRegistry()
+    digest = registry.image("1", [layer({"file": b"data"})])["digest"]
+    async with registry.serve() as host, image_store() as store:
+        settings = DaemonSettings(root=Path("/nowhere"), insecure_registries=[host])
+        yield store, RegistryOperations(settings, store), f"{host}/db:1@{digest}"
+
+
+async def test_standby_image_gives_way_on_a_full_disk_unless_a_task_needs_it() -> None:
+    async with empty_node() as (store, distribution, image):
+        spare_bytes = 10
+        standby = StandbyImages(store, distribution, list, lambda: spare_bytes)
+        writer = replace(task(image=image), service_id="db")
+        assignments = Assignments(standby={"shop": [writer]})
+        standby.set_desired(assignments, confirmed=True)
+        assert standby.describe(NodeDescription()).standby_pulls == ["db"]
+        await standby.pull_missing()
+        assert "cannot spare" in standby.describe(NodeDescription()).standby_errors["db"]
+        assert not has_image(store, image)
+
+        spare_bytes = 1 << 20
+        await standby.pull_missing()
+        assert standby.describe(NodeDescription()) == NodeDescription()
+        for tasks in ({writer.id: writer}, {}):
+            standby.set_desired(replace(assignments, tasks=tasks), confirmed=True)
+            await standby.reclaim_space(0)
+            assert has_image(store, image) == bool(tasks)
+
+
+async def test_import_pulls_an_image_that_docker_exports_without_layers() -> None:
+    async def save_image(_id: str) -> AsyncIterator[bytes]:
+        config = b'{"os": "linux", "rootfs": {"type": "layers", "diff_ids": ["sha256:%s"]}}' % (b"1" * 64)
+        yield layer({"manifest.json": b'[{"Config": "config", "Layers": ["missing"]}]', "config": config})
+
+    engine: Any = SimpleNamespace(name="Docker", save_image=save_image)
+    id = f"sha256:{'0' * 64}"
+    async with empty_node() as (store, distribution, image):
+        with pytest.raises(Conflict, match="build it again"):  # the tag may have moved, so it is not pulled
+            await take_image(store, distribution, engine, image.partition("@")[0], id)
+        await take_image(store, distribution, engine, image, id)
+        assert has_image(store, image)
