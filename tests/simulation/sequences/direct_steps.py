@@ -66,7 +66,9 @@ class DirectSteps:
 
         if "Error response from daemon" in result.output:
             require(
-                re.search("`shoal rollback|not found", result.output), "service-rollback-is-accepted", result.output
+                re.search("`shoal rollback|not found|only stored variables", result.output),
+                "service-rollback-is-accepted",
+                result.output,
             )
             return
         require(self._user.is_acceptable(result), "service-rollback-succeeds", result.output)

@@ -96,6 +96,8 @@ class VirtualCluster:
         self._world = world
         self._daemon = daemon
         self.nodes = [*NODES]
+        self._responses: dict[str, Any] = {}
+        self._responses_at = world.now
         self._repositories = VirtualRepositories(world, DaemonClient(ENDPOINT, connect=self._connect))
 
     @property
@@ -130,6 +132,15 @@ class VirtualCluster:
         return Result(code, output.getvalue())
 
     def get(self, path: str) -> Any:
+        """Reuse a response until time passes, which it does with every commit. The caller must not change it."""
+        if self._responses_at != self._world.now:
+            self._responses_at = self._world.now
+            self._responses.clear()
+        if path not in self._responses:
+            self._responses[path] = self._fetch(path)
+        return self._responses[path]
+
+    def _fetch(self, path: str) -> Any:
         try:
             return DaemonClient(ENDPOINT, connect=self._connect).get(path)
         except ApiError as error:
