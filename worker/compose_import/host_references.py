@@ -7,6 +7,8 @@ from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from common.projectfiles.listing import as_valid_unicode
+
 _JOB_FILES = (
     "etc/systemd/system/**/*.service",
     "etc/systemd/system/*.d/*.conf",
@@ -28,7 +30,7 @@ def find_host_references(terms: Collection[str], host: Path = Path("/")) -> dict
     references = {}
     for path, text in _read_host_files(host):
         if found := [term for term, pattern in patterns.items() if term in text and pattern.search(text)]:
-            references[str(path.resolve())] = found
+            references[as_valid_unicode(str(path.resolve()))] = found
     return references
 
 

@@ -6,13 +6,14 @@ import asyncio
 import json
 import posixpath
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Awaitable, Iterable, Iterator
 from contextlib import suppress
 from operator import itemgetter
 from pathlib import Path
 
 from msgspec.structs import replace
 
+from common.aio.supervise import describe_failure
 from common.compose.service_names import SERVICE_KEY_LABEL
 from common.errors import InvalidArgument, ShoalError
 from common.model.compose_import import (
@@ -46,7 +47,7 @@ from worker.compose_import.host_references import find_host_references
 from worker.engine.container.container import Container
 from worker.host.docker_roots import find_docker_roots
 
-SURVEY_TIMEOUT = 10.0  # seconds for dockerd
+SURVEY_TIMEOUT = 10.0  # seconds
 _DIRECTORY_LABEL = "com.docker.compose.project.working_dir"
 _ENV_FILES_LABEL = "com.docker.compose.project.environment_file"  # only set for --env-file
 _NETWORK_STATE_FIELDS = ("Id", "Created", "Containers", "Status")
@@ -58,11 +59,11 @@ async def find_projects(settings: DaemonSettings, own: Iterable[Container], name
     """Return the projects with this name. `own` lists this daemon's containers."""
     projects = []
     if any(each.labels.get(PROJECT_LABEL) == name and CONFIG_HASH_LABEL in each.labels for each in own):
-        project = await _survey(connect_engine(settings, SHOAL_ENGINE), name)
-        if project.containers:
+        project = await _report_failure(SHOAL_ENGINE, _survey(connect_engine(settings, SHOAL_ENGINE), name))
+        if project.containers or project.is_incomplete:
             projects.append(project)
     if is_system_daemon(settings):
-        project = await _survey_docker(connect_engine(settings, DOCKER_ENGINE), name)
+        project = await _report_failure(DOCKER_ENGINE, _survey_docker(connect_engine(settings, DOCKER_ENGINE), name))
         if project.containers or project.volumes or project.is_incomplete:
             projects.append(project)
     return projects
@@ -80,22 +81,26 @@ async def list_docker_projects(settings: DaemonSettings) -> dict[str, list[str]]
     return {name: sorted(keys) for name, keys in services.items()}
 
 
+async def _report_failure(engine: str, survey: Awaitable[FoundComposeProject]) -> FoundComposeProject:
+    try:
+        async with asyncio.timeout(SURVEY_TIMEOUT):
+            return await survey
+    except TimeoutError:
+        obstacle = f"{engine} does not respond: try again"
+    except (ShoalError, OSError) as error:
+        obstacle = describe_failure(error)
+    return FoundComposeProject(engine=engine, obstacles=[obstacle], is_incomplete=True)
+
+
 async def _survey_docker(engine: ComposeEngine, name: str) -> FoundComposeProject:
     roots = await asyncio.to_thread(find_docker_roots)
     if await asyncio.to_thread(_is_dockerd_running):  # otherwise, a connection could make systemd start it
-        try:
-            async with asyncio.timeout(SURVEY_TIMEOUT):
-                project = await _survey(engine, name)
-                if project.containers or project.volumes:
-                    return project
-                surveyed = (await engine.get("/info"))["DockerRootDir"]
+        with suppress(EngineAbsent):  # the process is a rootless dockerd, or runs in a container
+            project = await _survey(engine, name)
+            if project.containers or project.volumes:
+                return project
+            surveyed = (await engine.get("/info"))["DockerRootDir"]
             roots = await asyncio.to_thread(_without_directory, roots, surveyed)
-        except EngineAbsent:
-            pass  # the process is a rootless dockerd, or runs in a container
-        except TimeoutError:
-            return FoundComposeProject(obstacles=["dockerd does not respond: try again"], is_incomplete=True)
-        except ShoalError as error:
-            return FoundComposeProject(obstacles=[error.message], is_incomplete=True)
     return await asyncio.to_thread(survey_docker_roots, roots, name)
 
 

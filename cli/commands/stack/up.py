@@ -71,7 +71,10 @@ if TYPE_CHECKING:
 EXIT_CHANGES_PENDING = 2  # returned by `shoal plan` if anything would change
 
 _import_option = click.option(
-    "--import", "import_project", is_flag=True, help="Take over the project and its data from Docker Compose on a node"
+    "--import",
+    "import_project",
+    is_flag=True,
+    help="Take over the project and its data from Docker Compose on a node; --yes accepts any differences",
 )
 _start_empty_option = click.option(
     "--start-empty", is_flag=True, help="Deploy without the data that Docker Compose has for the project"
