@@ -38,15 +38,19 @@ def stop_services_and_wait(client: DaemonClient, services: Iterable[Service], ti
             raise CliError(f"service {service['Spec']['Name']} was started again while it was stopping")
 
 
+def _without_removed(client: DaemonClient, services: list[Service]) -> list[Service]:
+    existing = set(_ids(client.get("/services", filters={"id": _ids(services)})))
+    return [service for service in services if service["ID"] in existing]
+
+
 def _request_stop(client: DaemonClient, services: list[Service], timeout: int | None) -> None:
     try:
         client.post(f"{CLUSTER_PATH}/services/stop", {"Services": _ids(services), "Timeout": timeout})
     except ApiError as error:
-        remaining = [service for service in services if service["ID"] not in error.reason]
         if is_older_manager_error(error):
             stop_one_by_one(client, services, timeout)
-        elif error.status == 404 and remaining != services:  # the job of a one-off command can disappear at any time
-            _request_stop(client, remaining, timeout)
+        elif error.status == 404 and (remaining := _without_removed(client, services)) != services:
+            _request_stop(client, remaining, timeout)  # the job of a one-off command can disappear at any time
         else:
             raise
 

@@ -108,8 +108,8 @@ def find_acme_problems(view: StoreView, route: WebRoute) -> Iterator[ServiceProb
     certificates = find_acme_certificates(view, route)
     own = certificates.get(route.host)
     has_failed = own is not None and own.not_after <= view.now and bool(own.error or own.chain)
-    for error in _acme_errors(view, route, certificates):
-        if error.endswith(_CERTIFICATE_PENDING):
+    for error, is_pending in _acme_errors(view, route, certificates):
+        if is_pending:
             remedy = "wait, and check again with `shoal status`"
         else:
             remedy = f"fix the cause, then retry with `shoal web renew {route.host}`"
@@ -131,16 +131,23 @@ def _proxy_errors(view: StoreView, route: WebRoute) -> list[str]:
     ]
 
 
-def _acme_errors(view: StoreView, route: WebRoute, certificates: Mapping[str, WebCertificate | None]) -> Iterator[str]:
-    """Yield the certificate error of the route's host, then any different errors of its `redirect_from` hostnames."""
+def _acme_errors(
+    view: StoreView, route: WebRoute, certificates: Mapping[str, WebCertificate | None]
+) -> Iterator[tuple[str, bool]]:
+    """Yield (error, whether the first order is pending) for the route's host, then for `redirect_from` hostnames that differ."""
     if host_error := _acme_error(view, certificates[route.host]) if certificates else "":
-        yield host_error
+        yield host_error, _is_pending(certificates[route.host])
     for host, certificate in certificates.items():
         if (error := _acme_error(view, certificate)) not in ("", host_error):
-            yield f"{display_hostname(host)}: {error}"
+            yield f"{display_hostname(host)}: {error}", _is_pending(certificate)
     if not certificates:  # ACME is used only if the route's own host is public
         for host in acme_hostnames(replace(route, host=name, redirect_from=[]) for name in route.redirect_from):
-            yield f"{display_hostname(host)} gets no certificate because it redirects to a private hostname: give it its own route"
+            error = f"{display_hostname(host)} gets no certificate because it redirects to a private hostname: give it its own route"
+            yield error, False
+
+
+def _is_pending(certificate: WebCertificate | None) -> bool:
+    return certificate is None or not (certificate.chain or certificate.error)
 
 
 def _acme_error(view: StoreView, certificate: WebCertificate | None) -> str:
