@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import posixpath
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from common.compose.ciphertext import has_ciphertext
@@ -104,7 +104,8 @@ def supply_env_file(stored: Mapping[str, str], file: str, inherited: Collection[
         return project_variables(stored)
     if imported := variables_of_file(stored, file):
         return imported
-    return {name: value for name, value in project_variables(stored).items() if name in inherited}
+    shared = project_variables(stored)
+    return {name: shared[name] for name in sorted(inherited) if name in shared}
 
 
 def with_imported_file(stored: Mapping[str, str], file: str, values: Mapping[str, str]) -> dict[str, str]:
@@ -117,21 +118,28 @@ def with_imported_file(stored: Mapping[str, str], file: str, values: Mapping[str
     return updated
 
 
-def find_variable_keys(stored: Mapping[str, str], given: str) -> list[str]:
-    """Return the keys that a user means by NAME or FILE:NAME. They need not exist yet. Raises InvalidArgument."""
-    file, name = split_variable_key(given)
-    if file == DOTENV:
-        return [_project_key(stored, name)]
-    if file and not variables_of_file(stored, file):
-        raise InvalidArgument(f"the env file {file!r} is not stored: run `shoal env import` for it first")
-    if file:
-        return [given]
+def find_variable_keys(stored: Mapping[str, str], arguments: Iterable[str]) -> Iterator[tuple[str, str]]:
+    """Yield each NAME or FILE:NAME of a user with every key that it means, which need not exist yet. Raises InvalidArgument."""
+    files = {split_variable_key(key)[0] for key in stored}
+    keys_by_name: dict[str, list[str]] = {}
+    for key in sorted(stored):
+        keys_by_name.setdefault(split_variable_key(key)[1], []).append(key)
 
-    keys = sorted(key for key in stored if split_variable_key(key)[1] == name)
-    if len({stored[key] for key in keys}) > 1:
-        choices = (variable_key(DOTENV, name) if key == name else key for key in keys)
-        raise InvalidArgument(f"{name} has different values in several env files: write {' or '.join(choices)}")
-    return keys or [name]
+    for given in arguments:
+        file, name = split_variable_key(given)
+        if not file:
+            keys = keys_by_name.get(name, [name])
+        elif file == DOTENV:
+            keys = [_project_key(stored, name)]
+        elif file in files:
+            keys = [given]
+        else:
+            raise InvalidArgument(f"the env file {file!r} is not stored: run `shoal env import` for it first")
+
+        if len({stored.get(key) for key in keys}) > 1:
+            choices = (variable_key(DOTENV, name) if key == name else key for key in keys)
+            raise InvalidArgument(f"{name} has different values in several env files: write {' or '.join(choices)}")
+        yield from ((given, key) for key in keys)
 
 
 def _project_key(stored: Mapping[str, str], name: str) -> str:

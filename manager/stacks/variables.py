@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from common.compose.variables import (
     DOTENV,
-    MAX_VARIABLES,
     check_stored_variables,
     check_variable,
     find_variable_keys,
@@ -48,24 +47,19 @@ def read_stored_variables(view: StoreView, stack: str, vault: Vault) -> dict[str
 
 def update_variables(stack: str, stored: Mapping[str, str], update: VariablesUpdate) -> dict[str, str]:
     """Return the variables after the update. Raises InvalidArgument, NotFound."""
-    if max(len(update.values), len(update.unset)) > MAX_VARIABLES:
-        raise InvalidArgument(f"a request can change at most {MAX_VARIABLES} variables")
     updated = {**stored}
-    for name in update.unset:
+    for name, key in find_variable_keys(stored, update.unset):
         if name in update.values:
             raise InvalidArgument(f"variable {name!r} cannot be both set and unset")
-        for key in find_variable_keys(stored, name):
-            if key not in stored:
-                raise NotFound(f"stack {stack} has no stored variable {name!r}{did_you_mean(name, stored)}")
-            updated.pop(key, None)
+        if key not in stored:
+            raise NotFound(f"stack {stack} has no stored variable {name!r}{did_you_mean(name, stored)}")
+        updated.pop(key, None)
 
     if update.file is not None:
         for name, value in update.values.items():
             check_variable(name, value)
         return with_imported_file(updated, update.file, update.values)
-    for name, value in update.values.items():
-        updated |= dict.fromkeys(find_variable_keys(stored, name), value)
-    return updated
+    return updated | {key: update.values[name] for name, key in find_variable_keys(stored, update.values)}
 
 
 def store_variables(view: StoreView, stack: str, values: Mapping[str, str], vault: Vault, author: str) -> list[Change]:

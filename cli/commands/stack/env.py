@@ -195,7 +195,7 @@ def _update(session: CliSession, stack: str, update: Mapping[str, Any], *, appli
     if "File" not in update:
         stored = require_stored_variables(session.client, stack).values
         with reporting_compose_errors():
-            keys = [key for name in keys for key in find_variable_keys(stored, name)]
+            keys = [key for _, key in find_variable_keys(stored, keys)]
     session.client.post(stack_api_path(stack, "variables"), {**update, "By": deploying_user()})
     echo(f"{verb} {', '.join(keys)} for stack {stack} on context {session.context_name}")
     echo("The change takes effect with the next deploy, or with `shoal env apply`.", err=True)
