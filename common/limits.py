@@ -51,6 +51,7 @@ class InputLimits(NamedTuple):
 # Maps FIELD or STRUCT.FIELD to the limit on the length of that list or map in a request. The default is `entries`.
 _LIMIT_BY_FIELD = {
     "env": "environment",
+    "EnvFileTemplate.local": "environment",
     "ComposeContainer.variables": "environment",
     "ComposeContainer.published_ports": "long_lists",
     **dict.fromkeys(("args", "cmd", "command", "entrypoint", "extra_hosts", "hosts", "labels"), "long_lists"),

@@ -213,7 +213,7 @@ class ProjectLoader:
         )
 
     def _with_commit(self, variables: ProjectVariables, paths: Sequence[str]) -> ProjectVariables:
-        from cli.stack.source import read_head_commit  # commands that only need the stack's name start faster
+        from common.fs.local_git import read_head_commit  # commands that only need the stack's name start faster
 
         commit = self._options.commit or read_head_commit(project_directory(paths, self._options.directory))
         git = {COMMIT_VARIABLE: commit} if commit else {}

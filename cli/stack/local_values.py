@@ -55,7 +55,7 @@ def find_local_value_differences(
 
 
 def _is_committed(project: ComposeProject, file: str) -> bool:
-    return os.path.isfile(file) and (bool(project.options.commit) or is_committed_file(file))
+    return os.path.isfile(file) and (project.is_followed or is_committed_file(file))
 
 
 def _is_selected(project: ComposeProject, local: _LocalValue) -> bool:

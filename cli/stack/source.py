@@ -29,15 +29,6 @@ def read_checkout_source(directory: str) -> dict[str, Any] | None:
     return {"Commit": commit, "Subject": subject[:MAX_SUBJECT_LENGTH], "Uncommitted": bool(changes)}
 
 
-def read_head_commit(directory: str) -> str:
-    """Return the hash of the commit that is checked out, or ""."""
-    path = Path(directory).resolve()
-    try:
-        return _run_git(path, "rev-parse", "--verify", "HEAD") if find_work_tree(path) else ""
-    except (OSError, GitError):
-        return ""
-
-
 def is_committed_file(file: str) -> bool:
     """Return whether Git tracks the file, and it has no uncommitted changes."""
     path = Path(file).resolve()

@@ -41,3 +41,9 @@ def query_git(directory: Path, *arguments: str) -> str:
         return run_git(directory, *arguments).decode(errors="replace").strip()
     except GitError:
         return ""
+
+
+def read_head_commit(directory: str) -> str:
+    """Return the hash of the commit that is checked out, or "". Blocking."""
+    path = Path(directory).resolve()
+    return query_git(path, "rev-parse", "--verify", "HEAD") if find_work_tree(path) else ""

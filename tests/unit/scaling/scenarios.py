@@ -115,7 +115,9 @@ def _stored_variables(count: int) -> Json:
 
 async def _deploy_with_variables(api: Api, variables: Json) -> None:
     await _update_variables(api, {"Set": variables})
-    templates = {"services.web": {"Values": variables, "Stored": variables}}
+    templates = {
+        "services.web": {"Values": variables, "Stored": variables, "Files": [{"Name": ".env", "Stored": variables}]}
+    }
     await _deploy_stack(api, {"Project": {"services": {"web": {"image": "busybox"}}}, "Templates": templates})
 
 
@@ -195,7 +197,7 @@ def _list_scenario(found: RequestList) -> Scenario:
     kind = found.request
     if found.name == "Deployment.keep_contents":  # its entries must name deployed secrets
         return Scenario(found.name, 999, partial(_project, "secrets"), _redeploy_stack)
-    if found.name == "VariableTemplate.stored":  # its entries must match the stored variables
+    if found.name in ("VariableTemplate.stored", "EnvFileTemplate.stored"):  # they must match the stored variables
         return Scenario(found.name, MAX_VARIABLES, _stored_variables, _deploy_with_variables)
     if kind.__name__ == "ContainerCreateRequest":
         base, send = {"Cmd": ["true"]}, partial(_validate_container, kind=kind)
