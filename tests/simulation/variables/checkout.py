@@ -5,7 +5,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from common.model import Task
+from common.model import Service, Task
 from manager.state.specs import task_spec
 from tests.simulation.sequences.project import Container
 from tests.simulation.sequences.virtual import VirtualCluster
@@ -31,6 +31,9 @@ class AnyProjectWorld(World):
             blank = Container(*[""] * len(Container._fields))
             self._containers[task.id] = blank._replace(stack="shop", role=role, fault=fault)
         return self._containers[task.id]
+
+    def _observe_service(self, service: Service, *, is_new: bool) -> None:
+        """Only the sequence tester's own services describe their role, from which it predicts outages."""
 
 
 class Checkout:
