@@ -104,7 +104,7 @@ class Site:
         primary = self._wait_until_settled()
         [container] = service_containers(primary, "site_db")
         scale = max(1, megabytes // _MEGABYTES_PER_PGBENCH_SCALE)
-        fill = f"$(ls /usr/lib/postgresql/*/bin/pgbench | tail -n 1) -h 127.0.0.1 -U postgres -i -q -s {scale}"
+        fill = f"$(ls /usr/lib/postgresql/*/bin/pgbench | tail -n 1) -h 127.0.0.1 -U postgres -i -q -s {scale} postgres"
         primary.docker("exec", container, "sh", "-c", fill, timeout=TIMEOUT)
 
     @contextmanager
