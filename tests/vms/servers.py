@@ -10,12 +10,14 @@ from examples.lab.hosts import Lab
 from examples.lab.layout import BRIDGE, Blueprint, Folder, HostAddress
 from examples.lab.vms.files import VmImage
 from tests.harness.servers import Laptop, Servers
+from tests.release.distributions.debian import SHOAL_BIN
 from tests.vms.installed import SystemdVm, ensure_vm_image
 
 GUEST_PYTHON_VERSION = "3.13"
-_PATH = "PATH=/usr/local/bin:/usr/sbin:/usr/bin"  # `cluster create` links the executables into /usr/local/bin
-_MAKE_BARE_SCRIPT = """
-rm -r /opt/shoal /opt/wheels
+_PATH = (
+    f"PATH=/usr/local/bin:/usr/sbin:/usr/bin:{SHOAL_BIN}"  # `cluster create` links the executables into /usr/local/bin
+)
+_CONFIGURE_SCRIPT = """
 hostname "$1"
 echo "$1" >/etc/hostname
 printf '[Match]\\nName=eth1\\n[Network]\\nAddress=%s/24\\n' "$2" >/etc/systemd/network/eth1.network
@@ -42,6 +44,24 @@ class ServerVm(SystemdVm):
     def command(self, *command: str) -> list[str]:
         return self._lab.rack.command(*super().command("env", _PATH, *command))
 
+    @contextmanager
+    def powered_on(self) -> Iterator[None]:
+        """Run the VM during the block. Its end stops the whole lab."""
+        rack = self._lab.rack
+        rack.run(
+            "ip", "-batch", "-", stdin=f"tuntap add {self.name} mode tap\nlink set {self.name} master {BRIDGE} up\n"
+        )
+        with subprocess.Popen(self.qemu_command(), stdin=subprocess.DEVNULL, start_new_session=True):
+            try:
+                yield
+            finally:
+                rack.kill()
+
+    def connect_to_lab(self) -> None:
+        """Wait for the first boot, and set the hostname and the address."""
+        self.wait()
+        self.run("sh", "-ec", _CONFIGURE_SCRIPT, "sh", self.name, self.ip)
+
 
 @contextmanager
 def bare_server_vms(count: int, directory: Path) -> Iterator[tuple[Servers, list[ServerVm]]]:
@@ -54,12 +74,8 @@ def bare_server_vms(count: int, directory: Path) -> Iterator[tuple[Servers, list
         addresses = Blueprint(managers=0, workers=count).hosts()
         vms = [ServerVm(lab, image, directory / address.name, address) for address in addresses]
         for vm in vms:
-            lab.rack.run(
-                "ip", "-batch", "-", stdin=f"tuntap add {vm.name} mode tap\nlink set {vm.name} master {BRIDGE} up\n"
-            )
-            stack.enter_context(subprocess.Popen(vm.qemu_command(), stdin=subprocess.DEVNULL, start_new_session=True))
-            stack.callback(lab.rack.kill)  # ends the VM, for which the context above waits
+            stack.enter_context(vm.powered_on())
         for vm in vms:
-            vm.wait()
-            vm.run("sh", "-ec", _MAKE_BARE_SCRIPT, "sh", vm.name, vm.ip)
+            vm.connect_to_lab()
+            vm.run("rm", "-r", "/opt/shoal", "/opt/wheels")
         yield Servers(lab, laptop), vms

@@ -1,20 +1,16 @@
 """Tests a node's lifecycle under systemd: install, daemon restart, reboot, upgrade and removal."""
 
-import shutil
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from cli.provision.build_metadata import VERSION_MODULE, render_version_module
 from common.host.kernel_limits import KERNEL_LIMITS
 from common.version import VERSION
-from tests.harness.machine import run
 from tests.harness.wait import until
-from tests.release.distributions import debian
-from tests.release.distributions.debian import REPO
 from tests.vms.installed import PORT, SystemdVm, boot_systemd_vm
+from tests.vms.wheel_install import install
 
 pytestmark = pytest.mark.slow
 UPGRADE_VERSION = f"{VERSION.split('.dev')[0]}.post1"
@@ -31,32 +27,6 @@ HTTPD_SCRIPT = "echo served >/index.html; exec httpd -f -p 80 -h /"
 def systemd_vm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SystemdVm]:
     with boot_systemd_vm(tmp_path_factory.mktemp("installed")) as vm:
         yield vm
-
-
-def build_wheel(version: str, directory: Path) -> Path:
-    """Build a wheel of this source tree with the given version."""
-    tree = directory / "tree"
-    shutil.copytree(
-        REPO, tree, ignore=shutil.ignore_patterns(".*", "__pycache__", "node_modules", "tests", "bench"), symlinks=True
-    )
-    (tree / VERSION_MODULE).write_bytes(render_version_module(REPO, version))
-    run(*debian.BUILD_WHEEL, "--wheel-dir", str(directory), str(tree), timeout=600)
-    return next(directory.glob("shoal-*.whl"))
-
-
-def install(systemd_vm: SystemdVm, version: str, directory: Path) -> None:
-    """Install the wheel and run `shoald setup`, as docs/guides/install.md describes.
-
-    pip runs outside the VM, in the root file system that the VM's disk was built from, because compiling the modules takes
-    minutes under emulation.
-    """
-    archive = directory / "installed.tar"
-    debian.pack_installed_files(build_wheel(version, directory), archive)
-    unpack = 'rm -rf /opt/shoal/lib/python3*/site-packages/shoal* && tar --extract --directory=/opt/shoal --file="$1"'
-    systemd_vm.run("sh", "-c", unpack, "sh", systemd_vm.copy(archive))
-    systemd_vm.run("shoald", "setup", "--yes")
-    until(lambda: systemd_vm.succeeds("shoal", "info"), "shoald responds", timeout=120, every=1)
-    assert systemd_vm.run("systemctl", "is-active", "shoald") == "active\n"
 
 
 def low_kernel_limits(systemd_vm: SystemdVm) -> list[str]:

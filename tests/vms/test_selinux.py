@@ -6,7 +6,8 @@ import pytest
 
 from common.version import VERSION
 from tests.vms.installed import SystemdVm, boot_systemd_vm
-from tests.vms.test_installation import IMPORT_IMAGE_SCRIPT, install
+from tests.vms.test_installation import IMPORT_IMAGE_SCRIPT
+from tests.vms.wheel_install import install
 
 pytestmark = pytest.mark.slow
 CONTAINER_FILE_LABEL = "system_u:object_r:container_file_t:s0"

@@ -7,7 +7,8 @@ import pytest
 from common.version import VERSION
 from tests.harness.wait import until
 from tests.vms.installed import PORT, boot_systemd_vm
-from tests.vms.test_installation import HTTPD_SCRIPT, IMPORT_IMAGE_SCRIPT, install, is_serving
+from tests.vms.test_installation import HTTPD_SCRIPT, IMPORT_IMAGE_SCRIPT, is_serving
+from tests.vms.wheel_install import install
 
 MEMORY_LIMIT = 64 << 20  # bytes
 
