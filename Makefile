@@ -18,7 +18,7 @@ SEPARATE_SUITES := apps dashboard databases projects release servers vms
 
 .PHONY: setup update-constraints demo demo-single dashboard lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-integration test-dashboard test-wheel test-vm-smoke
-.PHONY: test-release test-alerts test-ansible test-apps test-arm64 test-compose test-databases test-deploys test-debian test-haproxy test-node test-platforms test-postgres-ha test-projects test-s3 test-sequences test-servers test-traefik test-windows test-workflow test-vms
+.PHONY: test-release test-alerts test-ansible test-apps test-arm64 test-compose test-databases test-deploys test-debian test-haproxy test-node test-platforms test-postgres-ha test-projects test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
 # The targets share .venv, apt and the processors.
 .NOTPARALLEL:
 
@@ -63,7 +63,7 @@ test-all: test test-remainder
 test-remainder: test-integration test-dashboard test-wheel test-vm-smoke
 
 # Run before a release, in addition to test-all.
-test-release: test-platforms test-arm64 test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-s3 test-sequences test-servers test-traefik test-windows test-workflow test-vms
+test-release: test-platforms test-arm64 test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
 
 # Compiles changed tests once, half of them on each processor. Otherwise every xdist worker would compile all of them.
 COMPILED := .venv/compiled
@@ -174,6 +174,14 @@ test-databases:
 	$(PY) -m tests.databases --copies $(ROUNDS) --losses $(ROUNDS) --moves $(ROUNDS) --restores $(ROUNDS)
 	$(PY) -m tests.databases.operations postgres --tour
 	$(PY) -m tests.databases.operations mariadb --tour
+
+# Reboots, restores and replaces servers at random: STEPS events each on two and three servers, on fresh seeds.
+STEPS := 50
+test-server-life:
+	@packaging/setup databases
+	$(PY) -m tests.databases.operations life --servers 2 --steps $(STEPS)
+	$(PY) -m tests.databases.operations life --servers 3 --steps $(STEPS)
+	$(PYTEST) tests/databases/life
 
 test-postgres-ha:
 	@packaging/setup vms

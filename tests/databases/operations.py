@@ -1,17 +1,18 @@
-"""Run the data safety model (tests/simulation/data_safety) against a real database: `python -m tests.databases.operations mariadb`.
+"""Run random operations against a real database in the lab: `python -m tests.databases.operations mariadb`.
 
+`postgres` and `mariadb` run the data safety model (tests/simulation/data_safety). `life` reboots, restores and replaces servers.
 Requires root, restic, and Debian's postgresql or mariadb-server-core and mariadb-client-core. Host logs are kept on failure.
 """
 
 import argparse
-import shutil
+import random
 import signal
 import sys
-import tempfile
 import time
 from pathlib import Path
 
-from tests.databases.row_cluster import ENGINES, LabDatabaseCluster, lab_database_cluster
+from tests.databases.life.runner import generate_steps, parse_steps, run_life
+from tests.databases.row_cluster import ENGINES, LabDatabaseCluster, keep_logs_on_failure, lab_database_cluster
 from tests.simulation.data_safety.model import DataSafetyModel, StackSettings
 
 PAUSES = (0, 4, 16, 40)  # seconds
@@ -41,33 +42,49 @@ def run_tour(model: DataSafetyModel, cluster: LabDatabaseCluster) -> None:
         model.apply(operation, node, pause)
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser("python -m tests.databases.operations", description=__doc__)
-    parser.add_argument("engine", choices=ENGINES)
-    parser.add_argument("--steps", type=int, default=10, help="number of random operations")
-    parser.add_argument("--seed", type=int, default=1, help="random seed for the operations")
-    parser.add_argument("--tour", action="store_true", help="first run every command once, in a fixed order")
-    parser.add_argument("--disk", type=Path, default=Path("/var/tmp"), help="directory on a real disk")
-    args = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated by a signal"))  # so that the lab is torn down
+def run_data_safety_model(args: argparse.Namespace) -> None:
     started = time.monotonic()
 
     def log_progress(text: str) -> None:
         print(f"{time.monotonic() - started:7.1f} {text} [{model.checked_rows} rows checked]", flush=True)
 
-    with lab_database_cluster(args.disk, ENGINES[args.engine]) as cluster:
+    with lab_database_cluster(args.disk, ENGINES[args.mode]) as cluster, keep_logs_on_failure(cluster.lab):
         model = DataSafetyModel(cluster, args.seed, log_progress, StackSettings())
-        try:
-            if args.tour:
-                run_tour(model, cluster)
-            model.run(args.steps, pauses=PAUSES)
-        except BaseException:
-            directory = Path(tempfile.mkdtemp(prefix="shoal-databases-"))
-            for host in cluster.lab.hosts:
-                shutil.copy(host.log, directory / f"{host.name}.log")
-            print(f"logs: {directory}", file=sys.stderr)
-            raise
+        if args.tour:
+            run_tour(model, cluster)
+        model.run(args.steps, pauses=PAUSES)
         log_progress("no row was lost silently")
+
+
+def parse_arguments() -> argparse.Namespace:
+    shared = argparse.ArgumentParser(add_help=False)
+    shared.add_argument("--steps", type=int, default=10, help="number of random operations")
+    shared.add_argument("--disk", type=Path, default=Path("/var/tmp"), help="directory on a real disk")
+
+    parser = argparse.ArgumentParser("python -m tests.databases.operations", description=__doc__)
+    modes = parser.add_subparsers(dest="mode", required=True)
+    for engine in ENGINES:
+        model = modes.add_parser(engine, parents=[shared])
+        model.add_argument("--seed", type=int, default=1, help="random seed for the operations")
+        model.add_argument("--tour", action="store_true", help="first run every command once, in a fixed order")
+
+    life = modes.add_parser("life", parents=[shared])
+    life.add_argument("--seed", type=int, default=random.randrange(10**6), help="random seed (default: a fresh one)")
+    life.add_argument("--servers", type=int, choices=(2, 3), default=3)
+    life.add_argument("--replay", type=parse_steps, help="run these steps, such as 'deploy; reboot leader'")
+    return parser.parse_args()
+
+
+def main() -> int:
+    args = parse_arguments()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated by a signal"))  # so that the lab is torn down
+    if args.mode in ENGINES:
+        run_data_safety_model(args)
+    elif args.replay:
+        run_life(args.servers, args.replay, args.disk)
+    else:
+        print(f"seed {args.seed} on {args.servers} servers", flush=True)
+        run_life(args.servers, generate_steps(args.seed, args.steps), args.disk)
     return 0
 
 

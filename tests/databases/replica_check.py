@@ -39,11 +39,11 @@ class ReplicaChecker:
                 yield host.root / _REPLICAS_DIR / volume_name(name)
 
     def _check_replica(self, name: str, path: Path) -> bool:
-        metadata = _read_replica_metadata(path)
+        metadata = read_replica_metadata(path)
         if not metadata or metadata["id"] in self._checked_ids:
             return False
         with self._temporary_copy(path / "data") as directory:
-            if directory is None or _read_replica_metadata(path) != metadata:  # the replica changed during the copy
+            if directory is None or read_replica_metadata(path) != metadata:  # the replica changed during the copy
                 return False
             self._checked_ids.add(metadata["id"])
             state = self._start_database(name, directory)
@@ -89,7 +89,7 @@ class ReplicaChecker:
         return LedgerEntry(run="", at=time.time(), **json.loads(result.stdout))
 
 
-def _read_replica_metadata(path: Path) -> dict[str, Any]:
+def read_replica_metadata(path: Path) -> dict[str, Any]:
     """Return the replica's metadata, or {} if the replica is incomplete or being updated."""
     try:
         if [*path.glob("run-*/commit.json")]:

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import TemporaryDirectory, mkdtemp
 from typing import Any, NamedTuple
 
 from examples.lab.host import Host
@@ -49,6 +49,25 @@ ENGINES = {
         "SIGTERM",
     ),
 }
+# Accepts TCP connections. Without the template databases, it has a third of the files.
+NETWORKED_POSTGRES = ENGINES["postgres"]._replace(
+    initialize=f"{ENGINES['postgres'].initialize} --no-sync && rm /data/new/base/[14]/[0-9]*"
+    " && echo host all all all trust >>/data/new/pg_hba.conf",
+    serve=f"{ENGINES['postgres'].serve} -c listen_addresses=0.0.0.0 -c autovacuum=off",
+)
+
+
+def database_service(engine: DatabaseEngine) -> dict[str, Any]:
+    """Return a compose service that keeps the database in the volume `data`. Its image must contain busybox."""
+    # The data directory appears atomically, because a replica can be taken at any moment.
+    initialize = f"rm -rf /data/new && mkdir /data/new && {engine.initialize} && mv /data/new /data/db && sync -f /data"
+    return {
+        "restart": "always",
+        "command": ["sh", "-c", f"[ -d /data/db ] || {{ {initialize}; }} && exec {engine.serve}"],
+        "environment": ["PATH=/bin:/usr/bin:/usr/sbin"],
+        "stop_signal": engine.stop_signal,
+        "volumes": ["data:/data", *(f"{path}:{path}:ro" for path in HOST_MOUNTS)],
+    }
 
 
 class LabDatabaseCluster:
@@ -135,17 +154,9 @@ class LabDatabaseCluster:
     # -- commands
 
     def up(self, settings: StackSettings) -> bool:
-        engine = self._engine
-        # The data directory appears atomically, because a replica can be taken at any moment.
-        initialize = f"rm -rf /data/new && mkdir /data/new && {engine.initialize} && mv /data/new /data/db && sync"
-        service = {
+        service = database_service(self._engine) | {
             "image": "busybox",
             "pull_policy": "never",
-            "restart": "always",
-            "command": ["sh", "-c", f"[ -d /data/db ] || {{ {initialize}; }} && exec {engine.serve}"],
-            "environment": ["PATH=/bin:/usr/bin:/usr/sbin"],
-            "stop_signal": engine.stop_signal,
-            "volumes": ["data:/data", *(f"{path}:{path}:ro" for path in HOST_MOUNTS)],
             "deploy": {"replicas": settings.replicas, "placement": {"constraints": ["node.role==worker"]}},
         }
         volume = (
@@ -268,6 +279,18 @@ class LabDatabaseCluster:
         self.manager.start()
         self.lab.cluster.until(self._members, "the manager responds", timeout=120)
         return True
+
+
+@contextmanager
+def keep_logs_on_failure(cluster_lab: ClusterLab) -> Iterator[None]:
+    try:
+        yield
+    except BaseException:
+        directory = Path(mkdtemp(prefix="shoal-databases-"))
+        for host in cluster_lab.hosts:
+            shutil.copy(host.log, directory / f"{host.name}.log")
+        print(f"logs: {directory}", flush=True)
+        raise
 
 
 @contextmanager
