@@ -78,7 +78,7 @@ def _record_diverged_replica(
 
     loss = VolumeLoss(
         at=view.now,
-        cause=f"its primary had older data than the replica on node {node_name(node)}, as after a disk is restored",
+        cause="its primary was older than a replica",
         node_id=node.id,
         node_name=node_name(node),
         replica_taken_at=replica.forked_at,
@@ -122,7 +122,7 @@ def describe_volume_loss(view: StoreView, placement: VolumePlacement, loss: Volu
     name, location = placement.spec.name, _describe_abandoned_data(view, placement, loss)
     if loss.diverged_replica:
         since = "" if loss.replica_taken_at == EPOCH else f" after {loss.replica_taken_at:{_TIME_FORMAT}}"
-        return f"volume {name} lost writes{since}, because {loss.cause}; those writes are {location}"
+        return f"volume {name} lost writes{since}, because {loss.cause}; they are {location}"
     if loss.replica_taken_at != EPOCH:
         taken = f"{loss.replica_taken_at:{_TIME_FORMAT}}"
         source = "backup" if loss.from_backup else "replica"

@@ -43,8 +43,8 @@ def set_replicas_aside_silently(patch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("inject_bug", "problem", "first_seed"),
     [
-        (compare_only_numbers, "erased", 0),
-        (drop_replicas_unchecked, "erased", 0),
+        (compare_only_numbers, "erased", 40),
+        (drop_replicas_unchecked, "erased", 40),
         (set_replicas_aside_silently, "lost silently", 0),
     ],
 )
