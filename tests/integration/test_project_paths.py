@@ -105,7 +105,7 @@ def test_files_travel_with_the_revision(project: Project):
     assert one_off.stdout == "version 1"
     for result in (one_off, project.try_shoal("compose", "restart", "web")):
         assert "run `shoal up` to deploy your changes to ./site/new" in result.stderr
-    assert "because Git ignores them: ./site/key" in deploy(project)
+    assert "deletes outdated ones): ./site/key" in deploy(project)
     assert project.exec("web", "cat /site/new /site/key") == "newsecret"
     assert project.try_shoal("plan").returncode == 0
     assert project.exec("web", "cat /app.conf") == "version 2"

@@ -1,5 +1,6 @@
 """Tests that revisions name the commit that they were deployed from, with real checkouts and the real CLI."""
 
+import json
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -61,6 +62,15 @@ def test_status_and_history_name_the_commit_through_a_rollback(
     assert f"Commit: {first} (Öffnen" in shoal(cluster, directory, "status")
 
 
+def compose_file(*services: str, **settings: str) -> dict[str, str]:
+    """Return a project that is named after its directory."""
+    defined = json.loads(FIRST.files()["compose.yaml"])["services"]
+    selected = {
+        name: {"image": "busybox", "environment": defined[name]["environment"], **settings} for name in services
+    }
+    return {"compose.yaml": json.dumps({"services": selected})}
+
+
 def clone(checkout: GitRepository, parent: Path, *options: str) -> Path:
     subprocess.run(["git", "clone", "-q", *options, f"file://{checkout.directory}", parent / STACK], check=True)
     return parent / STACK
@@ -69,10 +79,10 @@ def clone(checkout: GitRepository, parent: Path, *options: str) -> Path:
 def test_only_a_clone_that_is_behind_the_stack_gets_a_warning(
     cluster: VirtualCluster, checkout: GitRepository, tmp_path: Path
 ) -> None:
-    checkout.commit({"compose.yaml": "services: {web: {image: busybox}, old: {image: busybox}}"})
+    checkout.commit(compose_file("web", "worker"))
     shoal(cluster, checkout.directory, "up", "--no-start")
     behind = clone(checkout, tmp_path / "behind")
-    commit = checkout.commit({"compose.yaml": "services: {web: {image: busybox}}"})
+    commit = checkout.commit(compose_file("web"))
 
     for directory in (clone(checkout, tmp_path / "ci", "--depth=1"), clone(checkout, tmp_path / "teammate")):
         output = shoal(cluster, directory, "up", "--no-start")
@@ -83,14 +93,14 @@ def test_only_a_clone_that_is_behind_the_stack_gets_a_warning(
 
     (tmp_path / "unrelated").mkdir()
     unrelated = GitRepository(tmp_path / "unrelated" / STACK)
-    unrelated.commit({"compose.yaml": "services: {web: {image: busybox, command: other}}"})
+    unrelated.commit(compose_file("web", command="other"))
     assert "takes over web" in shoal(cluster, unrelated.directory, "plan")
 
 
 def test_a_clones_env_file_is_named_only_if_it_changes_the_stack(
     cluster: VirtualCluster, checkout: GitRepository, tmp_path: Path
 ) -> None:
-    checkout.commit({"compose.yaml": "services: {web: {image: busybox, env_file: .env}}"})
+    checkout.commit(compose_file("web", env_file=".env"))
     checkout.write({".env": "MODE=production"})
     shoal(cluster, checkout.directory, "up", "--no-start")
     teammate = clone(checkout, tmp_path / "teammate")
