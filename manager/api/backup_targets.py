@@ -196,7 +196,8 @@ def check_restore_destination(view: StoreView, name: str, node_id: str) -> None:
     if placement and placement.primary != node_id and is_node_ready(view, placement.primary):
         primary = describe_nodes(view, (placement.primary,))
         raise Conflict(
-            f"the primary of volume {name} is {primary}: restore it on that node, or choose another name with --to",
+            f"the primary of volume {name} is {primary}: restore it on that node with --on and --rename-existing, "
+            "or choose another name with --to",
             ("volume", name),
         )
     if node and node.status.state != "ready":

@@ -3,19 +3,24 @@
 import shutil
 import subprocess
 import sys
+from pathlib import Path
 
 from tests.harness.daemon import REPO
 
 
 def find_or_install_program(program: str, package: str) -> str:
     """Return the program's path. If it is not on the PATH, install `package` from conda-forge into .venv."""
-    prefix = REPO / ".venv" / package
-    if found := shutil.which(program) or shutil.which(program, path=prefix / "bin"):
-        return found
-    assert shutil.which("micromamba"), f"this test needs {package}: put `{program}` or `micromamba` on the PATH"
-    command = ["micromamba", "create", "-y", "-q", "-p", str(prefix), "-c", "conda-forge", package]
-    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
-    return str(prefix / "bin" / program)
+    return shutil.which(program) or str(install_package(package) / "bin" / program)
+
+
+def install_package(package: str) -> Path:
+    """Install NAME or NAME=VERSION from conda-forge into .venv, unless it is there. Return its prefix."""
+    prefix = REPO / ".venv" / package.replace("=", "-")
+    if not (prefix / "bin").exists():
+        assert shutil.which("micromamba"), f"this test needs {package}: put `micromamba` on the PATH"
+        command = ["micromamba", "create", "-y", "-q", "-p", str(prefix), "-c", "conda-forge", package]
+        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    return prefix
 
 
 if __name__ == "__main__":

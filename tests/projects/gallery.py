@@ -27,6 +27,13 @@ class Gallery:
         self._uploads: dict[str, bytes] = {}
         self._tls_options: list[str] = []
 
+    def copy_at_port(self, port: int) -> "Gallery":
+        """Return the gallery of another stack, which must have the uploads so far."""
+        other = Gallery(self._servers)
+        other._url = f"{self._url}:{port}"
+        other._uploads = dict(self._uploads)
+        return other
+
     def use_https(self, domain: str, host: Host) -> None:
         """Send later requests to `domain` at this host. The test CA's root is not available for verification."""
         self._url = f"https://{domain}"
@@ -105,13 +112,13 @@ class Checkout:
         return file
 
 
-def serve_images(servers: Servers) -> None:
+def serve_images(servers: Servers, others: dict[str, bytes] | None = None) -> None:
     images = {
         "library/nginx:1.28": nginx_image(),
         "library/postgres:17": postgres_image(),
         "library/python:3.13-slim": python_image(EXAMPLE / "app/requirements.txt"),
     }
-    start_mirror(servers.lab, images)
+    start_mirror(servers.lab, images | (others or {}))
     for host in servers.hosts:
         (host.root / "etc/shoal").mkdir(exist_ok=True)
         (host.root / "etc/shoal/shoald.toml").write_text(f'registry-mirrors = ["{MIRROR_URL}"]\n')

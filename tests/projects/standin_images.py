@@ -5,6 +5,7 @@ program. The python image installs packages from wheels that it contains, becaus
 """
 
 import io
+import os
 import platform
 import re
 import subprocess
@@ -27,6 +28,7 @@ _POSTGRES_ENTRYPOINT = b"""#!/bin/sh
 set -eu
 [ "$1" = postgres ] || exec "$@"
 if [ "$(id -u)" = 0 ]; then
+    mkdir -p "$PGDATA"
     chown -R postgres:postgres "$PGDATA" /var/run/postgresql
     chmod 700 "$PGDATA"
     exec /usr/bin/setpriv --reuid postgres --regid postgres --clear-groups "$0" "$@"
@@ -56,8 +58,21 @@ def postgres_programs() -> Path:
 
 def postgres_image() -> bytes:
     programs = postgres_programs()
-    paths = [programs.parent, Path("/usr/share/postgresql"), Path("/usr/share/zoneinfo"), Path("/usr/bin/setpriv")]
-    directories = ["var/lib", "var/lib/postgresql", _POSTGRES_DATA.lstrip("/"), "var/run", "var/run/postgresql"]
+    paths = [programs.parent, Path("/usr/share/postgresql"), Path("/usr/share/zoneinfo")]
+    return _postgres_image(programs, paths, _POSTGRES_DATA, _POSTGRES_DATA)
+
+
+def postgres_18_image(prefix: Path) -> bytes:
+    """Return an image of the conda environment `prefix`, with the volume layout that version 18 introduced."""
+    names = ("postgres", "initdb", "pg_ctl", "pg_isready", "pg_dump", "pg_restore", "psql", "createdb")
+    paths = [*(prefix / "bin" / name for name in names), prefix / "share"]
+    paths += [prefix / "lib/plpgsql.so", prefix / "lib/dict_snowball.so"]
+    return _postgres_image(prefix / "bin", paths, "/var/lib/postgresql", "/var/lib/postgresql/18/docker")
+
+
+def _postgres_image(programs: Path, paths: list[Path], volume: str, data: str) -> bytes:
+    paths = [*paths, Path("/usr/bin/setpriv")]
+    directories = ["var/lib", "var/lib/postgresql", volume.lstrip("/"), "var/run", "var/run/postgresql"]
     files = {
         **dict.fromkeys([*directories, "docker-entrypoint-initdb.d"]),
         "etc/passwd": b"root:x:0:0::/root:/bin/sh\npostgres:x:999:999::/var/lib/postgresql:/bin/sh\n",
@@ -65,10 +80,10 @@ def postgres_image() -> bytes:
         "bin/docker-entrypoint.sh": _POSTGRES_ENTRYPOINT,
     }
     config = {
-        "Env": [f"{PATH}:{programs}", f"PGDATA={_POSTGRES_DATA}"],
+        "Env": [f"{PATH}:{programs}", f"PGDATA={data}"],
         "Entrypoint": ["docker-entrypoint.sh"],
         "Cmd": ["postgres"],
-        "Volumes": {_POSTGRES_DATA: {}},
+        "Volumes": {volume: {}},
         "ExposedPorts": {"5432/tcp": {}},
         "StopSignal": "SIGINT",
     }
@@ -129,4 +144,4 @@ def _host_layer(paths: Iterable[Path]) -> bytes:
 
 def _shared_libraries(binaries: Iterable[Path]) -> set[Path]:
     listing = subprocess.run(["ldd", *binaries], capture_output=True, text=True, check=False).stdout
-    return {Path(path) for path in re.findall(r"(/\S+) \(0x", listing)}
+    return {Path(os.path.normpath(path)) for path in re.findall(r"(/\S+) \(0x", listing)}
