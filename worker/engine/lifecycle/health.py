@@ -152,11 +152,9 @@ async def _exec_probe(deps: ContainerDeps, container: Container, spec: ExecSpec,
 
 
 def _kill_probe(pid: int) -> None:
-    """Kill a probe with its children. The runtime makes it a process group leader, unless it is still starting."""
+    """Kill a probe with its children. The runtime gives each exec its own process group, which with crun it does not lead."""
     with suppress(ProcessLookupError):
-        os.killpg(pid, signal.SIGKILL)
-    with suppress(ProcessLookupError):
-        os.kill(pid, signal.SIGKILL)
+        os.killpg(os.getpgid(pid), signal.SIGKILL)
 
 
 def _format_duration(seconds: float) -> str:
