@@ -158,6 +158,7 @@ _PARSED_ONLY = {
     *("CreateUserRequest", "UpdateUserRequest", "CredentialUseReport", "ServerCertificateRequest", "SwarmJoinRequest"),
     *(
         "JoinRequest",
+        "ManagerMove",
         "SwarmInitRequest",
         "CreateAlertReceiverRequest",
         "RegistryLoginRequest",
