@@ -242,6 +242,8 @@ class StackUser:
         if was_updated_directly and added["Number"] in contents:
             require(self.is_acceptable(result), "rollback-succeeds", result.output)
             return  # see `do_undo_update`
+        if added["Number"] in contents and "Stored variables keep their current values" in result.output:
+            return  # the target differs only in a value that was stored after a failed deploy, and may be a rotated credential
         require(added["Number"] not in contents, "rollback-is-accepted", result.output)
         number = int(added["Note"].split()[-1])
         is_latest = number >= max(candidates) or contents[number] == contents[max(candidates)]
