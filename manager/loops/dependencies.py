@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from common.errors import ShoalError
 from common.model import EPOCH, Service, Task
 from common.model.service import Dependency
+from common.specs.project_mounts import project_volume_images
 from manager.loops.base import Requeue
 from manager.loops.rollback import UpdateFailure, roll_back_service
 from manager.state.dependencies import (
@@ -133,9 +134,16 @@ def _describe_dependency_failure(view: StoreView, service: Service, dependency: 
     if status and status.state.startswith("rollback") and (status.started_at or EPOCH) >= waiting_since:
         return "was rolled back"
 
-    # A renamed service has no old tasks that could serve while the dependency is retried.
-    has_failed = has_failed_condition if service.fallback.renamed else has_failed_for_good
+    # The stable version cannot serve while the dependency is retried if it was renamed, or if a migration has replaced its files.
+    has_new_files = dependency.condition == "completed" and _delivers_new_files(target, service)
+    has_failed = has_failed_condition if service.fallback.renamed or has_new_files else has_failed_for_good
     return "failed" if has_failed(view, target, dependency.condition) else ""
+
+
+def _delivers_new_files(migration: Service, service: Service) -> bool:
+    stable = project_volume_images(service.previous_spec.task_template if service.previous_spec else None)
+    delivered = project_volume_images(migration.spec.task_template)
+    return any(delivered.get(volume, image) != image for volume, image in stable.items())
 
 
 def _dependency_generations(view: StoreView, service: Service) -> dict[str, tuple[int, int]]:

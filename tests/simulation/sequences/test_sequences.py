@@ -55,6 +55,7 @@ SEQUENCES = {
     "planned dependent restart": "edit depends restart; up; edit dbenv next; planned-up",
     "down with a finished job": "edit job yes; up; down",
     "other checkouts": "checkouts local clone 1; checkouts imported colleague 2; checkouts imported followed 3",
+    "project files while a migration is retried": f"edit job yes; edit uploads path; up; {FAILED_MIGRATION}; heal",
     "repeated up": "up; edit fault web-hang; interrupt INT 4 up; up",
     "good up after a stop": "up; edit fault web-crash; up; stop all; edit undo all; up",
     "rollback to a partial revision": (
