@@ -1,15 +1,16 @@
 """Follows docs/guides/move-server.md with two PostgreSQL sites behind a real Traefik, for its test and its benchmark."""
 
 import json
+import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from examples.lab.host import Host
+from tests.databases.bank_cluster import HOST_MOUNTS
 from tests.harness.compose_site import TIMEOUT, ComposeSite, describe_project
 from tests.harness.conda import find_or_install_program
-from tests.harness.images import archive, busybox_layer, layer
+from tests.harness.images import archive, busybox_layer
 from tests.harness.manual import Reader, parse_blocks
 from tests.harness.servers import Servers, bare_servers
 from tests.harness.wait import until
@@ -17,7 +18,7 @@ from tests.harness.wait import until
 GUIDE = "docs/guides/move-server.md"
 _DISK_SIZE = 24 << 30  # bytes
 _TRAEFIK = {
-    "image": "traefik",
+    "image": "busybox",
     "pull_policy": "never",
     "command": [
         "/traefik",
@@ -29,7 +30,11 @@ _TRAEFIK = {
     ],
     "restart": "always",
     "ports": ["80:80", "443:443"],
-    "volumes": ["/run/docker.sock:/var/run/docker.sock:ro"],
+    "volumes": [
+        "/run/docker.sock:/var/run/docker.sock:ro",
+        "/root/traefik:/traefik:ro",
+        *(f"{path}:{path}:ro" for path in HOST_MOUNTS),
+    ],
     "networks": ["proxy"],
 }
 _NETWORKS = {"proxy": {"external": True}}
@@ -46,7 +51,7 @@ class ServerMove:
         self.wiki = self._start_site("wiki")
         self._point_dns_at(self.old)
 
-    def follow_guide(self) -> None:
+    def follow_guide(self, *, restarts_traefik: bool = False) -> None:
         """Move both sites under writes, and power off the old server. Fails if an acknowledged write is lost."""
         laptop = self.servers.laptop
         addresses = {"203.0.113.1": self.old.ip, "203.0.113.2": self.new.ip}
@@ -54,9 +59,11 @@ class ServerMove:
         [fallback] = (block.text for block in parse_blocks(GUIDE) if "docker run" in block.text)
 
         with self.blog.visitors(), self.wiki.visitors():
-            reader.run_block("cluster create")
             self.blog.shell(fallback.replace("203.0.113.2", self.new.ip))
+            reader.run_block("cluster create")
             reader.run_block("--import", {"--import": "--import --yes", "(cd wiki": "# (cd wiki"})
+            if restarts_traefik:
+                self._restart_traefik()
             self._wait_for_sites()
             reader.run_block("--import", {"--import": "--import --yes", "(cd blog": "# (cd blog"})
             self._wait_for_sites()
@@ -65,6 +72,16 @@ class ServerMove:
             reader.run_block("cluster remove", {"--uninstall": "--uninstall --yes"})
             self.old.kill()
 
+    def _restart_traefik(self) -> None:
+        self.blog.shell("docker stop edge-traefik-1")
+        until(
+            lambda: self.blog.shell("ss -Htlnp | grep haproxy || true"),
+            "Shoal's proxy listens",
+            timeout=TIMEOUT,
+            every=1,
+        )
+        self.blog.shell("docker start edge-traefik-1")
+
     def _wait_for_sites(self) -> None:
         for site in (self.blog, self.wiki):
             until(site.visit, f"{site.name} serves through Traefik", timeout=TIMEOUT, every=0.5)
@@ -72,10 +89,11 @@ class ServerMove:
     def _start_traefik(self) -> None:
         edge = ComposeSite(self.servers, self.old, "edge")
         edge.install_docker(newest=True)
-        program = Path(find_or_install_program("traefik", "traefik")).read_bytes()
-        for name, files in {"traefik": layer({"traefik": program}), "busybox": busybox_layer()}.items():
-            (self.old.root / "tmp/image.tar").write_bytes(archive([files], [f"{name}:latest"], {"Env": ["PATH=/bin"]}))
-            edge.shell("docker load -i /tmp/image.tar")
+        shutil.copy(find_or_install_program("traefik", "traefik"), self.old.root / "root")
+        (self.old.root / "tmp/image.tar").write_bytes(
+            archive([busybox_layer()], ["busybox:latest"], {"Env": ["PATH=/bin"]})
+        )
+        edge.shell("docker load -i /tmp/image.tar")
         project = {"services": {"traefik": _TRAEFIK}, "networks": _NETWORKS}
         (self.old.root / "root/edge/compose.yaml").write_text(json.dumps(project))
         edge.shell("docker network create proxy; docker compose up -d")

@@ -11,7 +11,7 @@ pytestmark = pytest.mark.slow
 def test_projects_behind_traefik_move_without_losing_a_write() -> None:
     require_filesystem("xfs")
     with server_move() as move:
-        move.follow_guide()
+        move.follow_guide(restarts_traefik=True)
 
         laptop = move.servers.laptop
         assert laptop.shoal("node", "ls", "--format", "{{.Hostname}}").split() == [move.new.name]
