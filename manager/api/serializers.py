@@ -169,7 +169,9 @@ def node_json(node: Node, error: str = "") -> Json:
         raw["Spec"].pop("Name", None)
     raw["Description"] = _description_json(raw.get("Description", {}))
     raw["Status"] = {"State": node.status.state} | raw.get("Status", {})
-    if message := "; ".join(filter(None, (node.status.message, error))):
+    raw["Status"].pop("Shutdown", None)
+    status = "shutting down" if node.status.is_shutting_down else node.status.message
+    if message := "; ".join(filter(None, (status, error))):
         raw["Status"]["Message"] = message
     return raw
 
