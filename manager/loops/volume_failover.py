@@ -47,7 +47,13 @@ from manager.state.group_locations import find_socket_group_volumes
 from manager.state.lookup import node_name
 from manager.state.slots import should_task_run, shut_down_task
 from manager.state.specs import task_spec
-from manager.state.volume_lineage import changed_volume_names, describe_placement_conflict, find_replica_states
+from manager.state.volume_lineage import (
+    changed_volume_names,
+    describe_placement_conflict,
+    find_orphaned_replica,
+    find_replica_states,
+    promote_orphaned_replica,
+)
 from manager.state.volume_losses import record_volume_loss
 from manager.state.volumes import (
     NO_ELIGIBLE_NODE,
@@ -201,12 +207,16 @@ class VolumePlacementLoop:
         states = {id: state for id, state in placement.states.items() if view.get(Node, id)}
         images = merge_writer_images(placement.writer_images, find_writer_images(view, placement.spec.name))
         updated = replace(placement, spec=_next_spec(view, placement), states=states, writer_images=images)
-        has_conflict = bool(describe_placement_conflict(view, updated))
-        successor, delay = NO_FAILOVER if has_conflict else self._failover_target(view, updated, ranks)
-        if successor:
-            updated = _fail_over(view, updated, successor)
-        elif not has_conflict:
-            updated = volume_moves.advance_volume_move(view, updated, blockers, target_id)
+        if describe_placement_conflict(view, updated):
+            successor, delay = self._replace_forgotten_primary(view, updated)
+            if successor:
+                updated = promote_orphaned_replica(view, updated, successor)
+        else:
+            successor, delay = self._failover_target(view, updated, ranks)
+            if successor:
+                updated = _fail_over(view, updated, successor)
+            else:
+                updated = volume_moves.advance_volume_move(view, updated, blockers, target_id)
         updated, remaining = release_volume_if_node_lost(
             view, replace(updated, replicas=select_replica_nodes(view, updated, preferred)), self._heartbeat_age
         )
@@ -235,6 +245,16 @@ class VolumePlacementLoop:
         if placement.spec.has_manual_failover:
             return NO_FAILOVER
         return self._replace_unreachable_primary(view, placement, ranks)
+
+    def _replace_forgotten_primary(self, view: StoreView, placement: VolumePlacement) -> FailoverDecision:
+        """Promote an orphaned replica after the failover timeout, by which its primary would have reported or been fenced."""
+        successor = find_orphaned_replica(view, placement)
+        if not successor or placement.spec.has_manual_failover:
+            return NO_FAILOVER
+        remaining = placement.spec.failover_after / 10**9 - self._leader_age()
+        if remaining > 0:
+            return FailoverDecision(recheck_after=remaining + REQUEUE_MARGIN)
+        return FailoverDecision(successor=successor)
 
     def _replace_unreachable_primary(
         self, view: StoreView, placement: VolumePlacement, ranks: Mapping[str, int]

@@ -182,6 +182,32 @@ def _find_newer_copies(view: StoreView, placement: VolumePlacement) -> list[Repo
     ]
 
 
+def find_orphaned_replica(view: StoreView, placement: VolumePlacement) -> str:
+    """Return the node with the newest replica from an unrecorded epoch whose primary no node has, or "".
+
+    This happens when the only manager became the primary, and its disk was then restored. A node that is down may be that primary.
+    """
+    if placement.unverified or placement.chosen or placement.released or not placement.lineage:
+        return ""
+    newer = _find_newer_copies(view, placement)
+    if not newer or any(node.status.state != "ready" for node in view.all(Node)):
+        return ""
+
+    epoch = max(copy.epoch for _, copy in newer)
+    if any(copy.kind == VOLUME and copy.epoch >= epoch for _, copy in find_reported_copies(view, placement.spec.name)):
+        return ""
+    states = {node.id: placement.states.get(node.id, VolumeState()) for node, copy in newer if copy.epoch == epoch}
+    reported = [id for id, state in states.items() if state.epoch == epoch]
+    return max(reported, key=lambda id: states[id].snapshot_order(), default="")
+
+
+def promote_orphaned_replica(view: StoreView, placement: VolumePlacement, node_id: str) -> VolumePlacement:
+    state = placement.states[node_id]
+    cause = "its last primary no longer has its data, as after the manager's disk is restored"
+    recorded = record_volume_loss(view, placement, cause, state.taken_at)
+    return _with_primary(recorded, node_id, state.epoch + 1)
+
+
 def adopt_reported_data(view: StoreView, placement: VolumePlacement) -> VolumePlacement:
     """Return the placement, updated with what the nodes' reports prove about the volume."""
     if placement.pending_removal:

@@ -97,6 +97,36 @@ def test_restored_state_does_not_start_on_a_primary_that_had_failed_over(world: 
     assert database(world) == (replica, {1, 2})
 
 
+def test_replica_takes_over_from_a_restored_manager_that_forgot_being_the_primary(world: World) -> None:
+    _, manager, _ = start_database(world, copies=2)
+    world.snapshot_disk(manager)
+    world.move(manager)
+    world.wait(SETTLE_TIME)
+    world.insert_row(2)
+    world.wait(80)
+
+    world.restore_disk(manager, is_manager=True)
+    world.wait(FAILOVER_TIME)
+    assert world.read_rows() == {1, 2}
+    assert world.list_losses()
+
+
+def test_newer_replica_waits_for_a_down_node_that_may_be_its_primary(world: World) -> None:
+    _, manager, target = start_database(world, copies=2)
+    world.snapshot_disk(manager)
+    world.move(target)
+    world.wait(SETTLE_TIME + 80)
+    world.insert_row(2)
+    world.crash(target)
+
+    world.restore_disk(manager, is_manager=True)
+    world.wait(FAILOVER_TIME)
+    assert database(world) is None
+    world.boot(target)
+    world.wait(SETTLE_TIME)
+    assert database(world) == (target, {1, 2})
+
+
 def test_restored_state_does_not_repeat_a_canceled_removal(world: World) -> None:
     primary, *_ = start_database(world, copies=0)
     world.crash(primary)
