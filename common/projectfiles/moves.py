@@ -13,7 +13,7 @@ from collections.abc import Collection
 from common.compose.errors import ComposeError
 from common.compose.values import as_str, as_str_list
 from common.composefile.project_paths import PATHS_KEY, ProjectPaths
-from common.project_paths import display_path, project_volume_name
+from common.project_paths import display_path, path_below, project_volume_name
 from common.projectfiles.deployed import MOVED_TO_KEY, PATH_KEY, DeployedPaths, service_mounts
 
 MOVED_FROM = "moved_from"
@@ -68,8 +68,8 @@ class PathMoves:
         return self._current.get(stored, stored)
 
     def is_replacement(self, path: str, old: str) -> bool:
-        """Return whether the user has accepted that `path` starts without the data of `old`."""
-        return old in self._replaced.get(path, ())
+        """Return whether the user has accepted that `path`, or a directory around it, starts without the data of `old`."""
+        return any(old in replaced for outer, replaced in self._replaced.items() if path_below(outer, path) is not None)
 
     def mount_keys(self, path: str) -> dict[str, str]:
         """Return the keys that identify the path in a mount of its volume."""

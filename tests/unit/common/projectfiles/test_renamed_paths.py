@@ -155,3 +155,9 @@ def test_new_volume_does_not_hide_data_in_a_deployed_parent_mount(tmp_path):
     first = plan(checkout(tmp_path / "project", {"web": ["..:/www"]}))
     directory = checkout(tmp_path / "project", {"web": ["..:/www"], "proxy": ["./logs:/logs"]})
     assert mounted_roots(plan(directory, after(first))) == {"/www": ".."}
+
+
+def test_replaces_applies_to_a_path_that_is_mounted_further_up(tmp_path):
+    deployed = after(plan(checkout(tmp_path, {"db": ["./postgres:/lib/data"]})))
+    checkout(tmp_path, {"db": ["./pg:/lib"]}, extra="x-shoal: {paths: {./pg: {replaces: ./postgres}}}")
+    assert mounts_of(plan(tmp_path, deployed), "db") == {"/lib": "path.pg content"}
