@@ -48,6 +48,7 @@ def _deploy(client: DaemonClient, job: CheckoutJob, events: EventWriter) -> None
     root = Path.cwd()
     project = load_followed_project(job, stored, client.get(stack_api_path(job["stack"]), summary=1))
     project = project._replace(is_followed=True)
+    print(f"Stack {project.name} from {', '.join(project.files.names)}")
     warn_about_env_files(project)
     with reporting_compose_errors(file=project.compose):
         check_inside_checkout(project, root)

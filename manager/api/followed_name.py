@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from aiohttp import web
 
 from common.api import http
@@ -15,7 +17,7 @@ from manager.api.base import Endpoints
 from manager.api.stacks import PATH
 from manager.context import Context
 from manager.local_daemon import LocalDaemonClient
-from manager.stacks.followed_name import check_project_name, find_following_stack
+from manager.stacks.followed_name import choose_followed_name
 from manager.stacks.gitops import create_poll_request, validate_gitops_settings
 
 
@@ -32,11 +34,9 @@ class FollowedNameApi(Endpoints):
         default = check_stack_name(request.match_info["name"])
         source = validate_gitops_settings(await http.read_json(request, GitOpsSource))
         await self._context.store.barrier()
-        name = find_following_stack(self._context.view, default, source)
-        if not name:
-            async with http.interrupt_on_disconnect(request):
-                name = await self._read_project_name(default, source)
-            check_project_name(self._context.view, default, source, name)
+        read_name = partial(self._read_project_name, default)
+        async with http.interrupt_on_disconnect(request):
+            name = await choose_followed_name(self._context.view, default, source, read_name)
         return http.json_response({"Name": name})
 
     async def _read_project_name(self, default: str, source: GitOpsSource) -> str:

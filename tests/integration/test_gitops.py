@@ -148,8 +148,14 @@ def test_stack_is_named_as_in_a_clone(cluster: DaemonCluster, repository: tuple[
     assert manager.shoal("stack", "follow", "--stop", "gallery").returncode == 0
 
     default = stack_name("", url)
-    assert f"Stack {default} now follows" in follow("--secret", "names")
     source.commit({"deploy/compose.yaml": "services: {}"})
+    assert manager.shoal("env", "set", "-p", default, "KEY=1").returncode == 0
+    assert f"variables of stack {default}" in follow("--secret", "names", "--path", "deploy")
+    assert manager.shoal("env", "unset", "-p", default, "KEY").returncode == 0
+
+    assert "Stack staging now follows" in follow("--secret", "names", "-p", "staging", "--branch", "main")
+    assert f"Stack {default} now follows" in follow("--secret", "names")
+    assert manager.shoal("stack", "follow", "--stop", "staging").returncode == 0
     assert f"pass -p {default} or -p deploy" in follow("--secret", "names", "--path", "deploy")
     assert manager.shoal("stack", "follow", "--stop", default).returncode == 0
 
