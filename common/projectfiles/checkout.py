@@ -12,7 +12,7 @@ from pathlib import Path
 
 from common.fs.local_git import GitError, find_work_tree, query_git, run_git
 from common.project_paths import CONTENT_NAME
-from common.projectfiles.listing import Listing, ancestors, encode_name, format_digest, parent_name
+from common.projectfiles.listing import DIRECTORY, Listing, ancestors, encode_name, format_digest, parent_name
 from common.projectfiles.manifest import FileTracking, find_project_root
 
 FOLLOWED_CHECKOUT = "followed"
@@ -63,6 +63,14 @@ class PathCheckout:
                 if is_empty_submodule or status == "S":
                     absent.add(self._listing_name(name))
         return absent
+
+    def find_empty_submodules(self, listing: Listing) -> list[str]:
+        """Return the encoded names of the listing's submodules that are not initialized."""
+        root = find_work_tree(self._directory)
+        if root is None or not (root / ".gitmodules").exists():
+            return []
+        empty = {name for name, entry in listing.items() if entry.kind == DIRECTORY} - {*map(parent_name, listing)}
+        return sorted(map(encode_name, self.find_absent_parts() & empty))
 
     def find_deleted_versions(self, encoded_names: Collection[str]) -> dict[str, str]:
         """Return the content digest of the last committed version of each of the files that was deleted from Git."""

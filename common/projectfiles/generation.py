@@ -79,11 +79,17 @@ class GenerationPlanner:
         if is_stored and not is_changed:
             return source.deployed.image
 
+        checkout = PathCheckout(source.path, source.location)
+        if submodules := checkout.find_empty_submodules(listing):
+            self.warnings.append(
+                f"These submodules would be deployed as empty directories: {format_names(source.path, submodules)}. "
+                "If the services need them, run `git submodule update --init --recursive` first."
+            )
+
         files = self._describe_checkout(source, content, listing, digest)
         if not (is_changed and self._needs_comparison(source, content)):
             return self._add_delivery(source, files, "")
 
-        checkout = PathCheckout(source.path, source.location)
         comparison = self._compare(source, files)
         if comparison.uncommitted and (deleted := checkout.find_deleted_versions({*comparison.uncommitted})):
             files = files.with_tracking(deleted=deleted)

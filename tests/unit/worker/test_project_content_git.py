@@ -134,6 +134,17 @@ def test_a_clone_without_its_submodule_is_refused(volume, tmp_path, location):
     assert not volume.up()
 
 
+def test_a_new_submodule_that_is_not_initialized_needs_confirmation(volume, tmp_path):
+    volume.up()
+    theme = ProjectVolume(tmp_path / "theme")
+    theme.commit()
+    volume.git("submodule", "add", str(theme.checkout.parent), "app/theme")
+    volume.commit()
+    volume.clone()
+    volume.up()
+    assert "empty directories: ./app/theme" in volume.warnings
+
+
 def test_a_repository_that_git_cannot_read_deletes_no_untracked_file(volume):
     volume.deploy({"main": "1", "upload": "real"})
     (volume.checkout.parent / ".git/index").write_text("damaged")
