@@ -19,6 +19,7 @@ from cli.image_digest import resolve_image_digest
 from cli.stack.backup_notes import find_backup_notes
 from cli.stack.client_mounts import find_bind_mount_notes
 from cli.stack.differences import CheckoutDifference, confirm_differences
+from cli.stack.local_secrets import describe_replaced_secrets, list_secret_files
 from cli.stack.node import DeployTargetNode
 from cli.stack.origin import describe_origin
 from cli.stack.plan import Plan
@@ -39,6 +40,15 @@ DeploymentBody = dict[str, Any]  # JSON form of a Deployment
 
 def stack_api_path(name: str, action: str = "") -> str:
     return "/shoal/v1/cluster" + object_path("stacks", name, action)
+
+
+def fetch_stack_summary(client: DaemonClient, stack: str) -> dict[str, Any]:
+    try:
+        return dict(client.get(stack_api_path(stack), summary=1))
+    except ApiError as error:
+        if error.status >= 500:  # the stack may exist
+            raise
+        return {}  # the command reports any other cause than a new stack
 
 
 def deploying_user() -> str:
@@ -152,19 +162,34 @@ def send_deployment(
     with reporting_compose_errors(exit_code, project.compose):
         sends_paths = node.receives_project_paths(project.name, project.compose)
         notes = [] if sends_paths else find_bind_mount_notes(node, project)
-    if not sends_paths:
-        return _with_notes(post(body, dry_run=dry_run), notes)
 
-    files = ProjectFileSender(node, project, body["Project"])
-    body = {**body, "Project": files.project}
+    files = None
+    warnings: list[str] = []
+    if sends_paths:
+        files = ProjectFileSender(node, project, body["Project"])
+        body = {**body, "Project": files.project}
+        warnings += files.warnings
+    if one_off is None and _may_replace_secrets(node.client, project):
+        warnings += describe_replaced_secrets(project, post(body, dry_run=True))
+
     if dry_run:
-        return _with_notes(files.add_to_plan(post(body, dry_run=True)), files.warnings)
+        notes += warnings
+    else:
+        confirm_differences([*map(CheckoutDifference, warnings)], prompt=not project.is_confirmed)
+        if files and files.has_uploads:
+            post(body, dry_run=True)  # an upload can take long, so report errors in the file first
+            files.upload()
 
-    confirm_differences([*map(CheckoutDifference, files.warnings)], prompt=not project.is_confirmed)
-    if files.has_uploads:
-        post(body, dry_run=True)  # an upload can take long, so report errors in the file first
-        files.upload()
-    return files.add_to_plan(post(body, dry_run=False))
+    plan = post(body, dry_run=dry_run)
+    return _with_notes(files.add_to_plan(plan) if files else plan, notes)
+
+
+def _may_replace_secrets(client: DaemonClient, project: ComposeProject) -> bool:
+    """Return whether the project reads secrets or configs from files, and another checkout deployed it last."""
+    if project.is_followed or not list_secret_files(project):
+        return False
+    origin = fetch_stack_summary(client, project.name).get("Origin")
+    return bool(origin and origin["Directory"] != project.files.directory)
 
 
 def _post_deployment(

@@ -12,7 +12,6 @@ from contextlib import redirect_stderr
 from typing import Any
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject, ProjectFiles, ProjectLoader
 from cli.compose.server_env import ServerEnvFiles
@@ -22,7 +21,7 @@ from cli.show.prompt import is_interactive
 from cli.stack.differences import CheckoutDifference, confirm_differences
 from cli.stack.incomplete_checkout import find_setting_differences
 from cli.stack.repository import describe_missing_commit, find_project_id, has_commit
-from cli.stack.request import deploying_user, stack_api_path
+from cli.stack.request import deploying_user, fetch_stack_summary
 from cli.stack.variables import fetch_stored_variables, warn_about_env_files
 
 
@@ -51,7 +50,7 @@ def announce_target(session: CliSession, stack: str, files: ProjectFiles | None)
 
 def confirm_project_origin(client: DaemonClient, project: ComposeProject) -> None:
     """Act like `confirm_origin` before a deploy, but raise CliError in a script if the checkout would strip the stack."""
-    deployed = _fetch_stack_summary(client, project.name)
+    deployed = fetch_stack_summary(client, project.name)
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
         differences = find_setting_differences(client, project, deployed.get("Origin"))
 
@@ -96,17 +95,8 @@ def confirm_origin(
     A terminal is also prompted if one of the `services`, which the command "replaces" or "removes" (`verb`), came from another
     directory of the same name. Scripts get a note about those from the manager.
     """
-    deployed = _fetch_stack_summary(client, stack)
+    deployed = fetch_stack_summary(client, stack)
     confirm_differences(_find_other_files(deployed, stack, files, services, verb, prompt=prompt), prompt=prompt)
-
-
-def _fetch_stack_summary(client: DaemonClient, stack: str) -> dict[str, Any]:
-    try:
-        return dict(client.get(stack_api_path(stack), summary=1))
-    except ApiError as error:
-        if error.status >= 500:  # the stack may exist
-            raise
-        return {}  # the command reports any other cause than a new stack
 
 
 def _find_other_files(

@@ -18,7 +18,7 @@ from manager.validation.version_skew import find_outdated_manager
 
 def describe_stored_variables(view: StoreView, name: str, vault: Vault) -> StoredVariables:
     stored = StoredVariables(read_stored_variables(view, name, vault))
-    if stored.values and (stack := find_stack(view, name)):
+    if stack := find_stack(view, name):
         templates = unseal_templates(stack, stack.current_revision, vault)
         inherited = _find_inherited_names(stack.current_revision, templates, project_variables(stored.values))
         stored = StoredVariables(stored.values, inherited, _digest_local_values(name, templates.values()))

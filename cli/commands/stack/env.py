@@ -137,6 +137,10 @@ def import_file(session: CliSession, stack: str | None, applies: bool, named: st
         echo(f"The values stand in for the project's {target.name}", err=True)
     else:
         echo("Compose files can refer to the values. To replace an env file with them, pass --as PATH.", err=True)
+    differing = [name for name, value in values.items() if shared.get(name, value) != value]
+    if differing and target.name not in ("", DOTENV):
+        remedy = "to change them too, run `shoal env set .env:NAME`"
+        echo(f"WARNING: compose files still get other values for {', '.join(differing)}: {remedy}", err=True)
     _update(session, stack, {"Set": values, "File": target.name}, applies=applies)
 
 

@@ -1,6 +1,7 @@
 """Tests that each service gets only its own variables, from whichever checkout it is deployed."""
 
 import os
+import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from unittest.mock import patch
@@ -147,3 +148,39 @@ def test_local_value_of_an_included_project_is_named(laptop: Checkout) -> None:
     laptop.shoal("env set KEY=1")
     assert "  web.env: MODE\n" in laptop.shoal("up -d")
     assert LOCAL_VALUES not in laptop.shoal("up -d")
+
+
+def test_variable_that_a_clones_file_lacks_is_named_without_stored_variables(laptop: Checkout, clone: Checkout) -> None:
+    files = {"compose.yaml": "services: {web: {image: app, env_file: .env}}"}
+    laptop.write({**files, ".env": "MODE=1\nREQUIRE_LOGIN=1"})
+    clone.write({**files, ".env": "MODE=1"})
+    laptop.shoal("up --wait")
+    assert ".env: REQUIRE_LOGIN (not set here)" in clone.shoal("plan", 2)
+
+
+def test_import_names_the_project_variables_that_it_leaves_unchanged(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": "services: {web: {image: app, env_file: app.env}}", "app.env": "KEY=new"})
+    laptop.shoal("env set KEY=old")
+    assert "still get other values for KEY" in laptop.shoal("env import app.env")
+
+
+def test_secret_file_of_another_clone_needs_confirmation_only_if_it_differs(
+    laptop: Checkout, clone: Checkout, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("cli.stack.differences.is_interactive", lambda: True)
+    monkeypatch.setattr("builtins.input", decline)
+    compose = "name: shop\nservices: {web: {image: app, secrets: [key]}}\nsecrets: {key: {file: key}}"
+    repository = GitRepository(laptop.directory / "shop")
+    repository.commit({"compose.yaml": compose})
+    laptop.directory = repository.directory
+    for key in ("revoked", "production"):
+        laptop.write({"key": key})
+        laptop.shoal("up --wait")
+
+    subprocess.run(["git", "clone", "-q", laptop.directory, clone.directory], check=True)
+    clone.write({"key": "development"})
+    assert "file key would replace secrets.key" in clone.shoal("plan", 2)
+    assert "file key would replace secrets.key" in clone.shoal("up -d", 1)
+    clone.write({"key": "production"})
+    clone.shoal("up -d")
+    assert laptop.revision() == 2

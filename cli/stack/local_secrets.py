@@ -1,0 +1,34 @@
+"""Finds the secrets and configs that a deploy would replace with another checkout's uncommitted files."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from cli.compose.find import ComposeProject
+from cli.stack.plan import Plan
+from cli.stack.source import is_committed_file
+from common.composefile.contents import SECTIONS
+
+
+def list_secret_files(project: ComposeProject) -> dict[str, str]:
+    """Return the path of each secret or config that is read from a file, by its key in a plan."""
+    files = {}
+    for section in SECTIONS:
+        for name, entry in project.compose[section].items():
+            if entry.get("file"):
+                files[f"{section}.{name}"] = project.compose.resolve_path(str(entry["file"]))
+    return files
+
+
+def describe_replaced_secrets(project: ComposeProject, plan: Plan) -> list[str]:
+    updated = {step.get("Key") for step in plan.get("Steps") or () if _changes_content(step)}
+    return [
+        f"The uncommitted file {project.files.relative_name(path)} would replace {key}, which another checkout deployed."
+        for key, path in list_secret_files(project).items()
+        if key in updated and not is_committed_file(path)
+    ]
+
+
+def _changes_content(step: Mapping[str, Any]) -> bool:
+    return any(field["Name"] == "content" for field in step.get("Fields") or ())
