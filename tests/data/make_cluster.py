@@ -1,7 +1,8 @@
 """Writes the fixture `cluster-COMMIT/` with real daemons of a release: `python -m tests.data.make_cluster COMMIT`.
 
-Run it as root, with gcc installed and `.venv/bin` on the PATH. It takes about five minutes, the interval at which nodes report
-usage. A released fixture is never regenerated. tests/integration/test_stored_cluster.py opens it with the current code.
+Run it as root, after `packaging/peer`, with gcc installed and `.venv/bin` on the PATH.
+It takes about five minutes, the interval at which nodes report usage.
+A released fixture is never regenerated. tests/integration/test_stored_cluster.py opens it with the current code.
 
     manager1.tar.xz, worker1.tar.xz   the nodes' data directories after a power cut
     backup                            the output of `shoal cluster backup`, encrypted with PASSPHRASE
@@ -32,7 +33,7 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
-from examples.lab.host import Host
+from examples.lab.host import REPO, Host
 from examples.lab.layout import OUTSIDE
 from tests.harness.api import UnixHttpConnection
 from tests.harness.git_repository import GitRepository
@@ -40,6 +41,7 @@ from tests.harness.images import archive, layer
 from tests.harness.lab import call_host_api
 from tests.harness.machine import run_in_netns
 from tests.harness.pebble import EAB_CREDENTIALS, pebble
+from tests.harness.plugins import PLUGINS
 from tests.harness.release import VersionedLab, booted_lab
 from tests.projects.project import Project, Target
 
@@ -111,6 +113,22 @@ services:
     command: ${COMMAND:-/file_server}
     volumes: ["./static:/static:ro", "./media:/media", "./settings.ini:/settings.ini", /pinned]
     deploy: {placement: {constraints: [node.role == manager]}}
+"""
+
+WIKI_COMPOSE = """
+services:
+  web:
+    image: base
+    restart: always
+    env_file: [app.env]
+    environment: {TITLE: "${TITLE}"}
+    deploy: {placement: {constraints: [node.role == manager]}}
+"""
+
+IMPORTED_COMPOSE = """
+services:
+  web: {image: "imported:1", restart: always, ports: ["8095:80"], volumes: ["data:/data"]}
+volumes: {data: {}}
 """
 
 BLOG_COMPOSE = "services: {web: {image: base, environment: {COMMIT: '%d'}, deploy: {replicas: 0}}}"
@@ -256,6 +274,12 @@ def write_site_checkout(manager: Host, directory: Path, revision: int) -> Projec
     return project
 
 
+def write_wiki_checkout(manager: Host, directory: Path) -> Project:
+    project = Project(Target([manager], is_local=False), "wiki", directory / "wiki", directory)
+    project.write({"compose.yaml": WIKI_COMPOSE})
+    return project
+
+
 class FixtureWriter:
     """Uses each feature that stores data, on a manager and a worker that run the release."""
 
@@ -381,6 +405,32 @@ class FixtureWriter:
 
         project.write({".env": "COMMAND=/missing"})
         assert project.try_shoal("up", "--wait").returncode == 1
+
+    def deploy_stored_variables(self) -> None:
+        """Deploy a checkout that lacks its env file, and apply a new value."""
+        project = write_wiki_checkout(self.manager, self.scratch)
+        project = replace(project, client_source=self.manager.release / "source")
+        project.write({"app.env": "PASSWORD=stored-password"})
+        project.shoal("env", "import", "app.env")
+        (project.directory / "app.env").unlink()
+        project.shoal("env", "set", "TITLE=first")
+        project.shoal("up", "--wait")
+        project.shoal("env", "set", "TITLE=second", "--apply")
+
+    def import_compose_project(self) -> None:
+        def shell(script: str) -> str:
+            path = f"PATH={REPO}/.venv/peer:{REPO}/.venv/bin:{PLUGINS}:/usr/local/bin:/usr/sbin:/usr/bin"
+            return self.manager.run("env", "-i", path, "HOME=/tmp", "sh", "-ec", script, timeout=300)
+
+        file = self.write_host_file("imported.yaml", IMPORTED_COMPOSE)
+        (self.manager.root / "tmp/base.tar").write_bytes((self.scratch / "base.tar").read_bytes())
+        options = "--data-root /tmp/docker --iptables=false --exec-opt native.cgroupdriver=cgroupfs"
+        shell(f"setsid --fork dockerd {options} >/tmp/dockerd.log 2>&1 </dev/null")
+        self.wait_for("dockerd responds", lambda: shell("docker load -i /tmp/base.tar"))
+        shell(f"docker tag base imported:1; docker-compose -p imported -f {file} up -d")
+        shell("docker exec imported-web-1 /file_server append /data/row imported")
+        self.shoal(f"up --import --yes --wait -p imported -f {file}")
+        shell("kill $(cat /run/docker.pid)")
 
     def follow_repository(self) -> None:
         repository = GitRepository(self.upstream.directory / "blog")
@@ -525,6 +575,8 @@ def start_release(commit: str, output: Path) -> Iterator[FixtureWriter]:
 
 def main(commit: str) -> None:
     with start_release(commit, DATA / f"cluster-{commit}") as writer:
+        writer.import_compose_project()
+        writer.deploy_stored_variables()
         writer.create_containers()
         writer.create_services()
         writer.create_replicated_volume()

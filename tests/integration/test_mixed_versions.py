@@ -1,4 +1,4 @@
-"""Nodes of version 0.2.0 and of the current code work in one cluster, and a node can be upgraded in place."""
+"""Nodes of the previous release and of the current code work in one cluster, and a node can be upgraded in place."""
 
 import os
 import re

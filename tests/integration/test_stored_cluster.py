@@ -40,7 +40,7 @@ from tests.harness.services import SLEEP
 pytestmark = pytest.mark.slow
 
 DEVELOPMENT_BUILDS = ("de89a830", "796f150c")  # of 0.2.0, without project volumes and stored pins
-RELEASES = (*DEVELOPMENT_BUILDS, "457761a4")
+RELEASES = (*DEVELOPMENT_BUILDS, "457761a4", "bd34eae9")
 RECORD_KINDS = {
     *("Cluster", "Node", "Service", "Task", "Network", "Volume", "Secret", "Config"),
     *("Stack", "User", "Receiver", "WebCertificate", "VolumeHome", "BackupTarget", "RegistryAccount"),
@@ -346,6 +346,26 @@ def test_project_keeps_its_data_through_a_rollback_and_a_deploy(
 
     make_cluster.write_site_checkout(stored.manager, tmp_path, revision=3).up()
     assert_has_page_and_data("page 3")
+
+
+def skip_without_service(recording: Recording, name: str) -> None:
+    if all(service["Spec"]["Name"] != name for service in recording.recorded["responses"]["manager1"]["/services"]):
+        pytest.skip("the release had no stored variables or imports")
+
+
+def test_stored_variables_reach_the_next_deploy(recording: Recording, stored: StoredCluster, tmp_path: Path) -> None:
+    skip_without_service(recording, "wiki_web")
+    project = make_cluster.write_wiki_checkout(stored.manager, tmp_path)
+    project.shoal("env", "set", "TITLE=third")
+    project.shoal("up", "--detach")
+    container = call_host_api(stored.manager, "/services/wiki_web")["Spec"]["TaskTemplate"]["ContainerSpec"]
+    assert sorted(container["Env"]) == ["PASSWORD=stored-password", "TITLE=third"]
+
+
+def test_imported_stack_has_its_data(recording: Recording, stored: StoredCluster) -> None:
+    skip_without_service(recording, "imported_web")
+    url = f"http://{stored.manager.ip}:8095/data/row"
+    stored.wait_for("the imported service responds", lambda: stored.fetch(url) == "imported")
 
 
 def test_followed_stack_deploys_a_new_commit(stored: StoredCluster) -> None:

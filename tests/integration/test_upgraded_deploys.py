@@ -10,11 +10,13 @@ import pytest
 from examples.lab.host import Host
 from tests.harness.images import busybox_archive
 from tests.harness.lab import call_host_api, service_containers
-from tests.harness.release import PREVIOUS_RELEASE, booted_lab
+from tests.harness.release import booted_lab
 from tests.harness.sites import Site
 from tests.harness.wait import until
 
 pytestmark = pytest.mark.slow
+
+RELEASE = "457761a4"  # 0.2.0, whose revisions have no progress records
 
 
 def run_concurrently(*steps: Callable[[], None]) -> None:
@@ -96,15 +98,15 @@ def check_recovery(site: Site, cause: str, migration: str = "") -> None:
 def test_failed_deploys_are_rolled_back_after_an_upgrade(tmp_path: Path) -> None:
     with booted_lab(managers=1, workers=0) as lab:
         [host] = lab.hosts
-        host.install(PREVIOUS_RELEASE)
+        host.install(RELEASE)
         host.start()
         lab.load(busybox_archive())
         lab.cluster.form()
         lab.cluster.ask("swarm", "update", "--dispatcher-heartbeat", "120s", timeout=60)  # tolerates a busy machine
 
-        shop = Site(host, "shop", 8081, tmp_path)
-        blog = Site(host, "blog", 8082, tmp_path)
-        wiki = Site(host, "wiki", 8083, tmp_path)
+        shop = Site(host, "shop", 8081, tmp_path, RELEASE)
+        blog = Site(host, "blog", 8082, tmp_path, RELEASE)
+        wiki = Site(host, "wiki", 8083, tmp_path, RELEASE)
         run_concurrently(
             partial(fail_migration, shop),
             partial(start_failing_update, host, blog),
