@@ -11,7 +11,7 @@ from typing import Any
 
 from common.protocol.wire import Backend, Peer, ServiceEndpoint
 from worker.network.model.records import NetworkEndpoint, parse_cidr_address
-from worker.network.resolver.names import RECORD_KINDS, dns_records_checksum, stack_record_key
+from worker.network.resolver.names import RECORD_KINDS, dns_records_checksum, dnsrr_record_key, stack_record_key
 
 RecordChanges = dict[str, dict[str, dict[str, Any]]]  # network → kind → key → value, or None if deleted
 RecordLayer = dict[str, dict[str, dict[str, Any]]]
@@ -61,6 +61,9 @@ class DnsNameTable:
             records["targets"].update(_with_stack_keys(endpoint, _srv_records(endpoint).items()))
             if endpoint.vip:
                 records["vips"][endpoint.vip] = endpoint.service_name
+            else:
+                for name in (endpoint.service_name, *endpoint.aliases):
+                    records["names"][dnsrr_record_key(endpoint.service_name, name)] = []
         self._mark_differences(self._services, layer)
         self._services = layer
 

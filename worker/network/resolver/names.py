@@ -2,7 +2,8 @@
 
 Each network has four maps: `names` (name → addresses), `owners` (address → name), `targets` (SRV name → [port, name] of each
 task) and `vips` (VIP → service). The `names` and `targets` that derive from a service's aliases are also stored under a key
-that includes its stack, because several stacks on one network may use the same alias.
+that includes its stack, because several stacks on one network may use the same alias. A service without a VIP marks each of its
+names with an empty record, so that its own tasks recognize them before they are ready.
 """
 
 from __future__ import annotations
@@ -65,16 +66,19 @@ class DnsRecordStore:
     def is_vip(self, address: str, zones: Sequence[NetworkDnsZone]) -> bool:
         return any(address in self._records(zone, "vips") for zone in zones)
 
-    def replace_own_vips(
-        self, addresses: list[str], zones: Sequence[NetworkDnsZone], service: str, container_id: str
+    def prefer_own_address(
+        self, name: str, addresses: list[str], zones: Sequence[NetworkDnsZone], service: str, container_id: str
     ) -> list[str]:
         """Replace the service's VIPs with its tasks, as in Compose. The container comes first, so that it can bind the name."""
         own: list[str] = []
         for zone in zones:
+            names = self._records(zone, "names")
+            if any(dnsrr_record_key(service, candidate) in names for candidate in _lookup_candidates(name, zone)):
+                own += names.get(container_id[:12], ())
+
             vips = self._records(zone, "vips")
             others = [address for address in addresses if vips.get(address) != service]
             if len(others) < len(addresses):
-                names = self._records(zone, "names")
                 own += names.get(container_id[:12], ())
                 addresses = [*others, *names.get(f"tasks.{service.lower()}", ())]
         return [*dict.fromkeys((*own, *addresses))]
@@ -133,6 +137,10 @@ class DnsRecordStore:
 
 def stack_record_key(stack: str, name: str) -> str:
     return f"{stack.lower()}/{name}"
+
+
+def dnsrr_record_key(service: str, name: str) -> str:
+    return f"{service}@{name}".lower()
 
 
 def dns_records_checksum(kinds: dict[str, dict[str, Any]]) -> int:

@@ -142,8 +142,8 @@ class DnsServer:
         )
         if addresses and len(addresses) > 1:
             addresses = random.sample(addresses, min(len(addresses), MAX_RECORDS))
-        if addresses and client.service:
-            return self._names.replace_own_vips(addresses, client.zones, client.service, client.id)
+        if addresses is not None and client.service:
+            return self._names.prefer_own_address(name, addresses, client.zones, client.service, client.id)
         return addresses
 
     def _non_address_response(self, client: SandboxDnsClient, query: DnsQuery, *, udp: bool) -> bytes | None:

@@ -172,6 +172,18 @@ BACKENDS = (
 )
 
 
+@pytest.mark.parametrize("vip", ["10.0.0.2", ""])
+def test_task_resolves_its_service_to_itself_before_it_is_ready(vip: str) -> None:
+    synced = SyncedNames()
+    synced.table.add("c2", endpoint("10.0.0.6/24", "c2"))
+    synced.table.set_services([web_endpoint(BACKENDS[1], vip=vip, aliases=["www"])])
+    for name in ("web", "www", "www.net"):
+        addresses = synced.names.resolve(name, [NET])
+        assert addresses is not None
+        assert synced.names.prefer_own_address(name, addresses, [NET], "Web", "c2") == ["10.0.0.6"]
+        assert synced.names.prefer_own_address(name, addresses, [NET], "other", "c2") == addresses
+
+
 def test_service_names() -> None:
     synced = SyncedNames()
     synced.table.set_services([web_endpoint(*BACKENDS, vip="10.0.0.2", aliases=["www"])])
