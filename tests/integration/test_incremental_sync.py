@@ -16,6 +16,7 @@ from tests.unit.worker.storage.replication.replica_pair import describe_tree
 from worker.storage.replication import change_check, shadow_policy
 from worker.storage.replication.child_client import VolumeScannerProcess, VolumeScanPassResult
 from worker.storage.replication.delivery import VolumeReplicaClient
+from worker.volumes.epoch_record import read_epoch_record
 
 testbed = test_replication.testbed
 
@@ -90,6 +91,16 @@ async def test_sync_at_shutdown_sends_unflushed_writes(testbed: ReplicationTestb
     (data / "new").write_text("new")
     await testbed.nodes["a"].replicator.sync_stopped_volume("data")
     assert describe_tree(testbed.nodes["b"].volumes.replicas_dir / "data/data") == describe_tree(data)
+
+
+async def test_mount_revokes_the_final_sync_of_a_shutdown(testbed: ReplicationTestbed, data: Path) -> None:
+    primary = testbed.nodes["a"]
+    await primary.replicator.sync_stopped_volume("data")
+    assert read_epoch_record(data.parent).handover
+
+    await primary.volumes.acquire("data", "removed-on-exit")
+    await primary.volumes.release("data", "removed-on-exit")
+    assert read_epoch_record(data.parent).handover is None
 
 
 async def test_shadows_exist_only_with_enough_space_and_a_replica(

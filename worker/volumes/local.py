@@ -317,6 +317,12 @@ class LocalVolumeStore:
                 raise
             self._epoch_records[name] = msgspec.structs.replace(self._epoch_records[name], handover=handover)
 
+    def revoke_shutdown_handover(self, name: str) -> None:
+        """Forget the final sync of the last shutdown, because the volume may change again."""
+        record = self._epoch_records.get(name)
+        if record and record.handover and record.handover.failover_nodes:
+            self.record_epoch(name, record.epoch)
+
     def expire_restore(self, name: str) -> None:
         """End a restored volume's precedence over the replica, because the volume has continued on another node."""
         if (record := self._epoch_records.get(name)) and record.restored_at:
@@ -486,6 +492,7 @@ class LocalVolumeStore:
         """Register the container as a user, mount the volume if its options require it, and return the directory to bind."""
         async with self._locks[name]:
             info = self.get(name)
+            self.revoke_shutdown_handover(name)
             if info.options and name not in self._mounted:
                 await mount_volume(info.options, self._data_dir(name))
                 self._mounted.add(name)

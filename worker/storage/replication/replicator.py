@@ -337,12 +337,6 @@ class VolumeReplicator:
         self._volumes.record_handover(name, placement.epoch, handover)
         return result.taken_at
 
-    def _revoke_shutdown_handover(self, name: str) -> None:
-        """Forget the final sync of the last shutdown, because this node has remained the primary."""
-        record = self._volumes.epoch_records().get(name)
-        if record and record.handover and record.handover.failover_nodes:
-            self._volumes.record_epoch(name, record.epoch)
-
     async def _sync_replicas(
         self, placement: VolumePlacement, node_ids: Sequence[str], *, blocks_services: bool = False
     ) -> VolumeSyncResult:
@@ -601,7 +595,7 @@ class VolumeReplicator:
         state.deferred_replicas = set()
         is_moving = placement.move_target in node_ids
         try:
-            self._revoke_shutdown_handover(placement.spec.name)
+            self._volumes.revoke_shutdown_handover(placement.spec.name)
             result = await self._sync_replicas(placement, node_ids)
         except Exception as error:  # noqa: BLE001 (one volume must not stop the others)
             if is_moving and placement.move_target not in state.deferred_replicas:
