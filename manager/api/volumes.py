@@ -28,6 +28,7 @@ from manager.state.lookup import node_name, require_object
 from manager.state.references import ReferenceReason, find_references, referencing_services
 from manager.state.scoped_view import StackOwnership
 from manager.state.slot_pins import describe_pin_reasons, repin_command
+from manager.state.standby import describe_move_image_wait
 from manager.state.volume_losses import (
     describe_volume_loss,
     find_abandoned_data,
@@ -202,6 +203,7 @@ def _placement_json(view: StoreView, placement: VolumePlacement) -> dict[str, An
         for id in (*placement.replicas, *placement.states)
         if id != placement.primary
     }
+    error = next((state.error for state in (primary, *replicas.values()) if state.error), "")
     return {
         "HomeID": placement.primary,
         "HomeState": _node_state(view, placement.primary),
@@ -222,13 +224,7 @@ def _placement_json(view: StoreView, placement: VolumePlacement) -> dict[str, An
         "Moving": _node_name_by_id(view, placement.move_target),
         "Closed": placement.closed,
         "Note": placement.abort_reason,
-        "Trouble": next(
-            filter(
-                None,
-                (*(state.error for state in (primary, *replicas.values())), replica_shortage_reason(view, placement)),
-            ),
-            "",
-        ),
+        "Trouble": error or describe_move_image_wait(view, placement) or replica_shortage_reason(view, placement),
         "Target": placement.spec.backup.to if placement.spec.backup else "",
         "BackedUp": primary.backed_up_at if primary.backed_up_at != EPOCH else None,
         "Saving": {"Since": primary.backup_started_at, "Percent": primary.backup_percent}

@@ -39,7 +39,7 @@ from manager.scheduling.scheduler.replicas import (
 from manager.state.disruption import find_unhealthy_sibling_task
 from manager.state.lookup import node_name
 from manager.state.slots import should_task_run
-from manager.state.standby import is_move_target_pulling
+from manager.state.standby import find_move_image_error, is_move_target_pulling
 from manager.state.volume_losses import SetAsideVolume, find_abandoned_data
 from manager.state.volume_restores import active_restores
 from manager.state.volumes import (
@@ -317,6 +317,8 @@ def _can_cut_over(view: StoreView, placement: VolumePlacement) -> bool:
 
 def _is_cutover_postponed(view: StoreView, placement: VolumePlacement) -> bool:
     if view.now < placement.since + IMAGE_PULL_TIMEOUT and is_move_target_pulling(view, placement):
+        return True
+    if find_move_image_error(view, placement):
         return True
     is_being_restored = any(restore.volume == placement.spec.name for restore in active_restores(view))
     return is_being_restored or is_disruption_blocked(view, placement)

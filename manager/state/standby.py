@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from common.compose.names import STACK_LABEL
-from common.model import Node, Service, VolumePlacement
+from common.model import Node, Service, Task, TaskState, VolumePlacement
 from common.one_off import ONE_OFF_LABEL
 from common.specs.volume_placement import is_global
 from manager.state.slot_pins import is_pinnable, written_local_paths
 from manager.state.slot_volumes import find_slot_placements
+from manager.state.specs import is_replaced_version
 from manager.state.volumes import (
     find_volume_placement,
     mounted_volume_names,
@@ -66,6 +67,32 @@ def is_move_target_pulling(view: StoreView, placement: VolumePlacement) -> bool:
         return False
     users = services_pinned_to_volume(view, placement.spec.name)
     return any(service.id in target.description.standby_pulls for service, _ in users)
+
+
+def find_move_image_error(view: StoreView, placement: VolumePlacement) -> str:
+    """Return why the move's target lacks an image that is running with the volume, or ""."""
+    target = view.get(Node, placement.move_target)
+    if target is None or not target.description.standby_errors:
+        return ""
+    for service, _ in services_pinned_to_volume(view, placement.spec.name):
+        error = target.description.standby_errors.get(service.id)
+        if error and _runs_current_version(view, service, placement.primary):
+            return error
+    return ""
+
+
+def describe_move_image_wait(view: StoreView, placement: VolumePlacement) -> str:
+    if placement.closed:
+        return ""
+    if error := find_move_image_error(view, placement):
+        return f"the move waits until its target can pull the image: {error}"
+    return "the move's target is pulling the image" if is_move_target_pulling(view, placement) else ""
+
+
+def _runs_current_version(view: StoreView, service: Service, node_id: str) -> bool:
+    tasks = (task for task in view.find(Task, "service", service.id) if task.node_id == node_id)
+    running = (task for task in tasks if task.status.state is TaskState.RUNNING)
+    return any(not is_replaced_version(service, task.spec_version.index) for task in running)
 
 
 def _replicating_nodes(placement: VolumePlacement) -> Sequence[str]:

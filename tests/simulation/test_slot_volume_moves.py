@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from common.model import ServiceSpec, VolumePlacement
 from common.model.feature_gates import SLOT_VOLUME_MOVES, SUPPORTED_FEATURES
 from common.model.slot_pin import AnonymousVolume
+from manager.state.standby import describe_move_image_wait
 from manager.state.volumes import find_volume_placement
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
@@ -90,7 +91,13 @@ def test_task_runs_until_the_target_has_pulled_its_image() -> None:
     volume.run_rounds()
     assert volume.task_nodes() == {volume.source}
 
-    describe_node(volume.cluster, target, standby_pulls=[])
+    describe_node(volume.cluster, target, standby_pulls=[], standby_errors={"db": "connection refused"})
+    volume.cluster.advance(900)
+    volume.run_rounds()
+    assert volume.task_nodes() == {volume.source}
+    assert "connection refused" in describe_move_image_wait(volume.cluster.view, volume.placement)
+
+    describe_node(volume.cluster, target, standby_errors={})
     volume.run_rounds()
     assert volume.task_nodes() == {target}
 
