@@ -14,6 +14,7 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
+from common.compose.runtime_policy import runtime_policy
 from common.model import Node, Service, Task, TaskState
 from common.model.service import JobRun
 from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
@@ -50,6 +51,7 @@ from manager.state.slots import (
     task_lifecycle_changed,
     task_waits_for_down_node,
 )
+from manager.state.specs import is_replaced_version
 from manager.state.stable_version import runs_fallback_version
 from manager.state.task_condition import slow_start_deadline
 from manager.state.update_order import starts_replacement_first
@@ -149,7 +151,9 @@ class TaskRestartLoop(TaskCreatingLoop):
         if task.slot == 0 and not can_keep_tasks(view.get(Node, task.node_id)):
             return None
         exited = task.status.state in EXITED_STATES
-        if not may_restart(service, task) if exited else must_not_restart_elsewhere(service, task):
+        if exited and not (may_restart(service, task) or _was_rejected_after_move(view, service, task)):
+            return None
+        if not exited and must_not_restart_elsewhere(service, task):
             return None
         node_id = "" if task.slot else task.node_id
         version = choose_task_version(service, view.find(Task, "slot", slot_key(task)), task)
@@ -160,6 +164,23 @@ class TaskRestartLoop(TaskCreatingLoop):
             service, self._new_id(), slot=task.slot, node_id=node_id, ready=True, version=version, run=run
         )
         return _inherit_restart_history(service, task, successor) if exited else successor
+
+
+def _was_rejected_after_move(view: StoreView, service: Service, task: Task) -> bool:
+    """Return whether a `shoal up` task that was running cannot be prepared on its new node, which may lack the image.
+
+    The application has not exited, so it is retried even without a restart policy.
+    """
+    if task.status.state is not TaskState.REJECTED or restart_policy(service).condition != "none":
+        return False
+    if is_job(service) or not runtime_policy(service.spec.labels).guards_updates:
+        return False
+    if task.consecutive_restarts and not is_update_in_progress(service) and not is_update_paused(service):
+        return True  # the retries have pushed the moved task out of the history
+
+    moved = (other for other in view.find(Task, "slot", slot_key(task)) if other.node_id != task.node_id)
+    interrupted = (other for other in moved if other.status.up_since and other.status.state not in EXITED_STATES)
+    return any(not is_replaced_version(service, other.spec_version.index) for other in interrupted)
 
 
 def _find_draining_task(view: StoreView, service: Service, evicted: list[Task], slot_tasks: list[Task]) -> Task | None:

@@ -19,6 +19,10 @@ x-server: &server
 services:
   db: {<<: *writer, volumes: ["data:/data"]}
   files: {<<: *writer, volumes: ["files:/data"]}
+  cache:
+    image: busybox
+    command: sh -c 'trap "echo saved >/data/dump; exit" TERM; sleep 1d & wait'
+    volumes: [/data]
   web: {<<: *server, ports: ["8080:80"]}
   edge: {<<: *server, ports: ["8081:80"], deploy: {mode: global}}
 volumes:
@@ -38,7 +42,7 @@ def inspect_volume(host: Host) -> dict:
 def wait_until_settled(hosts: ClusterLab) -> None:
     cluster = hosts.cluster
     cluster.until_ready()
-    for service, count in (("shop_db", 1), ("shop_files", 1), ("shop_web", 1), ("shop_edge", 3)):
+    for service, count in (("shop_db", 1), ("shop_files", 1), ("shop_cache", 1), ("shop_web", 1), ("shop_edge", 3)):
         cluster.until(lambda: sum(len(service_containers(host, service)) for host in hosts.hosts) == count, service)  # noqa: B023
         cluster.until_running(service, count)
     cluster.until(lambda: any(copy["Taken"] for copy in inspect_volume(hosts.hosts[0])["Copies"]), "a replica exists")
@@ -57,6 +61,7 @@ def test_reboots_fail_no_request_and_report_no_crash_or_loss(tmp_path: Path) -> 
         wait_until_settled(hosts)
         copies = list_copies(hosts)
         files_host = find_host(hosts.hosts, "shop_files")
+        cache_host = find_host(hosts.hosts, "shop_cache")
 
         for host in hosts.hosts:
             others = [other for other in hosts.hosts if other is not host]
@@ -67,6 +72,7 @@ def test_reboots_fail_no_request_and_report_no_crash_or_loss(tmp_path: Path) -> 
                 hosts.cluster.until_running("shop_db", 1, without=[host])
                 host.start()
                 wait_until_settled(hosts)
+            assert find_host(hosts.hosts, "shop_cache") is cache_host
             assert web.failures == edge.failures == {}
             assert list_copies(hosts) == copies
 

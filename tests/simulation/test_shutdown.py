@@ -5,9 +5,11 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
+from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Cluster, EndpointSpec, Node, PortConfig, ServiceMode, ServiceSpec, TaskState, UpdateConfig
 from common.model.node import EngineDescription
-from common.model.service import Placement, Replicated, Reservation, ResourceRequirements
+from common.model.service import Placement, Replicated, Reservation, ResourceRequirements, TaskRestartPolicy
+from common.model.slot_pin import AnonymousVolume
 from common.model.volume_placement import MOVE_BLOCKED
 from common.model.web import WebRoute
 from common.protocol.wire import ShutdownReport
@@ -68,7 +70,9 @@ def test_volume_and_replica_exchange_their_nodes(sim: Simulation) -> None:
     assert not list_pending_evacuations(sim.view, before.primary)
 
 
-@pytest.mark.parametrize("obstacle", ["no replica", "local port", "no capacity", "no quorum", "old manager", "blocked"])
+@pytest.mark.parametrize(
+    "obstacle", ["no replica", "local port", "no capacity", "no quorum", "old manager", "blocked", "no image"]
+)
 def test_volume_stays_without_delaying_the_shutdown(sim: Simulation, obstacle: str) -> None:
     spec = volume_service_spec(copies="0" if obstacle == "no replica" else "1")
     resources = ResourceRequirements(reservations=Reservation(nano_cpus=3 * 10**9))
@@ -87,6 +91,8 @@ def test_volume_stays_without_delaying_the_shutdown(sim: Simulation, obstacle: s
             report_shutdown(sim, bystander)
         case "old manager":
             edit_node(sim, bystander, "description", features=[], engine=EngineDescription(engine_version="old"))
+        case "no image":
+            edit_node(sim, before.replicas[0], "description", standby_errors={"db": "connection refused"})
         case "blocked":
             volume.move_phase = MOVE_BLOCKED
 
@@ -172,13 +178,15 @@ def test_web_tasks_return_after_a_reboot_without_a_gap(sim: Simulation) -> None:
     assert min(counts) == 3
 
 
-@pytest.mark.parametrize("kind", ["worker", "stop-first", "image volume", "no readiness check"])
+@pytest.mark.parametrize("kind", ["worker", "stop-first", "image volume", "no route", "sticky"])
 def test_default_rebalancing_skips_tasks_that_a_move_could_harm(sim: Simulation, kind: str) -> None:
     order = "stop-first" if kind == "stop-first" else "start-first"
     spec = replace(WEB, mode=THREE_REPLICAS, update_config=UpdateConfig(order=order))
     if kind == "worker":
         spec = replace(spec, web=[])
-    elif kind == "no readiness check":
+    elif kind == "sticky":
+        spec = replace(spec, web=[replace(WEB.web[0], sticky=True)])
+    elif kind == "no route":
         spec = replace(spec, web=[], endpoint_spec=EndpointSpec(ports=[PortConfig(target_port=80)]))
     sim.is_stateless = kind != "image volume"
     sim.create("web", spec)
@@ -187,14 +195,43 @@ def test_default_rebalancing_skips_tasks_that_a_move_could_harm(sim: Simulation,
     assert {task.node_id for task in sim.running("web")} == {"b", "c"}
 
 
-def test_default_rebalancing_moves_a_single_replica_only_after_it_was_displaced(sim: Simulation) -> None:
+def test_default_rebalancing_leaves_single_replicas_running(sim: Simulation) -> None:
     names = [f"web{number}" for number in range(6)]
     for name in names:
         sim.create(name, replace(WEB, name=name))
     sim.advance(10)
-    undisturbed = {task.id for name in names for task in sim.running(name) if task.node_id != "a"}
     reboot_and_rebalance(sim, "a")
+    assert {task.node_id for name in names for task in sim.running(name)} == {"b", "c"}
 
-    tasks = [task for name in names for task in sim.running(name)]
-    assert sorted(task.node_id for task in tasks) == sorted(2 * NODES)
-    assert undisturbed <= {task.id for task in tasks}
+
+def test_task_stays_with_an_anonymous_volume_that_it_fills_when_it_stops(sim: Simulation) -> None:
+    sim.is_stateless = False
+    sim.create("redis", ServiceSpec(name="redis", labels={COMPOSE_MODE_LABEL: ""}, task_template=template()))
+    sim.advance(10)
+    [task] = sim.running("redis")
+    empty = AnonymousVolume("redis", "redis", 1, 1, "/data", False)
+    edit_node(sim, task.node_id, "description", anonymous_volumes=[empty])
+    report_shutdown(sim, task.node_id)
+    sim.advance(10)
+
+    edit_node(sim, task.node_id, "description", anonymous_volumes=[replace(empty, has_data=True)])
+    sim.set_node(task.node_id, state="down")
+    sim.advance(60)
+    assert {each.node_id for each in sim.tasks("redis")} == {task.node_id}
+
+
+@pytest.mark.parametrize("routes", [WEB.web, []])
+def test_task_without_a_restart_policy_returns_to_the_only_node_with_its_image(
+    sim: Simulation, routes: list[WebRoute]
+) -> None:
+    no_restart = template(restart_policy=TaskRestartPolicy(condition="none"))
+    sim.create("web", replace(WEB, labels={COMPOSE_MODE_LABEL: ""}, task_template=no_restart, web=routes))
+    sim.advance(60)
+    [task] = sim.running("web")
+    sim.rejects = lambda other: other.node_id != task.node_id
+    report_shutdown(sim, task.node_id)
+    sim.advance(90)
+
+    boot(sim, task.node_id)
+    sim.advance(120)
+    assert [each.node_id for each in sim.running("web")] == [task.node_id]

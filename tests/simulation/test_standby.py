@@ -3,11 +3,13 @@
 from msgspec.structs import replace
 
 from common.compose.names import STACK_LABEL
-from common.model import ServiceMode, ServiceSpec
+from common.model import Node, ServiceMode, ServiceSpec
 from common.model.feature_gates import STANDBY_IMAGES, SUPPORTED_FEATURES
+from common.model.node import NodeShutdown
 from common.model.service import Placement, Replicated
 from manager.dispatcher.node_assignments import NodeAssignments
 from manager.dispatcher.subscriptions import SubscriptionIndex
+from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec
 
@@ -50,3 +52,11 @@ def test_stateless_task_of_a_lost_node_starts_where_its_image_is() -> None:
     cluster.set_node("primary", state="down")
     cluster.advance(30)
     assert {task.node_id for task in cluster.running("web")} - {"primary"} == {"replica"}
+
+
+def test_evacuated_task_starts_where_its_image_is() -> None:
+    cluster = deploy_on_first_node()
+    node = cluster.view.get(Node, "primary")
+    cluster.commit(PutObject(replace(node, status=replace(node.status, shutdown=NodeShutdown(evacuating=True)))))
+    cluster.advance(30)
+    assert {task.node_id for task in cluster.running("web")} == {"replica"}

@@ -72,7 +72,7 @@ class ManagerSession:
         self._pool = VolumePoolLayout(self.settings.root)
         self._outbox = TaskStatusOutbox()
         self._drainer = ConnectionDrainer(self._wait_programmed, self._outbox.wait_sent)
-        self.shutdown_reporter = ShutdownReporter(self.current)
+        self.shutdown_reporter = ShutdownReporter(self.current, self._describe_node)
         self._last_error = ""  # why the last session ended
         self._data_path = ""
         self._agent: TaskAgent | None = None

@@ -65,6 +65,7 @@ class HostShutdown:
                 await self._sync_volumes(names, sync_deadline)
         finally:
             await self.containers.stop_for_shutdown(self.containers.list())
+        await self.reporter.report_saved_data()
 
     async def _drain_tasks(self) -> None:
         try:

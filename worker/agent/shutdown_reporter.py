@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
 
@@ -10,6 +11,8 @@ import structlog
 from msgspec.structs import replace
 
 from common.aio.timeouts import wait_event
+from common.errors import ShoalError
+from common.model import NodeDescription
 from common.protocol import wire
 from worker.agent.connection import CurrentConnection
 
@@ -22,8 +25,10 @@ log = structlog.get_logger()
 
 
 class ShutdownReporter:
-    def __init__(self, current: CurrentConnection) -> None:
+    def __init__(self, current: CurrentConnection, describe_node: Callable[[], NodeDescription]) -> None:
         self._current = current
+        self._describe_node = describe_node
+        self._final_syncs: dict[str, datetime] = {}
         self._request_id = 0
         self._pending: list[str] = []
         self._responded = asyncio.Event()
@@ -51,7 +56,18 @@ class ShutdownReporter:
         await self._send(wire.ShutdownReport())
 
     async def report_final_syncs(self, final_syncs: dict[str, datetime]) -> None:
+        self._final_syncs = final_syncs
         await self._send(wire.ShutdownReport(final_syncs=final_syncs))
+
+    async def report_saved_data(self) -> None:
+        """Send the node's last description, so that the data which containers saved as they stopped pins their tasks."""
+        connection = self._current.connection
+        if connection is None or not self._responded.is_set():
+            return
+        with suppress(ShoalError, OSError):
+            async with asyncio.timeout(RESPONSE_TIMEOUT):
+                await connection.send(wire.DescriptionUpdate(description=self._describe_node()))
+                await self.report_final_syncs(self._final_syncs)  # the response confirms both messages
 
     async def _send(self, report: wire.ShutdownReport) -> bool:
         """Send the report, on a new session if necessary. Return whether a manager has responded."""

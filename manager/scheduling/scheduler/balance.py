@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
-from datetime import timedelta
 from itertools import count, islice
 from operator import attrgetter
 from typing import NamedTuple
@@ -21,19 +20,18 @@ from common.model.service import Reservation
 from common.model.service_policy import START_FIRST
 from common.model.shared import Mount
 from common.specs.volume_placement import is_shared_storage
+from common.web.service_routes import explicit_web_routes
 from manager.scheduling.scheduler.filters import DiskPressureFilter, is_schedulable, node_filters_for_task
 from manager.scheduling.scheduler.pins import find_node_affinity
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.scheduling.scheduler.usage import NodeLoad, task_reservation
-from manager.state.policy import is_exposed, service_policy
+from manager.state.policy import service_policy
 from manager.state.slots import awaits_dependencies, desired_replicas, service_mode_name
 from manager.state.specs import route_ports
-from manager.state.task_condition import has_health_check
 from manager.state.update_order import starts_replacement_first
 from manager.store.base import StoreView
 
 _STATELESS_MOUNT_TYPES = ("tmpfs", "image")
-MAX_DISPLACED_AGE = timedelta(hours=1)
 
 
 class TaskMove(NamedTuple):
@@ -84,15 +82,14 @@ def plan_rebalance_moves(
 def _find_sensitive_tasks(view: StoreView, service: Service) -> Iterator[Task]:
     """Yield the tasks that only a user's request may move.
 
-    That leaves servers without data, whose readiness is checked and whose updates overlap tasks anyway. A single replica may keep
-    state in its memory or its container, so it qualifies only if it has just been moved.
+    That leaves web servers without data, whose replicas are interchangeable and whose updates overlap tasks anyway. A single
+    replica, a sticky one, or a server such as memcached may keep state in its memory or its container.
     """
-    is_checked_server = bool(route_ports(service.spec)) or (is_exposed(service.spec) and has_health_check(service))
     has_siblings = (desired_replicas(service.spec.mode) or 0) > 1
+    is_sticky = any(route.sticky for route in explicit_web_routes(service.spec))
+    is_interchangeable = has_siblings and bool(route_ports(service.spec)) and not is_sticky
     for task in view.find(Task, "service", service.id):
-        was_displaced = bool(task.replaces) and view.now - task.created_at < MAX_DISPLACED_AGE
-        is_stateless = task.status.stateless and (has_siblings or was_displaced)
-        if not (is_checked_server and is_stateless and starts_replacement_first(view, service, task)):
+        if not (is_interchangeable and task.status.stateless and starts_replacement_first(view, service, task)):
             yield task
 
 

@@ -5,7 +5,7 @@ The first rule that yields a node applies:
 1. The node that has the task's data, if the task is not pinned to it anyway, or else the best node that it prefers, or else
    the node on which its slot was stopped.
 2. The best node in the spread tree that has idle GPUs, if the task requests a number of GPUs.
-3. The best node that has the image, if the slot's node is down and its stack has a replicated volume.
+3. The best node that has the image, if the slot's node is down or shutting down, and its stack has a replicated volume.
 4. The best node in the spread tree.
 5. A node under disk pressure that has the task's data or ran its predecessor.
 """
@@ -53,6 +53,7 @@ class NodeChooser:
         self._view, self._service_id, self._spec = view, first.service_id, spec
         self._ready, self._locality, self._faulty_nodes = ready, locality, faulty_nodes
         self._affinity = affinity
+        self._has_unschedulable_nodes = len(ready) < len(loads)
         pinned = [PinnedNodeFilter(affinity.required)] if affinity.required else []
         task_filters = node_filters_for_task(first, spec, view.get(Service, first.service_id))
         self._filters = (*pinned, *task_filters, *([locality] if locality.volume_nodes else ()))
@@ -141,10 +142,11 @@ class NodeChooser:
         return self._build_tree(idle).best_node(self._passes_filters)
 
     def _find_standby_node(self, task: Task) -> NodeLoad | None:
-        if not self._view.size(Node, "state", "down") or not self._view.count(VolumePlacement):
+        if not self._has_unschedulable_nodes or not self._view.count(VolumePlacement):
             return None
-        previous = previous_task_node(self._view, task)
-        if previous is None or previous.status.state != "down" or not self._nodes_with_image:
+        replaced = self._view.get(Task, task.replaces)
+        previous = self._view.get(Node, replaced.node_id) if replaced else previous_task_node(self._view, task)
+        if previous is None or previous.status.is_in_service or not self._nodes_with_image:
             return None
         return self._build_tree(self._nodes_with_image).best_node(self._passes_filters)
 

@@ -17,8 +17,9 @@ from manager.scheduling.scheduler.usage import compute_node_load, task_reservati
 from manager.scheduling.scheduler.volume_topology import find_sole_manager
 from manager.state.colocation import colocated_volumes, has_socket_link
 from manager.state.disruption import find_unhealthy_sibling_task
-from manager.state.slot_pins import has_pinned_ports, is_pinnable
+from manager.state.slot_pins import has_pinned_ports, inherited_volumes, is_pinnable
 from manager.state.slots import is_job, is_task_stopped, service_mode_name, should_task_run
+from manager.state.update_order import starts_replacement_first
 from manager.state.volume_restores import active_restores
 from manager.state.volumes import data_volume_names, is_primary_available, pinned_volume_names, task_mounts_volume
 from manager.store.base import StoreView
@@ -56,12 +57,24 @@ def _needs_own_node(view: StoreView, service: Service, task: Task) -> bool:
         return any(map(has_local_data, mounts))
     if data_volume_names(view, task, template) or pinned_volume_names(view, service, task, template):
         return True
+    if _may_save_data_on_stop(view, service, task):
+        return True
     return has_socket_link(view, service) or is_task_pinned(view, service, task)
+
+
+def _may_save_data_on_stop(view: StoreView, service: Service, task: Task) -> bool:
+    """Return whether the task has an anonymous volume to pass on. That of Redis, for example, can be empty until it stops."""
+    node = view.get(Node, task.node_id)
+    if node is None or starts_replacement_first(view, service, task):
+        return False
+    return bool(inherited_volumes(service, task.slot, node))
 
 
 def _can_run_tasks(view: StoreView, node: Node, tasks: Sequence[ServiceTask]) -> bool:
     load = compute_node_load(view, node)
     for service, task in tasks:
+        if service.id in node.description.standby_errors:
+            return False
         template = service.spec.task_template
         filters = (*node_filters_for_task(task, template, service), DiskPressureFilter())
         if not all(each.accepts_node(load) for each in filters):
