@@ -34,6 +34,11 @@ _STATIC_PORT = 8080
 _VISIT_INTERVAL = 0.05  # seconds
 _MEGABYTES_PER_PGBENCH_SCALE = 15
 _VOLUMES_DIR = "/var/lib/shoal/volumes"
+# Without the checkpoint, only the first failover would have to replay the import.
+_FILL_SCRIPT = """
+cd $(ls -d /usr/lib/postgresql/*/bin | tail -n 1)
+./pgbench -h 127.0.0.1 -U postgres -i -q -s {scale} postgres && ./psql -h 127.0.0.1 -U postgres -c CHECKPOINT postgres
+"""
 
 
 def main() -> Iterator[BenchResult]:
@@ -104,7 +109,7 @@ class Site:
         primary = self._wait_until_settled()
         [container] = service_containers(primary, "site_db")
         scale = max(1, megabytes // _MEGABYTES_PER_PGBENCH_SCALE)
-        fill = f"$(ls /usr/lib/postgresql/*/bin/pgbench | tail -n 1) -h 127.0.0.1 -U postgres -i -q -s {scale} postgres"
+        fill = _FILL_SCRIPT.format(scale=scale)
         primary.docker("exec", container, "sh", "-c", fill, timeout=TIMEOUT)
 
     @contextmanager
