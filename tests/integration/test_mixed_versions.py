@@ -73,6 +73,10 @@ def run_in_task(host: VersionedHost, service: str, *command: str) -> str:
     return host.docker("exec", container, *command)
 
 
+def has_task_with_variable(host: VersionedHost, service: str, variable: str) -> bool:
+    return any(variable in host.docker("exec", id, "env").split() for id in service_containers(host, service))
+
+
 def fetch(lab: VersionedLab, url: str, *options: str) -> str:
     """Send a request from outside the hosts."""
     return lab.outside("curl", "-sSf", "--noproxy", "*", "--max-time", "5", *options, url).strip()
@@ -117,10 +121,7 @@ def test_service_spec_secret_and_config_reach_every_node(lab: VersionedLab) -> N
         "service", "update", "--detach", "--no-resolve-image", "--update-parallelism=0", "--env-add=V=2", "spec"
     )
     for host in lab.hosts:
-        lab.cluster.until(
-            lambda host=host: service_containers(host, "spec") and "V=2" in run_in_task(host, "spec", "env").split(),
-            f"the task on {host.name} is updated",
-        )
+        lab.cluster.until(partial(has_task_with_variable, host, "spec", "V=2"), f"the task on {host.name} is updated")
     follower.docker("service", "rm", "spec")
     lab.cluster.until(lambda: not any(service_containers(host, "spec") for host in lab.hosts), "all tasks are removed")
 

@@ -79,6 +79,10 @@ def recording(request: pytest.FixtureRequest) -> Recording:
     return read_recording(request.param)
 
 
+def has_service(recording: Recording, name: str) -> bool:
+    return any(service["Spec"]["Name"] == name for service in recording.recorded["responses"]["manager1"]["/services"])
+
+
 def find_differences(stored: Any, current: Any, path: str = "", ignored: frozenset[str] = frozenset()) -> list[str]:
     """List what `current` has lost or changed. It may have additional fields."""
     if isinstance(stored, dict) and isinstance(current, dict):
@@ -108,7 +112,12 @@ def read_backup_snapshot(recording: Recording) -> bytes:
 
 
 @pytest.fixture(params=["log", "snapshot", "backup"])
-def records(recording: Recording, request: pytest.FixtureRequest, tmp_path: Path) -> list[tuple[str, Any, Any]]:
+def source(request: pytest.FixtureRequest) -> str:
+    return request.param
+
+
+@pytest.fixture
+def records(recording: Recording, source: str, tmp_path: Path) -> list[tuple[str, Any, Any]]:
     """The kind of each stored record, its stored MessagePack value, and the object that the current code decodes."""
     with tarfile.open(recording.directory / "manager1.tar.xz") as files:
         for member in files:
@@ -120,7 +129,7 @@ def records(recording: Recording, request: pytest.FixtureRequest, tmp_path: Path
     ) as storage:
         storage.lock_directory()
         stored = storage.load(RaftMemberConfig())
-    if request.param == "log":
+    if source == "log":
         return [
             (kind, value, edit.object)
             for data in (
@@ -131,15 +140,17 @@ def records(recording: Recording, request: pytest.FixtureRequest, tmp_path: Path
             )
             if value is not None
         ]
-    snapshot = stored.snapshot.data if request.param == "snapshot" else read_backup_snapshot(recording)
+    snapshot = stored.snapshot.data if source == "snapshot" else read_backup_snapshot(recording)
     pairs = zip(msgspec.msgpack.decode(snapshot)[1], codec.decode_snapshot(snapshot).objects, strict=True)
     return [(kind, value, decoded) for (kind, value), (decoded, _) in pairs]
 
 
 def test_fixture_has_every_record_kind_of_the_release(
-    recording: Recording, records: list[tuple[str, Any, Any]]
+    recording: Recording, source: str, records: list[tuple[str, Any, Any]]
 ) -> None:
     expected = RECORD_KINDS if recording.is_development_build else {*RECORD_KINDS, "SlotPin"}
+    if has_service(recording, "wiki_web") and source != "log":
+        expected = {*expected, "Variables"}
     assert {kind for kind, _, _ in records} == expected
 
 
@@ -349,7 +360,7 @@ def test_project_keeps_its_data_through_a_rollback_and_a_deploy(
 
 
 def skip_without_service(recording: Recording, name: str) -> None:
-    if all(service["Spec"]["Name"] != name for service in recording.recorded["responses"]["manager1"]["/services"]):
+    if not has_service(recording, name):
         pytest.skip("the release had no stored variables or imports")
 
 
