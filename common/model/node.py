@@ -99,7 +99,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `exposes_all_containers`: manager nodes can access all of its containers, not only those of tasks.
     - `has_docker`: Docker has a data directory on its host, so a first deploy must not skip it (worker/compose_import).
     - `proxy_error`: why its proxy cannot serve routes, if it cannot. `proxy_listen`: where that proxy listens.
-    - `is_server`: it was installed over SSH, so no browser runs on it, and it serves no automatic `localhost` routes.
+    - `is_server`: no browser runs on it, so it serves no automatic `localhost` routes.
     - `haproxy_version`: the major and minor version; empty until its proxy has started.
     - `raw_config_errors`: HAProxy's error for each route whose raw lines it rejects.
     - `route_errors`: why its proxy has disabled a route or cannot use the route's certificate or error page, by route.

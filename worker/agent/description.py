@@ -16,8 +16,8 @@ from common.version import NODE_VERSION
 from worker.host import host
 from worker.host.cdi import discover_cdi_devices
 from worker.host.docker_roots import find_docker_roots
+from worker.host.server_detection import is_server
 
-SSH_RELEASES_DIR = "/opt/shoal/releases"  # created by cli/provision/host.sh
 _PLUGINS = {
     "Log": ("json-file", "local", "none"),
     "Network": ("bridge", "host", "null", "overlay"),
@@ -39,7 +39,7 @@ def describe_local_node(settings: DaemonSettings) -> NodeDescription:
         devices=[*discover_cdi_devices(settings.cdi_spec_dirs).devices],
         subnets=routed_host_subnets(),
         engine=EngineDescription(engine_version=NODE_VERSION, labels=labels, plugins=plugins),
-        is_server=not settings.instance_suffix and os.path.isdir(SSH_RELEASES_DIR),
+        is_server=not settings.instance_suffix and is_server(),
         features=SUPPORTED_FEATURES,
         exposes_all_containers=settings.managers_reach == "all",
         has_docker=not settings.instance_suffix and _has_docker(),

@@ -245,9 +245,8 @@ class LocalNetworkManager:
             (self._relays.run, "published port relay"),
             (self._attachments.retry_failed_detaches, "network detach retries"),
         )
-        if (
-            not self._settings.instance_suffix
-        ):  # a daemon with another root, such as a test's, ignores the host's Docker
+        # A daemon with another root, such as a test's, ignores the host's Docker.
+        if not self._settings.instance_suffix:
             await self._foreign_ports.scan_docker()
             loops += ((self._foreign_ports.watch_docker, "Docker's ports"),)
         for work, name in loops:
