@@ -44,6 +44,7 @@ _HARMLESS = (
 _SECRET = ("Env.", "Cmd", "Entrypoint", "Labels.", "Annotations.", "Healthcheck.Test", "LogConfig.Config")
 _ORDERED = ("Cmd", "Entrypoint", "Healthcheck.Test")
 _RESTART_POLICIES = {"any": "always", "unless-stopped": "always", "none": "no", "": "no"}
+_CLIENT_PROXY_VARIABLES = ("http_proxy", "https_proxy", "ftp_proxy", "all_proxy", "no_proxy")  # from config.json
 _MAX_SHOWN_LENGTH = 200
 
 
@@ -57,7 +58,18 @@ def list_container_settings(document: Document) -> dict[str, str]:
     has_own_hostname = "host" not in (fields.get("NetworkMode"), fields.get("UTSMode"))
     if not has_own_hostname or document["Id"].startswith(fields["Hostname"]):
         del fields["Hostname"]
+    fields["PortBindings"] = _resolve_default_addresses(document)
     return _list_settings(_normalize_fields(fields))
+
+
+def _resolve_default_addresses(document: Document) -> Document:
+    """Return the port bindings with their actual addresses. The daemon or the network can have a default, such as 127.0.0.1."""
+    bound = document["NetworkSettings"].get("Ports") or {}
+    resolved = {}
+    for port, bindings in (document["HostConfig"].get("PortBindings") or {}).items():
+        default = min((each["HostIp"] for each in bound.get(port) or ()), default="")  # 0.0.0.0 sorts first
+        resolved[port] = [{**each, "HostIp": each.get("HostIp") or default} for each in bindings or ()]
+    return resolved
 
 
 def list_image_settings(image: Document) -> dict[str, str]:
@@ -85,7 +97,7 @@ def _compare_container(container: ComposeContainer, spec: ServiceSpec) -> Iterat
     old = container.settings | _as_settings(container.variables)
     new = _list_task_settings(spec)
     inherited = {*container.image_settings, *(f"Env.{name}" for name in container.image_variables)}
-    inherited |= {f"Env.{name}" for name in container.variables if name.lower().endswith("_proxy")}  # from config.json
+    inherited |= {f"Env.{name}" for name in container.variables if name.lower() in _CLIENT_PROXY_VARIABLES}
     if "Entrypoint" in new:  # it discards the image's command
         inherited.discard("Cmd")
 

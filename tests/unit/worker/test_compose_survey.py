@@ -17,6 +17,19 @@ HOST_CONFIG = {
 }
 
 
+def compare(service, **fields):
+    document = {"Id": "abcdef", "Config": CONFIG, "HostConfig": HOST_CONFIG, "NetworkSettings": {}} | fields
+    container = ComposeContainer(
+        service="web",
+        settings=list_container_settings(document),
+        variables=digest_variables(document["Config"]),
+        image_variables=["PATH"],
+    )
+    return with_differences(
+        FoundComposeProject(containers=[container]), "api", {"services": {"web": SERVICE | service}}
+    )
+
+
 @pytest.mark.parametrize(
     ("service", "host_config", "text", "needs_acceptance"),
     [
@@ -31,16 +44,25 @@ HOST_CONFIG = {
     ],
 )
 def test_each_difference_is_reported_alone(service, host_config, text, needs_acceptance):
-    settings = list_container_settings({"Id": "abcdef", "Config": CONFIG, "HostConfig": HOST_CONFIG | host_config})
-    container = ComposeContainer(
-        service="web", settings=settings, variables=digest_variables(CONFIG), image_variables=["PATH"]
-    )
-    found = with_differences(
-        FoundComposeProject(containers=[container]), "api", {"services": {"web": SERVICE | service}}
-    )
+    found = compare(service, HostConfig=HOST_CONFIG | host_config)
     [difference] = found.differences
     assert (difference.text, difference.needs_acceptance) == (f"service web: {text}", needs_acceptance)
     assert "s3cret" not in repr(found)
+
+
+@pytest.mark.parametrize(("addresses", "is_different"), [(["127.0.0.1"], True), (["::", "0.0.0.0"], False)])
+def test_port_is_compared_with_dockers_default_address(addresses, is_different):
+    found = compare(
+        {"ports": ["8002:80"]},
+        HostConfig=HOST_CONFIG | {"PortBindings": {"80/tcp": [{"HostIp": "", "HostPort": "8002"}]}},
+        NetworkSettings={"Ports": {"80/tcp": [{"HostIp": each, "HostPort": "8002"} for each in addresses]}},
+    )
+    assert any(each.needs_acceptance for each in found.differences) == is_different
+
+
+def test_only_the_proxy_variables_of_dockers_client_are_ignored():
+    found = compare({}, Config=CONFIG | {"Env": [*CONFIG["Env"], "HTTP_PROXY=a", "AUTH_PROXY=b"]})
+    assert [each.text for each in found.differences] == ["service web: Env.AUTH_PROXY is removed"]
 
 
 def write_files(root, files):
