@@ -19,7 +19,7 @@ from tests.harness.registry import FakeRegistry
 from tests.harness.tasks import task
 from worker.agent.standby_images import StandbyImages
 from worker.api.image_presence import has_image
-from worker.compose_import.images import take_image
+from worker.compose_import.images import check_image_name_free, prefetch_image, take_image
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.store import LocalImageStore
 
@@ -67,3 +67,20 @@ async def test_import_pulls_an_image_that_docker_exports_without_layers() -> Non
             await take_image(store, distribution, engine, image.partition("@")[0], id)
         await take_image(store, distribution, engine, image, id)
         assert has_image(store, image)
+
+
+async def test_import_plan_refuses_a_name_that_belongs_to_another_image() -> None:
+    async def inspect_image(_path: str) -> dict[str, Any]:
+        return {"RootFS": {"Layers": layers}}
+
+    engine: Any = SimpleNamespace(get=inspect_image)
+    id = f"sha256:{'0' * 64}"
+    async with empty_node() as (store, distribution, image):
+        name = image.partition("@")[0]
+        await prefetch_image(store, distribution, name)
+        layers = [*store.find(name).config.rootfs.diff_ids]
+        await check_image_name_free(store, engine, name, id)
+
+        layers.append(id)
+        with pytest.raises(Conflict, match="shoal image rm"):
+            await check_image_name_free(store, engine, name, id)

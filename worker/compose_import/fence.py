@@ -59,8 +59,14 @@ class ComposeFence:
         for name in self._record.placeholders:
             placeholder = f"/containers/{name}{_PENDING_SUFFIX}"
             if await self._engine.find(f"{placeholder}/json"):
-                await self._engine.delete(f"/containers/{name}", force="1")
+                await self._remove_project_container(name)
                 await self._engine.post(f"{placeholder}/rename", None, name=name)
+
+    async def _remove_project_container(self, name: str) -> None:
+        """Remove it by ID, because Docker would take an unused name such as `db` for the prefix of any container's ID."""
+        for container in await self._engine.inspect_project(self._record.stack):
+            if container["Name"] == f"/{name}":
+                await self._engine.delete(f"/containers/{container['Id']}", force="1")
 
     async def block_networks(self) -> None:
         """Replace the private networks. Docker rejects this while a container runs on one."""

@@ -8,7 +8,7 @@ from common.errors import InvalidArgument
 from common.model import Node, ServiceSpec
 from common.model.compose_import import ComposeContainer, FoundComposeProject
 from common.model.feature_gates import IMPORT_FENCES
-from common.specs.bind_mounts import can_hold_data
+from common.specs.bind_mounts import can_hold_data, read_only_host_paths
 from common.text.image_reference import parse_reference
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.stacks.compose_import.mounts import container_spec_of
@@ -61,6 +61,9 @@ def _compare_container(prepared: PreparedDeployment, container: ComposeContainer
             f"service {key} has data from {container.image}, but would run {container_spec_of(spec).image}: change the "
             "image after the import"
         )
+    is_global = spec.mode.global_ or spec.mode.global_job
+    if is_global and (has_data(container) or read_only_host_paths(spec.task_template)):
+        yield f"service {key} is global, so other nodes would run it with empty mounts: remove its `deploy.mode`"
     if not container.image_id:
         yield (
             f"the image of container {container.name} no longer exists: run `docker compose up -d --force-recreate` on the node"

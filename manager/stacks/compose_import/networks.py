@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 
 from common.model import Network, Service, ServiceSpec
 from common.model.compose_import import ComposeNetwork, FoundComposeProject, ImportDifference
-from common.web.service_routes import explicit_web_routes, traefik_routes
+from common.web.service_routes import closed_traefik_paths, explicit_web_routes, traefik_routes
 from manager.stacks.compose_import.mounts import container_spec_of
 from manager.stacks.translate import PreparedDeployment
 from manager.state.lookup import summarize_names
@@ -34,6 +34,19 @@ def find_network_obstacles(
             f"{entrance}, so the stack could receive requests while it is being tested: run `docker compose stop` on the "
             "node, to import without that test"
         )
+
+
+def find_route_obstacles(services: Mapping[str, Service]) -> Iterator[str]:
+    """Name the routers that would stop serving. It takes the planned services, which have their shared middlewares."""
+    if any(_runs_traefik(service.spec) for service in services.values()):
+        return
+    for key, service in services.items():
+        if closed := closed_traefik_paths(service.spec):
+            yield from (f"service {key}: {note}" for note in traefik_routes(service.spec).notes)
+            yield (
+                f"{summarize_names(sorted(closed))} would respond with status 503: replace the unsupported labels of "
+                f"service {key} in your checkout, or declare the route in x-shoal.web"
+            )
 
 
 def compare_networks(

@@ -25,7 +25,7 @@ from common.specs.project_mounts import mounted_images
 from manager.stacks.compose_import.checks import find_obstacles, has_data, has_same_image_name
 from manager.stacks.compose_import.differences import find_differences
 from manager.stacks.compose_import.mounts import MountMatcher, container_spec_of
-from manager.stacks.compose_import.networks import find_network_obstacles
+from manager.stacks.compose_import.networks import find_network_obstacles, find_route_obstacles
 from manager.stacks.overlay_view import UncommittedChangesView
 from manager.stacks.plan import DeployRejected
 from manager.stacks.planner import PlannedDeploy, plan_deploy
@@ -139,9 +139,7 @@ def plan_import(
     unaccepted = [each.text for each in differences if each.needs_acceptance and each.text not in accepted]
     if unaccepted and not (obstacles or is_dry_run):
         obstacles = [*unaccepted, "to accept these differences, run `shoal up --import` with a current client"]
-    if obstacles:
-        lines = "".join(f"\n  {obstacle}" for obstacle in dict.fromkeys(obstacles))
-        raise Conflict(f"cannot import project {prepared.name} from {_locate(view, project)}:{lines}")
+    _check_no_obstacles(view, prepared.name, project, obstacles)
     _check_names_free(view, mounts.volumes)
 
     kept = _find_kept_images(prepared, project)
@@ -150,6 +148,7 @@ def plan_import(
         change.object.spec.name: change.object for change in planned.changes if isinstance(change.object, Service)
     }
     services = {key: by_name[spec.name] for key, spec in prepared.services.items()}
+    _check_no_obstacles(view, prepared.name, project, find_route_obstacles(services))
     record = _build_record(view, prepared, project, mounts, services)
 
     changes = [change for change in planned.changes if not isinstance(change.object, Service)]
@@ -159,6 +158,11 @@ def plan_import(
     notes += [each.text for each in differences if not each.needs_acceptance]
     plan = replace(planned.plan, notes=notes, compose_import=replace(record, unaccepted=unaccepted))
     return PlannedDeploy(plan, changes)
+
+
+def _check_no_obstacles(view: StoreView, name: str, project: FoundComposeProject, obstacles: Iterable[str]) -> None:
+    if lines := "".join(f"\n  {obstacle}" for obstacle in dict.fromkeys(obstacles)):
+        raise Conflict(f"cannot import project {name} from {_locate(view, project)}:{lines}")
 
 
 def _select_project(view: StoreView, prepared: PreparedDeployment) -> FoundComposeProject:
@@ -285,11 +289,21 @@ def _build_record(
         kept_images=kept,
         pulled_images=sorted(images - kept.keys()),
         fenced_networks=project.private_networks,
-        placeholders=project.containers_without_fence,
+        placeholders=_list_placeholder_names(prepared.name, project),
         read_only_paths=mounts.read_only_paths,
         checkout_paths={source: path_of_image.get(image, "") for source, image in mounts.read_only_paths.items()},
         new_volumes=sorted(name for name in volumes if _is_known_to_be_absent(view, name)),
     )
+
+
+def _list_placeholder_names(stack: str, project: FoundComposeProject) -> list[str]:
+    """Include the names that a current Compose would give to the containers of Compose 1."""
+    names = set(project.containers_without_fence)
+    for container in project.containers:
+        number = container.name.removeprefix(f"{stack}_{container.service}_")
+        if container.name in names and number.isdecimal():
+            names.add(f"{stack}-{container.service}-{number}")
+    return sorted(names)
 
 
 def _rank_by_dependencies(prepared: PreparedDeployment) -> dict[str, int]:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from common.auth import caller
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import Conflict, Forbidden, ShoalError
-from common.model import Deployment, Node, PinnedImage, Service, Volume
+from common.model import Cluster, Deployment, Node, PinnedImage, Service, Volume
 from common.model.compose_import import (
     SHOAL_ENGINE,
     STARTING,
@@ -138,6 +138,12 @@ def test_volume_on_shoal_is_neither_copied_nor_deleted_by_a_revert():
         ({}, {"network_mode": "host"}, "is on network host"),
         ({}, {"deploy": {**DEPLOY, "placement": {"constraints": ["node.id==one"]}}}, "excludes the node"),
         ({"image": "cloudflare/cloudflared"}, {"image": "cloudflare/cloudflared"}, "runs a tunnel"),
+        ({}, {"deploy": {**DEPLOY, "mode": "global"}}, "db is global"),
+        (
+            {"volumes": [ComposeMount(target="/www", source="/srv/www", read_only=True)]},
+            {"volumes": ["/srv/www:/www:ro"], "deploy": {**DEPLOY, "mode": "global"}},
+            "db is global",
+        ),
         ({"service": "other"}, {}, "has no service other"),
         ({"volumes": [replace(PGDATA, is_remote=True)]}, {}, "plugins are not supported"),
         ({"volumes": [ANONYMOUS]}, {"deploy": {**DEPLOY, "replicas": 0}}, "has no replica 1"),
@@ -247,3 +253,32 @@ def test_second_clone_on_the_server_does_not_start_empty():
         check_nothing_left_behind(
             new_cluster().view, prepare(found, db={"volumes": ["/clone/data:/data"]}, choice="ask")
         )
+
+
+def test_container_of_compose_1_is_also_fenced_under_its_current_name():
+    prepared = prepare(compose_project(name="blog_db_1", networks=["proxy"]))
+    record = plan_import(new_cluster().view, prepared, VAULT, is_dry_run=True).plan.compose_import
+    assert record.placeholders == ["blog-db-1", "blog_db_1"]
+
+
+def test_router_that_would_be_closed_stops_the_import():
+    cluster = new_cluster()
+    [stored] = cluster.view.all(Cluster)
+    cluster.commit(PutObject(replace(stored, web=replace(stored.web, traefik=True))))
+
+    def plan_with(middleware):
+        labels = {
+            "traefik.enable": "true",
+            "traefik.http.routers.db.rule": "Host(`db.localhost`)",
+            "traefik.http.routers.db.middlewares": middleware,
+            "traefik.http.services.db.loadbalancer.server.port": "80",
+        }
+        prepared = prepare(db={"labels": labels})
+        web = prepared.services["web"]
+        shared = {"traefik.enable": "true", "traefik.http.middlewares.shared.compress": "true"}
+        prepared.services["web"] = replace(web, labels=web.labels | shared)
+        return plan_import(cluster.view, prepared, VAULT, is_dry_run=True)
+
+    assert plan_with("shared").changes
+    with pytest.raises(Conflict, match=r"(?s)auth@file.*db.localhost.* 503"):
+        plan_with("auth@file")
