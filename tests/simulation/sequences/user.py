@@ -308,6 +308,14 @@ class StackUser:
         roles = self._compose("start", scope)
         if not self._interruption or self._stopped_roles() != before:
             self.checks.stopped -= roles
+        if scope == "web" and "migrate" in self.checks.stopped and self._awaits_stopped_dependency():
+            self._interruption = None
+            self.do_start("migrate")  # as the error advises
+
+    def _awaits_stopped_dependency(self) -> bool:
+        """Return whether an unfinished update of the site waits. Only a stable version starts without its migration."""
+        web = self.deployed("&status=true").get("web", {})
+        return web.get("UpdateStatus", {}).get("State") == "updating" and web["Health"]["DependencyStopped"]
 
     def do_restart(self, scope: str) -> None:
         self._compose("restart", scope)
