@@ -27,6 +27,7 @@ class Reason(StrEnum):
     UNHEALTHY = "unhealthy"  # whether it was stopped or keeps running
     LISTENING_UNHEALTHY = "listening_unhealthy"  # past its startup
     NONZERO_EXIT = "nonzero_exit"
+    DEPENDENCY_RESTARTING = "dependency_restarting"  # after a crash, but not in a crash loop
     AWAITS_PROMOTION = "awaits_promotion"  # the update's canary is up
 
 

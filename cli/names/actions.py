@@ -80,7 +80,11 @@ def wait_until_started(client: DaemonClient, services: list[Service]) -> None:
         name = service["Spec"]["Name"]
         if service.get("Stopped"):
             raise CliError(f"service {name} was stopped again while it was starting")
-        if health.state != "changing" or health.awaits_approval:
+        is_temporary = health.state == "changing" or health.cause in (
+            Reason.DEPENDENCY_RESTARTING,
+            Reason.VOLUME_MOVING,
+        )
+        if not is_temporary or health.awaits_approval:
             raise CliError(f"service {name} was started but is not running: {health.reason}")
 
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from common.compose.runtime_policy import runtime_policy
 from common.model import EPOCH, Node, Service, Task, TaskState, UpdateStatus
 from common.model.service import Dependency
-from common.reasons import PORT_WAITS
+from common.reasons import PORT_WAITS, Reason
 from common.text.update_failure import summarize_update_failure
 from manager.state.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
 from manager.state.dependencies import (
@@ -19,6 +19,7 @@ from manager.state.dependencies import (
     first_unmet_dependency,
     has_failed_condition,
     has_service_started,
+    is_awaited_to_complete,
     is_rollout_settled,
     resolve_dependency,
 )
@@ -224,7 +225,16 @@ def _assess_dependencies(view: StoreView, service: Service) -> Assessment | None
             return Assessment(_AWAITING_APPROVAL, ": ".join([*before, reason]))
     if state in (HEALTHY, CONVERGING):
         return Assessment(CONVERGING, next(iter(waits.values())))
+    if state == DEGRADED and _is_restarting_server(view, service):
+        cause = Reason.DEPENDENCY_RESTARTING
     return Assessment(DEGRADED, ": ".join([*before, reason]), cause)
+
+
+def _is_restarting_server(view: StoreView, service: Service) -> bool:
+    task = next(tasks_in_phase(view, service, "delayed"), None)
+    if task is None or awaits_dependencies(service) or is_awaited_to_complete(view, service):
+        return False
+    return classify_task(view, service, task) is TaskCondition.STARTING
 
 
 def _describe_failure(view: StoreView, service: Service) -> str:
