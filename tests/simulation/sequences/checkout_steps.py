@@ -68,9 +68,13 @@ class CheckoutSteps:
         return {role: service["Spec"] for role, service in self._user.deployed().items()}
 
     def _compare(self, before: dict[str, dict], after: dict[str, dict], result: Result) -> None:
-        named = [name for name, file in ENV_FILES.items() if name in result.output or f" {file}" in result.output]
-        require(self._user.is_acceptable(result) or named, "checkouts-agree", result.output)
-        require(_without_variables(before, named) == _without_variables(after, named), "checkouts-agree", result.output)
+        named = [name for name in ENV_FILES if name in result.output]
+        if self._user.is_acceptable(result):
+            require(
+                _without_variables(before, named) == _without_variables(after, named), "checkouts-agree", result.output
+            )
+        else:
+            require(named and before == after, "refusal-names-the-difference", result.output)
 
 
 def _write_env_files(directory: Path, value: str) -> None:

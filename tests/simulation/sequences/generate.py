@@ -64,13 +64,14 @@ ACTIONS = {
     "run": 0.5,
     "down-volumes": 0.4,
     "checkouts": 0.5,
+    "join-volumes": 0.5,
     "shutdown": 1.5,
     "partition": 1,
     "change-release": 0.7,
     "replace-node": 0.7,
 }
 VIRTUAL_ACTIONS = ("partition", "change-release", "replace-node")
-MOVING_ACTIONS = ("drain", "move", "replace-node")  # a worker with node-local data cannot follow them
+MOVING_ACTIONS = ("drain", "move", "replace-node", "join-volumes")  # a worker with node-local data cannot follow them
 
 
 def count_steps(steps: list[str]) -> int:
@@ -138,6 +139,7 @@ class _Generator:
             "undo-update": [f"undo-update {server}"],
             "stack-deploy": ["edit fault none", "edit migrate none", "stack-deploy"],
             "down-volumes": ["down-volumes", self._up()],
+            "join-volumes": ["edit storage none", "edit uploads shared", "heal", "edit storage database", "planned-up"],
             "checkouts": [self._checkouts()],
             "drain": [f"drain {node}"],
             "move": [self._maybe_interrupt(f"move {node}")],

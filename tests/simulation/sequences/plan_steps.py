@@ -45,13 +45,22 @@ class PlanSteps:
             stopped = len({task["ID"] for task in before[name]} - {task["ID"] for task in after[name]})
             is_scale_down = stopped == len(before[name]) - len(after[name])
             restarts = 0 if is_scale_down else stopped
-            require(restarts == planned[name], "restarts-match-plan", f"{name}: {restarts} instead of {planned[name]}")
+            if planned[name]:
+                require(
+                    restarts == planned[name],
+                    "planned-restarts-happen",
+                    f"{name}: {restarts} instead of {planned[name]}",
+                )
+            else:
+                require(not restarts, "no-unplanned-restart", name)
 
     def _check_moves(self, plan: dict, before: dict[str, str], after: dict[str, str]) -> None:
         planned = {move["Volume"]: self._target.get(f"/nodes/{move['Node']}")["ID"] for move in plan["Moves"]}
         for volume in sorted(before.keys() & after.keys()):
-            expected = planned.get(volume, before[volume])
-            require(after[volume] == expected, "moves-match-plan", f"{volume}: {after[volume]} instead of {expected}")
+            if volume in planned:
+                require(after[volume] == planned[volume], "planned-move-happens", f"{volume} is on {after[volume]}")
+            else:
+                require(after[volume] == before[volume], "no-unplanned-move", volume)
 
 
 def _volume_nodes(services: dict[str, list[dict]]) -> dict[str, str]:

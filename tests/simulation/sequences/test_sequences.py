@@ -56,6 +56,7 @@ SEQUENCES = {
     "down with a finished job": "edit job yes; up; down",
     "other checkouts": "checkouts local clone 1; checkouts imported colleague 2; checkouts imported followed 3",
     "project files while a migration is retried": f"edit job yes; edit uploads path; up; {FAILED_MIGRATION}; heal",
+    "start while a dependency restarts": "up; stop migrate; crash db; start migrate",
     "repeated up": "up; edit fault web-hang; interrupt INT 4 up; up",
     "good up after a stop": "up; edit fault web-crash; up; stop all; edit undo all; up",
     "rollback to a partial revision": (
@@ -152,7 +153,7 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         ("manager.api.stacks.find_directly_updated_services", lambda *_: set()),
     ),
     "plan hides a volume move": (
-        "(restarts|moves)-match-plan",
+        "no-unplanned-(restart|move)",
         "planned volume move",
         ("manager.stacks.side_effects._find_volume_moves", lambda *_: ()),
     ),
