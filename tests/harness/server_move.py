@@ -11,12 +11,14 @@ from tests.databases.bank_cluster import HOST_MOUNTS
 from tests.harness.compose_site import TIMEOUT, ComposeSite, describe_project
 from tests.harness.conda import find_or_install_program
 from tests.harness.images import archive, busybox_layer
+from tests.harness.lab import call_host_api
 from tests.harness.manual import Reader, parse_blocks
 from tests.harness.servers import Servers, bare_servers
 from tests.harness.wait import until
 
 GUIDE = "docs/guides/move-server.md"
 _DISK_SIZE = 24 << 30  # bytes
+_MOVE_TIMEOUT = 1800  # seconds
 _TRAEFIK = {
     "image": "busybox",
     "pull_policy": "never",
@@ -69,8 +71,14 @@ class ServerMove:
             self._wait_for_sites()
 
             self._point_dns_at(self.new)
+            reader.run_block("drain", {"drain old": f"drain {self.old.name}"})
+            until(self._has_data_moved, "the data has left the old server", timeout=_MOVE_TIMEOUT, every=2)
             reader.run_block("cluster remove", {"--uninstall": "--uninstall --yes"})
             self.old.kill()
+
+    def _has_data_moved(self) -> bool:
+        node = call_host_api(self.new, f"/nodes/{self.old.name}")
+        return not call_host_api(self.new, f"/shoal/v1/cluster/node-data/{node['ID']}")["Warnings"]
 
     def _restart_traefik(self) -> None:
         self.blog.shell("docker stop edge-traefik-1")
