@@ -88,3 +88,15 @@ def test_terminal_confirms_before_a_rotation_is_undone(laptop: Checkout, monkeyp
     monkeypatch.setattr("builtins.input", decline)
     assert "restores the earlier values of KEY" in laptop.shoal("rollback", 1)
     assert laptop.environment() == {"KEY": "rotated"}
+
+
+def test_rotation_during_a_canary_can_be_applied_again_after_its_rejection(laptop: Checkout) -> None:
+    canary = "environment: [KEY], deploy: {replicas: 2, update_config: {canary: 1}}"
+    laptop.shoal("env set -p shop KEY=revoked")
+    release(laptop, 1, canary)
+    release(laptop, 2, canary)
+    assert "then run `shoal env apply`" in laptop.shoal("env set KEY=rotated --apply")
+    laptop.shoal("service rollback shop_web")
+    assert laptop.environment() == {"KEY": "revoked"}  # the approved tasks never had another value
+    laptop.shoal("env apply")
+    assert (laptop.container()["Image"], laptop.environment()) == ("app:1", {"KEY": "rotated"})
