@@ -12,6 +12,7 @@ from cli.compose.find import ComposeProject
 from cli.content_upload import ContentUpload
 from cli.escape import echo, escape_control_chars
 from cli.show.progress import with_progress_bar
+from cli.stack.differences import CheckoutDifference
 from cli.stack.node import DeployTargetNode
 from cli.stack.plan import FieldChange, Plan, Step
 from cli.stack.renamed_directory import check_directory_not_renamed
@@ -77,9 +78,12 @@ class ProjectFileSender:
         return [escape_control_chars(note) for note in self._plan.notes]
 
     @property
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[CheckoutDifference]:
         """The changes that need confirmation."""
-        return [escape_control_chars(warning) for warning in self._plan.warnings]
+        return [
+            CheckoutDifference(escape_control_chars(text), stops_script=text in self._plan.blockers)
+            for text in (*self._plan.warnings, *self._plan.blockers)
+        ]
 
     @property
     def has_uploads(self) -> bool:

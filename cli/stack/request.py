@@ -164,18 +164,18 @@ def send_deployment(
         notes = [] if sends_paths else find_bind_mount_notes(node, project)
 
     files = None
-    warnings: list[str] = []
+    warnings: list[CheckoutDifference] = []
     if sends_paths:
         files = ProjectFileSender(node, project, body["Project"])
         body = {**body, "Project": files.project}
         warnings += files.warnings
     if one_off is None and _may_replace_secrets(node.client, project):
-        warnings += describe_replaced_secrets(project, post(body, dry_run=True))
+        warnings += map(CheckoutDifference, describe_replaced_secrets(project, post(body, dry_run=True)))
 
     if dry_run:
-        notes += warnings
+        notes += [warning.text for warning in warnings]
     else:
-        confirm_differences([*map(CheckoutDifference, warnings)], prompt=not project.is_confirmed)
+        confirm_differences(warnings, prompt=not project.is_confirmed)
         if files and files.has_uploads:
             post(body, dry_run=True)  # an upload can take long, so report errors in the file first
             files.upload()

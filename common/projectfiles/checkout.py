@@ -15,7 +15,6 @@ from common.project_paths import CONTENT_NAME
 from common.projectfiles.listing import DIRECTORY, Listing, ancestors, encode_name, format_digest, parent_name
 from common.projectfiles.manifest import FileTracking, find_project_root
 
-FOLLOWED_CHECKOUT = "followed"
 _SUBMODULE_MODE = "160000"
 _CHECKOUT_ID_LENGTH = 12
 
@@ -26,9 +25,8 @@ class PathCheckout:
     def __init__(self, path: str, location: str) -> None:
         self._project_root = find_project_root(path, Path(location))
         source = Path(os.path.realpath(location))
-        self._is_directory = source.is_dir()
-        self._directory = source if self._is_directory else source.parent
-        self._pathspec = "." if self._is_directory else f":(literal){source.name}"
+        self._directory = next(filter(os.path.isdir, (source, *source.parents)), source)
+        self._relative = source.relative_to(self._directory).as_posix()
 
     @property
     def id(self) -> str:
@@ -72,30 +70,58 @@ class PathCheckout:
         empty = {name for name, entry in listing.items() if entry.kind == DIRECTORY} - {*map(parent_name, listing)}
         return sorted(map(encode_name, self.find_absent_parts() & empty))
 
-    def find_deleted_versions(self, encoded_names: Collection[str]) -> dict[str, str]:
-        """Return the content digest of the last committed version of each of the files that was deleted from Git."""
-        digests: dict[str, str] = {}
+    def find_committed_submodules(self, commit: str) -> set[str]:
+        """Return the encoded names of a commit's submodules, or none if this clone lacks the commit."""
+        names = set()
+        with suppress(GitError):
+            for line in self._list("ls-tree", "-r", "-d", commit):
+                details, _, name = line.partition("\t")
+                if details.startswith(_SUBMODULE_MODE):
+                    names.add(encode_name(self._listing_name(name)))
+        return names
+
+    def is_shallow_clone_at(self, directory: str) -> bool:
+        if not directory or find_work_tree(Path(os.path.realpath(directory))) != find_work_tree(self._directory):
+            return False
+        return query_git(self._directory, "rev-parse", "--is-shallow-repository") == "true"
+
+    def is_removed_by_commit(self) -> bool:
+        """Return whether the history has the path, and the current commit does not."""
+        if not find_work_tree(self._directory):
+            return False
+        try:
+            return not self._list("ls-tree", "HEAD") and any(self._list_deletions(""))
+        except GitError:
+            return False
+
+    def find_deleted_versions(self, encoded_names: Collection[str], deployed_commit: str) -> dict[str, list[str]]:
+        """Return the content digests that the files had when they were deleted from Git, and in the deployed commit."""
+        digests: dict[str, list[str]] = {}
         with suppress(GitError):  # the files are then kept
-            for name, blob in self._list_deletions():
-                if name in encoded_names and name not in digests:
+            for name, blob in dict.fromkeys(self._list_deletions(deployed_commit)):
+                if name in encoded_names:
                     content = run_git(self._directory, "cat-file", "blob", blob)
-                    digests[name] = format_digest(hashlib.sha256(content))
+                    digests.setdefault(name, []).append(format_digest(hashlib.sha256(content)))
         return digests
 
-    def _list_deletions(self) -> Iterator[tuple[str, str]]:
-        """Yield the encoded name and the blob of each deleted file, newest first."""
-        options = ("--raw", "--diff-filter=D", "--no-renames", "--no-abbrev", "--relative", "HEAD")
-        fields = self._list("diff-index", *options)
-        fields += self._list("log", "--format=", "--no-show-signature", *options)
+    def _list_deletions(self, deployed_commit: str) -> Iterator[tuple[str, str]]:
+        """Yield the encoded name and the blob of each deleted file."""
+        options = ("--raw", "--diff-filter=D", "--no-renames", "--no-abbrev", "--relative")
+        fields = self._list("diff-index", *options, "HEAD")
+        fields += self._list("log", "--format=", "--no-show-signature", *options, "HEAD")
+        if deployed_commit:
+            with suppress(GitError):  # this clone may lack it
+                fields += self._list("diff-index", *options, deployed_commit)
         for details, name in zip(fields[::2], fields[1::2], strict=False):
             _, _, old_blob, *_ = details.split()
             yield encode_name(self._listing_name(name)), old_blob
 
     def _list(self, command: str, *options: str) -> list[str]:
-        output = run_git(self._directory, command, "-z", *options, "--", self._pathspec)
+        output = run_git(self._directory, command, "-z", *options, "--", f":(literal){self._relative}")
         return output.decode(errors="surrogateescape").split("\0")[:-1]
 
     def _listing_name(self, relative: str) -> str:
-        if not self._is_directory or relative == "./":
+        if relative in (self._relative, "./"):
             return CONTENT_NAME
-        return f"{CONTENT_NAME}/{relative}"
+        inner = relative.removeprefix(f"{self._relative}/")
+        return f"{CONTENT_NAME}/{inner}"

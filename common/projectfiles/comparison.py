@@ -38,6 +38,8 @@ class Comparison(NamedTuple):
     added: Sequence[str] = ()
     replaced: Sequence[str] = ()
     senders: Mapping[str, str] = {}
+    has_tracking: bool = False
+    new_directories: Sequence[str] = ()
 
 
 class NextFiles(NamedTuple):
@@ -81,6 +83,8 @@ def compare_files(
         added=response.get("Added", ()),
         replaced=response.get("Replaced", ()),
         senders=response.get("Senders", {}),
+        has_tracking=response.get("HasTracking", False),
+        new_directories=response.get("NewDirectories", ()),
     )
 
 

@@ -43,6 +43,8 @@ class DeployedPaths(NamedTuple):
     - `former_mounts`: the mounts before `shoal down`, of the services that have not been deployed since.
     - `former_contents`: the files before `shoal down`, of the paths without a volume that have not been deployed since.
     - `outdated_manager`: the name of a manager that does not support project paths, if any.
+    - `commit`: that of the current revision.
+    - `clean_directory`: where the last deploy ran, if no revision had uncommitted changes. It is "" for a followed repository.
     """
 
     project: Sections = {}
@@ -53,9 +55,12 @@ class DeployedPaths(NamedTuple):
     unplaced: Collection[str] = ()
     former_mounts: Collection[DataMount] = ()
     former_contents: Mapping[str, DeployedContent] = {}
+    commit: str = ""
+    clean_directory: str | None = None
 
     @classmethod
     def from_json(cls, body: Mapping[str, Any]) -> DeployedPaths:
+        commit = body.get("Commit", "")
         return cls(
             body["Project"],
             body["Volumes"],
@@ -65,6 +70,8 @@ class DeployedPaths(NamedTuple):
             body["Unplaced"],
             [DataMount(*mount) for mount in body.get("FormerMounts", ())],  # 0.2.0 omits it
             {path: DeployedContent(*content) for path, content in body.get("FormerContents", {}).items()},
+            commit if commit.isalnum() else "",  # it becomes an argument of git
+            body.get("CleanDirectory"),
         )
 
     def to_json(self) -> dict[str, Any]:
@@ -77,6 +84,8 @@ class DeployedPaths(NamedTuple):
             "Unplaced": sorted(self.unplaced),
             "FormerMounts": sorted(self.former_mounts),
             "FormerContents": self.former_contents,
+            "Commit": self.commit,
+            "CleanDirectory": self.clean_directory,
         }
 
     def contents(self) -> dict[str, DeployedContent]:

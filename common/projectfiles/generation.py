@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import os
 import re
 import sys
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from common.compose.errors import ComposeError
 from common.fs.local_git import GitError
 from common.project_paths import CONTENT_NAME, DATA, FILES, SEED, display_path, files_repository
-from common.projectfiles.checkout import FOLLOWED_CHECKOUT, PathCheckout
+from common.projectfiles.checkout import PathCheckout
 from common.projectfiles.comparison import (
     CheckFiles,
     Comparison,
@@ -28,8 +30,9 @@ from common.projectfiles.conflicts import (
 )
 from common.projectfiles.contents import PathContent, PathSource
 from common.projectfiles.deployed import DeployedPaths
-from common.projectfiles.listing import Listing, encode_name, listing_digest
-from common.projectfiles.manifest import FilesManifest, FileTracking, read_ignore_files
+from common.projectfiles.gitignore import IgnoreRules
+from common.projectfiles.listing import EMPTY_DIRECTORY, Listing, encode_name, listing_digest, with_mount_points
+from common.projectfiles.manifest import FOLLOWED_CHECKOUT, FilesManifest, FileTracking, read_ignore_files
 
 _MAX_TAG_NAME_LENGTH = 60
 
@@ -61,6 +64,7 @@ class GenerationPlanner:
     """Collects the deliveries and the notes of one deploy. Its methods block, and raise ComposeError.
 
     `is_followed` means that the checkout is a followed repository's, which has only tracked files. `warnings` need the user's confirmation.
+    `blockers` also stop a script.
     """
 
     stack: str
@@ -71,6 +75,20 @@ class GenerationPlanner:
     deliveries: list[FileDelivery] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    blockers: list[str] = field(default_factory=list)
+
+    def with_image(self, source: PathSource, content: PathContent) -> PathContent:
+        if content.listing is not None:
+            return content._replace(image=self.choose_image(source, content, content.listing))
+        if not source.location or source.policy in (DATA, SEED):
+            return content
+
+        if os.path.exists(source.location):
+            if self._is_new_path(source):
+                self._check_submodules(source, {CONTENT_NAME: EMPTY_DIRECTORY})
+        elif content.image and (image := self._empty_removed_directory(source, content)):
+            return content._replace(image=image, reason="")
+        return content
 
     def choose_image(self, source: PathSource, content: PathContent, listing: Listing) -> str:
         digest = listing_digest(listing)
@@ -79,24 +97,16 @@ class GenerationPlanner:
         if is_stored and not is_changed:
             return source.deployed.image
 
-        checkout = PathCheckout(source.path, source.location)
-        if submodules := checkout.find_empty_submodules(listing):
-            self.warnings.append(
-                f"These submodules would be deployed as empty directories: {format_names(source.path, submodules)}. "
-                "If the services need them, run `git submodule update --init --recursive` first."
-            )
-
         files = self._describe_checkout(source, content, listing, digest)
         if not (is_changed and self._needs_comparison(source, content)):
+            self._check_submodules(source, listing)
             return self._add_delivery(source, files, "")
 
-        comparison = self._compare(source, files)
-        if comparison.uncommitted and (deleted := checkout.find_deleted_versions({*comparison.uncommitted})):
-            files = files.with_tracking(deleted=deleted)
-            comparison = self._compare(source, files)
-
+        files, comparison = self._compare_with_history(source, files)
+        self._check_submodules(source, listing, comparison.new_directories)
         check_no_conflicts(source, comparison.conflicts)
         if comparison.removals:
+            checkout = PathCheckout(source.path, source.location)
             check_checkout_is_complete(source, comparison.removals, checkout.find_absent_parts())
         self.notes += describe_comparison(source.path, source.policy, comparison)
         if comparison.replaced:
@@ -119,6 +129,65 @@ class GenerationPlanner:
             changed = sorted({*comparison.writes, *comparison.removals, *comparison.conflicts})
         names = format_names(source.path, changed or [CONTENT_NAME])
         self.notes.append(f"using the deployed files: run `shoal up` to deploy your changes to {names}")
+
+    def _empty_removed_directory(self, source: PathSource, content: PathContent) -> str:
+        """Return an image without the files that a commit deleted along with their directory, or "" if there are none."""
+        listing = with_mount_points({CONTENT_NAME: EMPTY_DIRECTORY}, source.nested)
+        digest = listing_digest(listing)
+        if content.image.endswith(digest) or not self._needs_comparison(source, content):
+            return ""
+        rules = IgnoreRules(read_ignore_files(source.path, source.location, listing))
+        if rules.find_root(CONTENT_NAME, is_directory=True):
+            return ""
+        if not (self.is_followed or PathCheckout(source.path, source.location).is_removed_by_commit()):
+            return ""
+
+        files = self._describe_checkout(source, content, listing, digest).with_tracking(is_missing=True)
+        files, comparison = self._compare_with_history(source, files)
+        is_file = CONTENT_NAME in comparison.removals
+        if is_file or comparison.conflicts or not (comparison.has_tracking and comparison.removals):
+            return ""
+        self.notes += describe_comparison(source.path, source.policy, comparison)
+        return self._add_delivery(source, apply_comparison(files, comparison), comparison.combined_digest)
+
+    def _compare_with_history(self, source: PathSource, files: NextFiles) -> tuple[NextFiles, Comparison]:
+        """Compare the files, and again if Git can restore some of those that would be kept."""
+        comparison = self._compare(source, files)
+        if not comparison.uncommitted:
+            return files, comparison
+
+        checkout = PathCheckout(source.path, source.location)
+        deleted = checkout.find_deleted_versions({*comparison.uncommitted}, self.deployed.commit)
+        was_clean = self._continues_clean_deploys(checkout)
+        if not (deleted or was_clean):
+            return files, comparison
+        files = files.with_tracking(deleted=deleted, was_clean=was_clean)
+        return files, self._compare(source, files)
+
+    def _continues_clean_deploys(self, checkout: PathCheckout) -> bool:
+        """Return whether a checkout without history follows its own clean deploys. Another's may have had private ignore rules."""
+        if self.is_followed:
+            return self.deployed.clean_directory == ""
+        return checkout.is_shallow_clone_at(self.deployed.clean_directory or "")
+
+    def _check_submodules(self, source: PathSource, listing: Listing, new_directories: Collection[str] = ()) -> None:
+        """Report uninitialized submodules. Only a new one stops a script, because the stack has worked without the others."""
+        checkout = PathCheckout(source.path, source.location)
+        submodules = checkout.find_empty_submodules(listing)
+        if not submodules:
+            return
+        text = (
+            f"These submodules would be deployed as empty directories: {format_names(source.path, submodules)}. "
+            "If the services need them, run `git submodule update --init --recursive` first."
+        )
+        undeployed = {name for name in submodules if self._is_new_path(source) or name in new_directories}
+        if self.deployed.commit and undeployed - checkout.find_committed_submodules(self.deployed.commit):
+            self.blockers.append(text)
+        else:
+            self.warnings.append(text)
+
+    def _is_new_path(self, source: PathSource) -> bool:
+        return not source.deployed.image and source.path not in self.deployed.volumes
 
     def _keeps_image(self, source: PathSource, files: NextFiles, comparison: Comparison) -> bool:
         if source.path in self.deployed.volumes:

@@ -15,6 +15,7 @@ from common.projectfiles.listing import Listing, as_valid_unicode, relative_name
 
 MANIFEST_NAME = "manifest.json"
 TRACKING_NAME = "tracking.json"  # separate, because version 0.3.0 rejects a manifest with more fields
+FOLLOWED_CHECKOUT = "followed"
 _IGNORE_FILE = ".gitignore"
 _MAX_IGNORE_FILE_SIZE = 1 << 18  # bytes
 
@@ -25,13 +26,17 @@ class FileTracking(NamedTuple):
     - `checkout`: the ID of the deploying checkout.
     - `untracked`: the outermost files and directories that Git does not track. It is None without a repository.
     - `senders`: the checkout that delivered each untracked file. A directory's entry applies to the files that have none.
-    - `deleted`: the digests of files that were committed and deleted since they were delivered.
+    - `deleted`: the digests of committed versions of the delivered files that Git no longer tracks.
+    - `was_clean`: a generation that recorded no `untracked` files is known to have had only ignored ones.
+    - `is_missing`: the checkout lacks the whole path.
     """
 
     checkout: str = ""
     untracked: Sequence[str] | None = None
     senders: Mapping[str, str] = {}
-    deleted: Mapping[str, str] = {}
+    deleted: Mapping[str, Sequence[str]] = {}
+    was_clean: bool = False
+    is_missing: bool = False
 
     def encode(self) -> bytes:
         return json.dumps(self).encode()

@@ -22,11 +22,12 @@ from common.projectfiles.listing import (
     ancestors,
     decode_name,
     encode_name,
+    has_files,
     is_inside_any,
     is_placeholder,
     parent_name,
 )
-from common.projectfiles.manifest import FilesManifest
+from common.projectfiles.manifest import FOLLOWED_CHECKOUT, FilesManifest
 from common.projectfiles.tracking import GitStatus
 
 
@@ -71,6 +72,7 @@ class MergePlan:
     equal: list[str] = field(default_factory=list)  # the application's, and the project now has a copy
     kept: list[str] = field(default_factory=list)  # missing from the project, but untracked
     uncommitted: list[str] = field(default_factory=list)  # the files that stay only if Git's history lacks them
+    unrecorded: list[str] = field(default_factory=list)  # kept, and a new generation must record them as untracked
     added: list[str] = field(default_factory=list)  # the writes of new untracked files
     replaced: list[str] = field(default_factory=list)  # the writes and removals of another checkout's untracked files
     senders: dict[str, str] = field(default_factory=dict)  # the next `FileTracking.senders`
@@ -126,6 +128,7 @@ class _MergePlanner:
         shrinking = {directory for name in deleted for directory in ancestors(name)}
         self._plan.kept = sorted({self._find_missing_root(name, shrinking) for name in kept})
         self._kept.update(self._plan.kept)
+        self._plan.unrecorded = [*filter(self._is_unrecorded, kept)]
 
         unverified = (name for name in deleted if name in self._delivered.unverified)
         self._plan.uncommitted = sorted(name for name in (*kept, *unverified) if not self._status.rules.find_root(name))
@@ -228,6 +231,9 @@ class _MergePlanner:
             self._plan.conflicts.append(name)
 
     def _is_deletable(self, name: str) -> bool:
+        if self._tracking.is_missing:  # its files may belong to another repository
+            is_followed = self._tracking.checkout == self._delivered.manifest.tracking.checkout == FOLLOWED_CHECKOUT
+            return (is_followed or self._is_in_history(name)) and not self._was_untracked(name)
         if not self._was_untracked(name):
             return True
         if self._policy != FILES:
@@ -242,10 +248,16 @@ class _MergePlanner:
         """Return whether a delivered file that the checkout lacks was untracked, or has been ignored since."""
         if self._status.rules.find_root(name) and not self._former_status.rules.find_root(name):
             return True
-        return self._former_status.is_untracked(name) and not self._is_in_history(name)
+        return (self._is_unrecorded(name) or self._former_status.is_untracked(name)) and not self._is_in_history(name)
+
+    def _is_unrecorded(self, name: str) -> bool:
+        """Return whether the project is in Git, but the last delivery does not show whether the file was."""
+        if self._tracking.untracked is None or (self._tracking.was_clean and self._has_common_files):
+            return False
+        return self._delivered.manifest.tracking.untracked is None and not self._former_status.is_untracked(name)
 
     def _is_in_history(self, name: str) -> bool:
-        return self._tracking.deleted.get(encode_name(name)) == self._delivered.written[name].content
+        return self._delivered.written[name].content in self._tracking.deleted.get(encode_name(name), ())
 
     def _is_from_other_checkout(self, name: str) -> bool:
         sender = self._former_status.find_sender(name)
@@ -263,6 +275,11 @@ class _MergePlanner:
                 break
             root = directory
         return root
+
+    @cached_property
+    def _has_common_files(self) -> bool:
+        """Without any, the clean deploys may have skipped this path, as they do with a directory of uploads."""
+        return has_files({name: entry for name, entry in self._project.items() if name in self._delivered.written})
 
     @cached_property
     def _changed_directories(self) -> set[str]:

@@ -59,8 +59,9 @@ MAX_VOLUME_NAME_LENGTH = 200  # leaves room in a file name for the suffixes of r
 
 
 class ProjectPathPlan(NamedTuple):
-    """Holds the rewritten project, the files to send, and notes for the user. `warnings` need confirmation.
+    """Holds the rewritten project, the files to send, and notes for the user.
 
+    `warnings` need confirmation, and `blockers` also stop a script.
     `new_volumes` lists the paths that get their first volume although no setting asks for one.
     """
 
@@ -68,6 +69,7 @@ class ProjectPathPlan(NamedTuple):
     deliveries: list[FileDelivery]
     notes: list[str]
     warnings: list[str]
+    blockers: list[str]
     new_volumes: list[PathSource]
 
 
@@ -130,6 +132,7 @@ class _MountPlanner:
             deliveries=generations.deliveries,
             notes=generations.notes,
             warnings=generations.warnings,
+            blockers=generations.blockers,
             new_volumes=[],
         )
 
@@ -353,9 +356,7 @@ class _MountPlanner:
             if content.listing is not None:
                 self._generations.note_undeployed_changes(source, content, content.listing)
             return PathContent(image=deployed.image, kind=deployed.kind, policy=deployed.policy)
-        if content.listing is None:
-            return content
-        return content._replace(image=self._generations.choose_image(source, content, content.listing))
+        return self._generations.with_image(source, content)
 
     def _find_mount_points(self, path: str) -> dict[str, FileEntry]:
         mount_points = {}

@@ -55,6 +55,8 @@ class CheckFilesResponse(Spec, frozen=True, kw_only=True):
     added: list[str] = []
     replaced: list[str] = []
     senders: dict[str, str] = {}
+    has_tracking: bool = False  # version 0.3.0 ignores the request's `tracking`
+    new_directories: list[str] = []
     is_complete: bool = False
     is_unchanged: bool = False
     combined_digest: str = ""

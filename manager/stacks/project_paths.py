@@ -48,6 +48,7 @@ def describe_deployed_paths(view: StoreView, name: str) -> DeployedPaths:
     volumes = {path for path, kind in kinds.items() if kind == DATA_PATH} | _placed_paths(view, name)
     unplaced = {*kinds, *_reported_paths(view, name)} - volumes if volumes else set()
     tags = view.find(RegistryTag, "repository", files_repository(name))
+    source = stack.current_revision.source if stack and stack.revisions else None
     return DeployedPaths(
         project=project,
         volumes=volumes,
@@ -57,7 +58,17 @@ def describe_deployed_paths(view: StoreView, name: str) -> DeployedPaths:
         tags=[tag.tag for tag in tags if _is_retained(view, tag)],
         host_paths={path for pin in view.find(SlotPin, "stack", name) for path in pin.host_paths},
         outdated_manager=find_outdated_manager(view, PROJECT_PATHS) or "",
+        commit=source.commit if source else "",
+        clean_directory=_find_clean_directory(stack) if stack and source else None,
     )
+
+
+def _find_clean_directory(stack: Stack) -> str | None:
+    """Consider all revisions, because partial and failed deploys leave the files of earlier ones in place."""
+    if any(revision.source is None or revision.source.uncommitted for revision in stack.revisions):
+        return None
+    directory = stack.origin.directory if stack.origin else ""
+    return directory if directory in stack.directories.values() else ""  # following claims no directory
 
 
 def check_project_volumes_kept(view: StoreView, name: str, project: Sections, selected: list[str]) -> None:

@@ -4,17 +4,18 @@ import io
 import shutil
 import subprocess
 import tarfile
+from collections.abc import Iterable
 from pathlib import Path
 
 import msgspec
 
 from common.project_paths import AUTOMATIC, DATA_PATH
 from common.projectfiles.archive import stream_archive
-from common.projectfiles.contents import PathSource, choose_volume_content
+from common.projectfiles.contents import PathSource, choose_read_only_content, choose_volume_content
 from common.projectfiles.deployed import DeployedContent, DeployedPaths
 from common.projectfiles.generation import GenerationPlanner
 from common.protocol.project_files_api import CheckFilesRequest
-from worker.volumes.project_check import check_volume
+from worker.volumes.project_check import check_image, check_volume, stream_combined_image
 from worker.volumes.project_content import ROOT, deliver_files, is_delivered, prepare_mount_source
 
 
@@ -38,6 +39,10 @@ class ProjectVolume:
         self.checkout = directory / "project/app"
         self.deployed = DeployedContent()
         self.warnings = ""
+        self.blockers: list[str] = []
+        self.paths = DeployedPaths(volumes=["app"])
+        self.is_followed = False
+        self.is_read_only = False
         self._images = directory / "images"
         for path in (self.root, self.checkout, self._images):
             path.mkdir(parents=True)
@@ -55,12 +60,12 @@ class ProjectVolume:
         self.git("add", "--force", *forced)
         self.git("commit", "--allow-empty", "-m", "change")
 
-    def clone(self) -> None:
+    def clone(self, *options: str) -> None:
         """Continue in another checkout: a clone of the repository, or a copy of a project that has none."""
         project = self.checkout.parent
         target = project.with_name(f"{project.name}-clone")
         if (project / ".git").exists():
-            self.git("clone", ".", str(target))
+            self.git("clone", *options, ".", str(target))
         else:
             shutil.copytree(project, target)
         self.checkout = target / "app"
@@ -84,18 +89,18 @@ class ProjectVolume:
 
     def send(self, policy: str = AUTOMATIC) -> str:
         source = PathSource("app", str(self.checkout), "volumes", policy, {}, self.deployed, "shop_path.app")
-        paths = DeployedPaths(volumes=["app"], tags=[path.name for path in self._images.iterdir()])
-        planner = GenerationPlanner("shop", paths, "registry", self._check)
-        content = choose_volume_content(source)
-        image = content.image if content.listing is None else planner.choose_image(source, content, content.listing)
+        paths = self.paths._replace(tags=[path.name for path in self._images.iterdir()])
+        planner = GenerationPlanner("shop", paths, "registry", self._check, self.is_followed)
+        content = choose_read_only_content(source) if self.is_read_only else choose_volume_content(source)
+        image = planner.with_image(source, content).image
         for delivery in planner.deliveries:
             if delivery.needs_upload:
-                data = b"".join(stream_archive(delivery.location, delivery.listing, delivery.manifest))
-                with tarfile.open(fileobj=io.BytesIO(data)) as archive:
-                    archive.extraction_filter = lambda member, path: member
-                    archive.extractall(self._images / delivery.tag, numeric_owner=True)
+                self._store(delivery.tag, stream_archive(delivery.location, delivery.listing, delivery.manifest))
+            if tags := delivery.combination:
+                self._store(tags["tag"], stream_combined_image(self._deployed_root, self._images / delivery.tag))
         self.deployed = DeployedContent(image, DATA_PATH, content.policy)
         self.warnings = "\n".join(planner.warnings)
+        self.blockers = planner.blockers
         return "\n".join(planner.notes)
 
     def roll_back(self, generation: DeployedContent) -> None:
@@ -104,9 +109,23 @@ class ProjectVolume:
 
     def start_task(self) -> None:
         image = self.deployed.image
+        if self.is_read_only:
+            self.content = self._deployed_root / "content"
+            return
         if image and not is_delivered(self.root, image):
-            deliver_files(self.root, image, self._images / image.rpartition(":")[2], self.deployed.policy, ROOT)
+            deliver_files(self.root, image, self._deployed_root, self.deployed.policy, ROOT)
         prepare_mount_source(self.root, "content", ROOT)
 
+    @property
+    def _deployed_root(self) -> Path:
+        return self._images / self.deployed.image.rpartition(":")[2]
+
+    def _store(self, tag: str, chunks: Iterable[bytes]) -> None:
+        with tarfile.open(fileobj=io.BytesIO(b"".join(chunks))) as archive:
+            archive.extraction_filter = lambda member, path: member
+            archive.extractall(self._images / tag, numeric_owner=True)
+
     def _check(self, body: dict) -> dict:
+        if self.is_read_only:
+            return msgspec.to_builtins(check_image(self._deployed_root, msgspec.convert(body, CheckFilesRequest)))
         return msgspec.to_builtins(check_volume(self.root, msgspec.convert(body, CheckFilesRequest)))

@@ -50,7 +50,10 @@ def check_image(image_root: Path, request: CheckFilesRequest) -> CheckFilesRespo
             DeliveredFiles(written=deployed, manifest=read_manifest(image_root)), root, project, request
         )
     carried = _find_carried_files(deployed, project, response.ignored)
-    digest = listing_digest({**carried, **project}) if carried else ""
+    combined = {**carried, **project}
+    if combined == deployed and not response.is_unchanged:  # only the manifest changes, which needs another tag
+        combined["kept"] = EMPTY_DIRECTORY
+    digest = listing_digest(combined) if carried else ""
     replaced = sorted({*response.replaced, *response.conflicts, *response.skipped})  # a file in place of a directory
     return replace(response, combined_digest=digest, replaced=replaced, conflicts=[], skipped=[])
 
@@ -94,7 +97,7 @@ def _compare(delivered: DeliveredFiles, root: int, project: Listing, request: Ch
     plan = plan_checkout(delivered, tree, project, manifest._replace(tracking=tracking), request.policy)
     return CheckFilesResponse(
         is_complete=True,
-        is_unchanged=not (plan.writes or plan.removals or plan.conflicts or plan.equal),
+        is_unchanged=not (plan.writes or plan.removals or plan.conflicts or plan.equal or plan.unrecorded),
         writes=[encode_name(name) for name in plan.writes if project[name].kind != DIRECTORY],
         removals=[encode_name(name) for name in plan.removals if not tree.is_directory(name)],
         overwrites=_encode_outermost(plan.overwrites),
@@ -106,6 +109,10 @@ def _compare(delivered: DeliveredFiles, root: int, project: Listing, request: Ch
         added=[*map(encode_name, plan.added)],
         replaced=[*map(encode_name, plan.replaced)],
         senders=plan.senders,
+        has_tracking=True,
+        new_directories=[
+            encode_name(name) for name in plan.writes if project[name].kind == DIRECTORY and not tree.exists(name)
+        ],
     )
 
 

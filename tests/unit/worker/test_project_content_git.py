@@ -3,11 +3,34 @@
 import pytest
 
 from common.compose.errors import ComposeError
+from common.fs.local_git import read_head_commit
 from common.project_paths import FILES
 from tests.harness.project_volume import ProjectVolume, write_files
 from worker.volumes import project_content
 
 pytestmark = pytest.mark.needs("git")
+SHALLOW = ("--no-local", "--depth=1")
+
+
+def record_source(volume):
+    project = str(volume.checkout.parent)
+    volume.paths = volume.paths._replace(commit=read_head_commit(project), clean_directory=project)
+
+
+def deploy_without_tracking(volume):
+    """Deploy as version 0.3.0 did, which did not query Git for the files."""
+    repository = volume.checkout.parent / ".git"
+    hidden = repository.rename(repository.with_name("hidden"))
+    volume.up()
+    hidden.rename(repository)
+    record_source(volume)
+
+
+def add_submodule(volume, tmp_path, location):
+    theme = ProjectVolume(tmp_path / "theme")
+    theme.commit()
+    volume.git("submodule", "add", str(theme.checkout.parent), location)
+    volume.commit()
 
 
 @pytest.fixture
@@ -134,15 +157,88 @@ def test_a_clone_without_its_submodule_is_refused(volume, tmp_path, location):
     assert not volume.up()
 
 
-def test_a_new_submodule_that_is_not_initialized_needs_confirmation(volume, tmp_path):
+@pytest.mark.parametrize("options", [(), SHALLOW])
+def test_only_a_new_submodule_that_is_not_initialized_stops_a_script(volume, tmp_path, options):
     volume.up()
-    theme = ProjectVolume(tmp_path / "theme")
-    theme.commit()
-    volume.git("submodule", "add", str(theme.checkout.parent), "app/theme")
-    volume.commit()
+    record_source(volume)
+    add_submodule(volume, tmp_path, "app/theme")
+    volume.clone(*options)
+    volume.up()
+    assert "empty directories: ./app/theme" in volume.blockers[0]
+
+    write_files(volume.checkout, {"main": "2"})
+    volume.up()
+    assert not volume.blockers
+    assert "empty directories: ./app/theme" in volume.warnings
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+def test_a_newly_mounted_submodule_stops_a_script_unless_the_deployed_commit_had_it(volume, tmp_path, is_new):
+    volume.paths = volume.paths._replace(volumes=[])
+    record_source(volume)
+    volume.git("rm", "-r", "app")
+    add_submodule(volume, tmp_path, "app")
+    if not is_new:
+        record_source(volume)
     volume.clone()
     volume.up()
-    assert "empty directories: ./app/theme" in volume.warnings
+    assert bool(volume.blockers) == is_new
+
+
+def test_the_first_deploy_after_an_upgrade_deletes_only_what_git_has(volume):
+    write_files(volume.checkout, {"upload": "real"})
+    (volume.checkout.parent / ".git/info/exclude").write_text("upload")
+    deploy_without_tracking(volume)
+    for files in ({"main": "2"}, {"renamed": "2"}):
+        volume.check_out(files)
+        volume.commit()
+    volume.up()
+    assert volume.files() == {"renamed": "2", "upload": "real"}
+
+
+@pytest.mark.parametrize("is_same_job", [True, False])
+def test_a_shallow_clone_trusts_only_its_own_clean_deploys(volume, is_same_job):
+    volume.check_out({"main": "1", "old": "1"})
+    volume.commit()
+    deploy_without_tracking(volume)
+    volume.check_out({"main": "1"})
+    volume.commit()
+    volume.clone(*SHALLOW)
+    if not is_same_job:
+        volume.up()
+    record_source(volume)
+    volume.up()
+    assert ("old" not in volume.files()) == is_same_job
+
+
+@pytest.mark.parametrize("is_followed", [True, False])
+def test_a_commit_that_removes_the_directory_deletes_only_its_tracked_files(volume, is_followed):
+    volume.deploy({"main": "1", "upload": "real"})
+    volume.clone()
+    volume.is_followed = is_followed
+    volume.deploy({"main": "2"})
+    volume.commit()
+    volume.git("rm", "-r", "app")
+    volume.commit()
+    if is_followed:
+        volume.clone(*SHALLOW)
+    assert "no longer has: ./app/main" in volume.up(FILES)
+    assert not volume.up(FILES)
+    assert volume.files() == {"upload": "real"}
+
+
+@pytest.mark.parametrize("is_followed", [True, False])
+def test_a_missing_directory_keeps_the_files_of_a_nested_clone(volume, is_followed):
+    volume.git("rm", "-r", "app")
+    volume.commit()
+    write_files(volume.checkout, {"main": "another repository's"})
+    volume.git("-C", "app", "init")
+    volume.git("-C", "app", "add", "main")
+    volume.up()
+    volume.clone()
+    volume.is_followed = is_followed
+    volume.up()
+    assert volume.files() == {"main": "another repository's"}
 
 
 def test_a_repository_that_git_cannot_read_deletes_no_untracked_file(volume):
@@ -150,3 +246,33 @@ def test_a_repository_that_git_cannot_read_deletes_no_untracked_file(volume):
     (volume.checkout.parent / ".git/index").write_text("damaged")
     assert "using .gitignore" in volume.deploy({"main": "2"})
     assert volume.files() == {"main": "2", "upload": "real"}
+
+
+def test_clean_deploys_that_had_only_a_placeholder_prove_nothing_about_uploads(volume):
+    volume.check_out({".gitkeep": ""})
+    volume.commit()
+    write_files(volume.checkout, {"upload": "real"})
+    deploy_without_tracking(volume)
+    volume.clone(*SHALLOW)
+    record_source(volume)
+    volume.up()
+    assert "upload" in volume.files()
+
+
+def test_a_read_only_directory_keeps_its_upload_through_an_upgrade_and_its_removal(volume):
+    volume.is_read_only = True
+    volume.paths = volume.paths._replace(volumes=[])
+    write_files(volume.checkout, {"upload": "real"})
+    deploy_without_tracking(volume)
+    volume.clone(*SHALLOW)
+    volume.up()
+    record_source(volume)
+    recorded = volume.deployed
+    volume.up()
+    assert volume.deployed == recorded
+    assert volume.files() == {"main": "1", "upload": "real"}
+
+    volume.git("rm", "-r", "app")
+    volume.commit()
+    volume.up()
+    assert volume.files() == {"upload": "real"}
