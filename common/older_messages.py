@@ -33,6 +33,7 @@ _ERROR_PATTERNS = {
     "^nothing found in stack": ErrorCode.NO_SUCH_STACK,
     r"No such container: \S*$": ErrorCode.NO_SUCH_CONTAINER,
     "No such image": ErrorCode.NO_SUCH_IMAGE,
+    "ONBUILD triggers, which need the whole build context": ErrorCode.WHOLE_CONTEXT_NEEDED,
 }
 
 

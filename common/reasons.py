@@ -46,3 +46,4 @@ class ErrorCode(StrEnum):
     NO_SUCH_STACK = "no_such_stack"
     NO_SUCH_CONTAINER = "no_such_container"
     NO_SUCH_IMAGE = "no_such_image"
+    WHOLE_CONTEXT_NEEDED = "whole_context_needed"  # fails a build with `partial=1`, which the client then repeats

@@ -56,6 +56,14 @@ class ApiError(CliError):
         return self.code == ErrorCode.NOT_A_MANAGER
 
 
+class BuildError(CliError):
+    """A build failed after its response had started. `code` is as in ApiError."""
+
+    def __init__(self, message: str, exit_code: int, code: str) -> None:
+        super().__init__(message, exit_code)
+        self.code = code or infer_error_code(message)
+
+
 class ConnectError(CliError):
     """The daemon is unreachable, or the connection was lost."""
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from cli.api.client import MAX_PREFETCHED, DaemonClient
-from cli.api.errors import ApiError, CliError, ConnectError
+from cli.api.errors import ApiError, BuildError, CliError, ConnectError
 from cli.api.urls import image_api_path as image_path
 from cli.build.directory import DockerfileNotFound
 from cli.build.request import ContextUpload, stream_build
@@ -28,7 +28,8 @@ from common.compose.errors import ComposeError
 from common.compose.images import UNBUILT_DIGEST
 from common.compose.names import is_stack_repository
 from common.notation.references import split_image_reference
-from common.protocol.content_transfer import WHOLE_CONTEXT_NEEDED, batch_chunks
+from common.protocol.content_transfer import batch_chunks
+from common.reasons import ErrorCode
 from common.text.image_reference import DEFAULT_DOMAIN, parse_reference
 
 EXIT_BUILD_FAILED = 17  # same code as Docker Compose
@@ -111,8 +112,8 @@ class _ProjectBuilder:
         with _reporting_build_errors(self.project, name):
             try:
                 id = self._build(name, build, image, ContextScope.USED)
-            except CliError as error:
-                if WHOLE_CONTEXT_NEEDED not in error.message:
+            except (ApiError, BuildError) as error:
+                if error.code != ErrorCode.WHOLE_CONTEXT_NEEDED:
                     raise
                 id = self._build(name, build, image, ContextScope.WHOLE)
         self._built.append((build, id, name))
@@ -250,7 +251,8 @@ def _build_image(
     with stream_build(client, query, build.sources, upload=upload) as events:
         for event in events:
             if event.get("error"):
-                raise CliError(str(event["error"]), EXIT_BUILD_FAILED)
+                detail = event.get("errorDetail") or {}
+                raise BuildError(str(event["error"]), EXIT_BUILD_FAILED, detail.get("reason", ""))
             id = (event.get("aux") or {}).get("ID") or id
             display.handle_event(event)
     return id

@@ -31,6 +31,7 @@ from common.protocol.content_transfer import (
     TREE_CONTEXT_SCHEME,
     WHOLE_CONTEXT_NEEDED,
 )
+from common.reasons import ErrorCode
 from worker.api.buildids import UPLOAD_REQUEST, BuildTracker
 from worker.api.buildkit import BuildKitEndpoints
 from worker.api.content import create_tree_receiver
@@ -369,7 +370,7 @@ def _parse_named_contexts(request: web.Request) -> dict[str, str]:
 
 
 async def _request_whole_context() -> BuildContext:
-    raise InvalidArgument(WHOLE_CONTEXT_NEEDED)
+    raise InvalidArgument(WHOLE_CONTEXT_NEEDED, code=ErrorCode.WHOLE_CONTEXT_NEEDED)
 
 
 def _parse_exports(request: web.Request) -> Sequence[BuildExport]:
@@ -412,6 +413,8 @@ def _create_formatter(
 
 
 def _error_detail(error: ShoalError) -> dict[str, Any]:
+    if error.code == ErrorCode.WHOLE_CONTEXT_NEEDED:
+        return {"reason": error.code, "message": error.message}
     code = {"code": error.exit_code} if isinstance(error, BuildFailed) else {}
     return {**code, "message": error.message}
 
