@@ -128,7 +128,7 @@ class NodeCertificateApi(Endpoints):
             # If it is this clock that is wrong, a regular lifetime could be over once the clock is corrected.
             lifetime = timedelta(seconds=old.not_after - now)
         else:
-            _check_grace_period(node, old.not_after)
+            _check_grace_period(node, peer.role, old.not_after)
         return await self._renew_certificate(cluster, node, body.csr, lifetime=lifetime)
 
     async def issue_stand_in_certificate(self, request: web.Request) -> web.Response:
@@ -215,13 +215,21 @@ def _cluster_with_ca(view: StoreView) -> Cluster:
     return cluster
 
 
-def _check_grace_period(node: Node, not_after: float) -> None:
+def _check_grace_period(node: Node, certified_role: str, not_after: float) -> None:
     now = datetime.now(UTC)
     overdue = now - datetime.fromtimestamp(not_after, UTC)
     if overdue < timedelta():
         raise InvalidArgument("the certificate has not expired: use it to authenticate a regular renewal")
-    if overdue > RENEWAL_GRACE_PERIOD and node.status.state == "ready":
+    if overdue <= RENEWAL_GRACE_PERIOD:
+        return
+    if node.status.state == "ready":
         raise Unavailable(
             f"the certificate expired {overdue.days} days ago, and node {node.id} is connected with a newer one: if this "
             "host is a copy of it, leave the cluster and join again"
+        )
+    if certified_role == "worker" and effective_role(node) == "manager":
+        # Otherwise any old copy of a worker's disk would give access to the cluster's keys.
+        raise Forbidden(
+            f"node {node.id} has been promoted, but its worker certificate expired {overdue.days} days ago: run "
+            f"`shoal node demote {node.id}` on a manager, and promote the node again once it is ready"
         )

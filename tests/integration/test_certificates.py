@@ -417,6 +417,10 @@ async def test_long_expired_certificate_is_renewed_only_for_a_disconnected_membe
     with pytest.raises(Forbidden, match="was removed from this cluster"):
         await renew("removed")
 
+    await server.put(Node(id="promoted", spec=NodeSpec(role="manager"), status=NodeStatus(state="down")))
+    with pytest.raises(Forbidden, match="shoal node demote promoted"):
+        await renew("promoted")
+
 
 async def test_ineligible_expired_certificates_are_not_reissued(server: Manager) -> None:
     await server.put(Node(id="late"))

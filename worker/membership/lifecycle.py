@@ -148,9 +148,8 @@ class SwarmLifecycle:
 
             remotes = [join_host_port(*addresses.split_host_port(remote)) for remote in remotes]
             if identity.role != "manager" or remotes != [identity.advertise]:
-                await certificates.renew_identity(
-                    identity, remotes
-                )  # only this cluster does that, and only for a member
+                # A renewal proves that the remote manages this cluster, and that this node is still a member.
+                await certificates.renew_identity(identity, remotes)
             managers = [*dict.fromkeys([*remotes, *identity.managers])]
             await self._membership.reconnect(replace(identity, managers=managers))
         await self._wait_for_manager()

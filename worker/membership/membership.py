@@ -285,9 +285,8 @@ class NodeMembership:
                 delay = self._seconds_until_renewal()
             except (ShoalError, OSError, aiohttp.ClientError) as error:
                 log.warning("failed to renew node certificate, retrying", error=str(error))
-                if isinstance(
-                    error, Forbidden
-                ):  # with an expired certificate, no session gets far enough to be refused
+                if isinstance(error, Forbidden):
+                    # With an expired certificate, no session gets far enough to be refused.
                     self._session_refusal = error.message
                 delay = backoff.next_delay()
             await wait_wall_clock(delay, self._reconcile_needed)
