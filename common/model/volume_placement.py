@@ -167,9 +167,9 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `abort_reason`: why the last move was aborted.
     - `failed_targets`: the IDs of the nodes to which a move failed recently. Automatic moves avoid them.
     - `revert_to`: a set-aside volume on the next primary that replaces the current data. It is cleared once that node uses it.
-    - `pending_removal`: the volume is being removed from all nodes.
+    - `pending_removal`: the volume is being removed from all nodes. `lineage` then moves to `removed_lineage`.
     - `released`: tasks may start with an empty volume on another node (manager/loops/reprovision.py).
-    - `losses`: the unacknowledged data losses, oldest first (manager/state/volume_losses.py). Nodes do not receive them.
+    - `losses`: the unacknowledged data losses, oldest first (manager/state/volume_losses.py). Nodes receive only their epochs.
     - `former_mounts`: the service key, target and subpath of a project volume's mounts when its stack was last removed.
     - `writer_images`: the Docker Official Images that last wrote to it, with their digests. Nodes do not receive them.
     - `owner`: set for an anonymous volume, which has a placement only while it moves (manager/loops/slot_volume_moves.py).
@@ -194,6 +194,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     failed_targets: list[str] = []
     revert_to: str = ""
     pending_removal: bool = msgspec.field(name="Leaving", default=False)
+    removed_lineage: str = ""
     released: bool = False
     states: dict[str, VolumeState] = {}
     losses: list[VolumeLoss] = []

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from common.model import EPOCH, Node, Version, VolumePlacement, VolumeState
+from common.model import EPOCH, Node, Version, VolumeLoss, VolumePlacement, VolumeState
 from manager.state.volume_lineage import changed_volume_names, find_replica_states
 from manager.store.base import ObjectChange, StoreView
 from manager.store.indices import placement_node_ids
@@ -32,7 +32,7 @@ def volume_placement_for_node(view: StoreView, id: str, node_id: str) -> VolumeP
         moves_for_shutdown=False,
         tracks_lineage=True,
         writer_images=[],
-        losses=[],
+        losses=[VolumeLoss(epoch=loss.epoch) for loss in placement.losses],
         version=Version(),
         updated_at=EPOCH,
     )

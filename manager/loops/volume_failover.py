@@ -410,7 +410,7 @@ def _removal_step(view: StoreView, placement: VolumePlacement) -> Change | None:
     """
     if next(services_pinned_to_volume(view, placement.spec.name), None):
         return (
-            PutObject(replace(placement, pending_removal=False, epoch=placement.epoch + 1))
+            PutObject(replace(placement, pending_removal=False, removed_lineage="", epoch=placement.epoch + 1))
             if placement.pending_removal
             else None
         )

@@ -211,7 +211,8 @@ def promote_orphaned_replica(view: StoreView, placement: VolumePlacement, node_i
 def adopt_reported_data(view: StoreView, placement: VolumePlacement) -> VolumePlacement:
     """Return the placement, updated with what the nodes' reports prove about the volume."""
     if placement.pending_removal:
-        return replace(placement, lineage="")  # if the removal is canceled, the volume may already be deleted
+        # If the removal is canceled, the volume may already be deleted.
+        return replace(placement, lineage="", removed_lineage=placement.lineage or placement.removed_lineage)
     if placement.released:
         return placement
     placement = _follow_primary(view, placement)

@@ -37,7 +37,7 @@ from worker.storage.replication.manifest import BLOCK_SIZE
 from worker.storage.replication.replicator import VolumeReplicator
 from worker.storage.replication.steps import SEGMENT_SIZE
 from worker.storage.replication.sync import VolumeSync
-from worker.volumes.history import MAX_TIMELINES
+from worker.volumes.history import MAX_TIMELINES, VolumeHistory
 from worker.volumes.local import LocalVolumeStore
 
 TCP_REPAIR = 19  # from linux/tcp.h; closing such a socket sends no packet
@@ -182,6 +182,52 @@ async def test_replica_is_set_aside_if_its_primary_was_restored(
 
     await eventually(lambda: "data.before-1" in node_b.replicator.volume_states()["data"].diverged_replicas)
     assert Path(node_b.volumes.get("data.before-1").mountpoint, "file").read_text() == "this week"
+
+
+async def hand_over_newer_data(testbed: ReplicationTestbed) -> VolumeHistory:
+    """Run two final syncs from node a to node b, and return the history of the first."""
+    node_a = await testbed.add_node("a")
+    await testbed.add_node("b")
+    file = Path((await node_a.volumes.create("data")).mountpoint) / "file"
+    testbed.set_placement("data", "a", "b", closed=True)
+    await node_a.replicator.run_final_sync("data", "b")
+    older = node_a.volumes.read_history("data")
+
+    file.write_text("newer")
+    await node_a.replicator.run_final_sync("data", "b")
+    return older
+
+
+async def test_restored_successor_that_syncs_before_the_demotion_erases_nothing(testbed: ReplicationTestbed) -> None:
+    older = await hand_over_newer_data(testbed)
+    node = testbed.nodes["a"]
+    lineage = node.volumes.ensure_identity("data").lineage
+    testbed.set_placement("data", "b", "a", closed=True)
+
+    assert await node.replicator.begin_sync("data", lineage, older) is None
+    assert Path(node.volumes.get("data.before-2").mountpoint, "file").read_text() == "newer"
+
+
+async def test_newer_replica_is_set_aside_even_if_its_recovery_fails(testbed: ReplicationTestbed) -> None:
+    older = await hand_over_newer_data(testbed)
+    lineage = testbed.nodes["a"].volumes.ensure_identity("data").lineage
+    node = testbed.nodes["b"]
+    interrupted = node.volumes.replicas_dir / "data" / "run-0"
+    interrupted.mkdir()
+    (interrupted / "commit.json").write_text("damaged")
+
+    assert await node.replicator.begin_sync("data", lineage, older) is None
+    assert Path(node.volumes.get("data.before-1").mountpoint, "file").read_text() == "newer"
+
+
+async def test_backup_after_the_final_sync_is_not_a_newer_write(testbed: ReplicationTestbed) -> None:
+    await hand_over_newer_data(testbed)
+    node = testbed.nodes["a"]
+    node.backups.back_up_from_replica = None
+    target = Target(name="disk", repository=str(testbed.directory / "repository"), key="key")
+
+    assert [message async for message in node.backups.back_up("data", target, tag=node.backups.cluster_tag)]
+    assert node.volumes.read_history("data") == testbed.nodes["b"].replicator.roles.find_history("data")
 
 
 async def test_retention_keeps_the_backup_whose_writes_a_restored_disk_lacks(testbed: ReplicationTestbed) -> None:

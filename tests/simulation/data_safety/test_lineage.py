@@ -7,11 +7,13 @@ import pytest
 from common.errors import Conflict, NotFound
 from manager.api.volume_checks import check_conflicts
 from manager.api.volume_choice import ChooseVolumeRequest, choose_volume
+from manager.dispatcher.volume_placements import volume_placement_for_node
 from manager.loops.volume_failover import OUTAGE_TIMEOUT_FACTOR
 from manager.scheduling.scheduler.replicas import DOWN_NODE_GRACE_PERIOD
 from tests.simulation.data_safety.machine import VOLUME
 from tests.simulation.data_safety.model import FAILOVER_AFTER, StackSettings
 from tests.simulation.data_safety.world import SimulatedDatabaseCluster, simulated_database_cluster
+from worker.volumes.epoch_record import VolumeHandover
 
 SETTLE_TIME = 40  # seconds
 FAILOVER_TIME = FAILOVER_AFTER + SETTLE_TIME
@@ -346,3 +348,30 @@ def test_restored_replica_is_not_promoted_over_a_newer_one(world: World) -> None
     world.restore_disk(restored)
     world.wait(FAILOVER_TIME)
     assert database(world) == (other, {1, 2})
+
+
+def test_manager_restored_during_a_removal_keeps_the_replica_of_a_later_volume(world: World) -> None:
+    start_database(world, copies=2)
+    assert world.down(volumes=True)
+    for node in world.nodes:
+        world.snapshot_disk(node)
+    world.wait(80)
+    primary, *_ = start_database(world, copies=2)
+    assert world.insert_row(2)
+    world.wait(80)
+
+    world.restore_disk(primary, is_manager=True)
+    world.wait(80)
+    assert 2 in world.read_stored_rows()
+
+
+def test_former_primary_learns_that_its_failover_lost_writes(world: World) -> None:
+    primary, *_ = start_database(world, copies=1)
+    world.crash(primary)
+    world.wait(FAILOVER_TIME)
+
+    assert world.placement is not None
+    sent = volume_placement_for_node(world.view, world.placement.id, world.machines[primary].node_id)
+    assert sent is not None
+    handover = VolumeHandover(sent.primary, sent.epoch, world.view.now, failover_nodes=(sent.primary,))
+    assert not handover.has_led_to(sent)

@@ -153,8 +153,10 @@ class BackupOperations:
             except ShoalError as error:
                 log.info("no usable replica, backing up the volume on its primary", volume=name, reason=error.message)
         if tag:
-            history = await self.volumes.record_snapshot(name, datetime.now(UTC))
-            tags += format_history_tags(history, identity.lineage, existing)
+            record = self.volumes.epoch_records().get(name)
+            if record is None or record.handover is None:  # otherwise the next primary would appear to lack writes
+                await self.volumes.record_snapshot(name, datetime.now(UTC))
+            tags += format_history_tags(self.volumes.read_history(name), identity.lineage, existing)
 
         yield progress_message(name, "Copying")
         staging = stage_volume_for_backup(self.volumes, self.quiescer, name, self.backup_hooks, target.location)

@@ -24,7 +24,7 @@ from common.aio.keyed_tasks import KeyedTasks
 from common.aio.supervise import describe_failure, run_with_restarts
 from common.aio.timeouts import wait_event
 from common.api.metrics import MetricsPage
-from common.errors import ShoalError, Unavailable
+from common.errors import Conflict, ShoalError, Unavailable
 from common.model import Task, VolumePlacement, VolumePlacementSpec, VolumeState
 from common.model.volume_placement import MOVE_BLOCKED, MOVE_READY, MOVE_SENDING, VolumeMoveReport
 from worker.engine.container.waiters import RecurringEvent
@@ -243,7 +243,12 @@ class VolumeReplicator:
 
     async def begin_sync(self, name: str, lineage: str, history: VolumeHistory | None) -> ReplicaMetadata | None:
         """Prepare this node's replica for a sync of `lineage`, and return the snapshot that it holds. Raises Conflict."""
-        return await self.roles.prepare_replica(self._placements[name], lineage, history)
+        placement = self._placements[name]
+        record = self._volumes.epoch_records().get(name)
+        if record is not None and record.handover is not None:
+            with suppress(Conflict):  # a container still uses the volume
+                await self.ensure_demoted(name)  # so that its data is compared with the primary's history
+        return await self.roles.prepare_replica(placement, lineage, history)
 
     async def _fetch_primary_history(self, placement: VolumePlacement) -> VolumeHistory | None:
         return await fetch_primary_history(self._peers, placement)

@@ -198,6 +198,7 @@ class VolumeRoles:
                 or not handover.has_led_to(placement)
                 or placement.chosen
                 or self._quiescer.has_writer_since(name, handover.at)
+                or self._is_ahead_of_replica(name, record.epoch)
             ):
                 aside = await volumes.rename_stale_volume(name, placement.epoch)
                 log.warning("set aside volume data from a former primary", volume=name, aside=aside)
@@ -217,6 +218,13 @@ class VolumeRoles:
             )
             await self._replicas.convert_volume_to_replica(name, metadata, lambda path: volumes.move_out(name, path))
 
+    def _is_ahead_of_replica(self, name: str, epoch: int) -> bool:
+        """Return whether the new primary has already sent a replica that lacks writes of the local volume."""
+        replica = self._replicas.get(name)
+        if replica is None or replica.history.head is None:
+            return False
+        return not replica.history.includes(self._volumes.read_history(name).head, epoch)
+
     async def _identify_snapshot(self, name: str, last_sync: VolumeSyncResult | None) -> str:
         """Return the last sync's snapshot ID if the volume is unchanged since. With a new ID, the next primary compares all data."""
         signature = await asyncio.to_thread(compute_tree_signature, Path(self._volumes.get(name).mountpoint))
@@ -233,7 +241,9 @@ class VolumeRoles:
         """
         name = placement.spec.name
         async with self._replicas.locks[name]:
-            replica = await self._replicas.prepare_for_sync(name)
+            last_complete = self._replicas.get(name)
+            recovered = await self._replicas.prepare_for_sync(name)
+            replica = recovered or last_complete  # a replica whose recovery fails may still have the newest writes
             self._volumes.expire_restore(name)
             if replica is not None and not describe_replica(replica).belongs_to(lineage):
                 await self._set_replica_aside(placement, replica, _find_forgotten_lineage(replica, lineage, placement))
@@ -245,7 +255,7 @@ class VolumeRoles:
             if replica is not None and (diverged := _find_divergence(replica, history)):
                 await await_shielded(self._set_replica_aside(placement, replica, diverged))
                 return await self._replicas.prepare_for_sync(name)
-            return replica
+            return recovered
 
     def needs_primary_history(self, placement: VolumePlacement) -> bool:
         """Return whether `drop_replica` could delete writes that the primary lacks."""
@@ -261,8 +271,10 @@ class VolumeRoles:
             return
         async with self._replicas.locks[name]:
             replica = self._replicas.get(name)
-            if replica is None or placement.pending_removal:
+            if replica is None or _is_being_removed(replica, placement):
                 await self._replicas.delete(name)
+            elif placement.pending_removal:
+                await self._set_replica_aside(placement, await self._replicas.recover(name) or replica)
             elif placement.unverified or (replica.lineage and placement.tracks_lineage and not placement.lineage):
                 return
             elif not describe_replica(replica).belongs_to(placement.lineage):
@@ -275,6 +287,13 @@ class VolumeRoles:
             else:
                 await self._replicas.delete(name)
         self._on_change()
+
+
+def _is_being_removed(replica: ReplicaMetadata, placement: VolumePlacement) -> bool:
+    """Return whether a removal covers the replica. Restored managers may repeat the removal of an earlier volume."""
+    lineage = placement.lineage or placement.removed_lineage
+    is_known = describe_replica(replica).belongs_to(lineage) and replica.epoch <= placement.epoch
+    return placement.pending_removal and is_known
 
 
 def _find_divergence(replica: ReplicaMetadata, history: VolumeHistory | None) -> DivergedReplica | None:
