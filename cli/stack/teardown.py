@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from cli.api.client import DaemonClient
@@ -34,6 +34,7 @@ def remove_stack(
     scope: Mapping[str, str] | None = None,
     timeout: int | None = None,
     prompt: bool = False,
+    list_declared_volumes: Callable[[], list[str]] | None = None,
 ) -> None:
     """Remove a stack and show the progress. Raises ApiError if it does not exist.
 
@@ -42,6 +43,8 @@ def remove_stack(
     """
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
     body: dict[str, Any] = {"Volumes": volumes, "Timeout": timeout}
+    if volumes and list_declared_volumes and not listed:
+        body["DeclaredVolumes"] = list_declared_volumes()
     if scope:
         body |= {"Directory": scope["directory"], "Declared": scope["services"].split(",")}
     if prompt:

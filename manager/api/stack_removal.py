@@ -42,6 +42,7 @@ class StackRemovalRequest(EngineSpec, frozen=True, kw_only=True):
     - `volumes`, `anonymous_volumes`: also remove these from the nodes, except for those of `dependents`. For a whole stack,
       `volumes` stands for both.
     - `directory`: keep the services that were deployed from another directory, except for the compose keys in `declared`.
+    - `declared_volumes`: the full names of the compose file's own volumes, which count if the stack is already removed.
     """
 
     services: list[str] | None = None
@@ -50,6 +51,7 @@ class StackRemovalRequest(EngineSpec, frozen=True, kw_only=True):
     anonymous_volumes: bool = False
     directory: str = ""
     declared: list[str] = []
+    declared_volumes: list[str] = []
     timeout: int | None = None  # seconds until tasks are killed; a negative value is ignored
 
 
@@ -127,7 +129,9 @@ def _plan_removal(view: StoreView, stack: str, body: StackRemovalRequest, remove
         return changes, {"Steps": steps}
 
     foreign = find_foreign_services(view, stack, body.directory, body.declared) if body.directory else {}
-    changes, steps = plan_stack_removal(view, stack, volumes=body.volumes, keep=foreign, remove=remove)
+    changes, steps = plan_stack_removal(
+        view, stack, volumes=body.volumes, keep=foreign, declared_volumes=body.declared_volumes, remove=remove
+    )
     notes = [describe_foreign_services(stack, foreign)] if foreign else []
     if body.directory:
         notes += describe_removed_foreign_services(view, stack, body.directory, foreign)

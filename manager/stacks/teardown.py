@@ -17,7 +17,7 @@ from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import cluster_service_name
 from common.errors import NotFound
 from common.ids import random_object_id
-from common.model import Service, SlotPin, Volume, VolumePlacement, VolumeSpec
+from common.model import Node, Service, SlotPin, Volume, VolumePlacement, VolumeSpec
 from common.project_paths import display_path, path_of_volume
 from common.reasons import ErrorCode
 from manager.loops.reaper import service_removal_changes
@@ -51,13 +51,15 @@ def plan_stack_removal(
     *,
     volumes: bool = False,
     keep: Collection[str] = (),
+    declared_volumes: Collection[str] = (),
     remove: RemoveServices = remove_immediately,
     ids: Callable[[], str] = random_object_id,
 ) -> tuple[list[Change], list[DeployPlanStep]]:
     """Return the changes and plan steps that remove a stack. Raises NotFound.
 
     `volumes` also removes its volumes from all nodes. `keep` lists the compose keys of services that stay, together with the stack's
-    record and everything that they need.
+    record and everything that they need. `declared_volumes` are those of the client's compose file, for a stack that is
+    already removed.
     """
     kept = {cluster_service_name(name, key) for key in keep}
     selected = [service for service in view.find(Service, "stack", name) if service.spec.name not in kept]
@@ -71,7 +73,8 @@ def plan_stack_removal(
         steps.append(DeployPlanStep(kind=kind, name=resource.spec.name, action="remove"))
 
     if volumes:
-        for volume in _removable_volumes(view, name, services, kept):
+        leftovers = _leftover_volumes(view, name, declared_volumes)
+        for volume in (*_removable_volumes(view, name, services, kept), *leftovers):
             changes += _request_volume_removal(view, volume, name, ids)
             steps.append(DeployPlanStep(kind="volume", name=volume, action="remove"))
     if kept:
@@ -107,6 +110,23 @@ def _removable_volumes(view: StoreView, stack: str, removed: list[Service], kept
     if kept:  # a volume that no service mounts may belong to the project that stays
         owned &= {volume for service in removed for volume in mounted_volume_names(view, service)}
     return [volume for volume in sorted(owned) if not _remaining_references(view, volume, stack, kept)]
+
+
+def _leftover_volumes(view: StoreView, stack: str, declared: Collection[str]) -> Iterator[str]:
+    """Yield the declared volumes that outlasted the stack, for example because a node created them after the removal request."""
+    if find_stack(view, stack) or view.find(Service, "stack", stack):
+        return
+    for volume in sorted({volume for source in declared for volume in volumes_for_mount_source(view, source)}):
+        if path_of_volume(stack, volume) is not None or view.find(Volume, "name", volume):
+            continue
+        if _is_sole_owner(view, stack, volume) and not _remaining_references(view, volume, stack, ()):
+            yield volume
+
+
+def _is_sole_owner(view: StoreView, stack: str, volume: str) -> bool:
+    """Return whether the volume is named after this stack alone, among those with data on its nodes. The nodes check its label."""
+    stacks = {name for node in view.find(Node, "volume", volume) for name in node.description.volume_stacks}
+    return {name for name in stacks if volume.startswith(f"{name}_")} == {stack}
 
 
 def _remove_anonymous_volumes_and_pins(

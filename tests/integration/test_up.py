@@ -196,6 +196,22 @@ def test_project_lifecycle_up_plan_update_rollback_down(project: ComposeProject)
     assert "stack shop does not exist" in project.shoal("down")
 
 
+def test_down_deletes_the_declared_volumes_of_a_removed_stack(project: ComposeProject) -> None:
+    service = "{image: busybox, volumes: ['data:/data', 'outside:/outside', 'manual:/manual']}"
+    volumes = "{data: , manual: , outside: {external: true, name: shop_outside}}"
+    project.write("compose.yaml", f"services: {{db: {service}}}\nvolumes: {volumes}")
+    node = project.services.daemon
+    node.docker("volume", "create", "shop_manual")
+    for name in ("shop_outside", "shop_data"):
+        node.docker("volume", "create", "--label", "com.docker.stack.namespace=shop", name)
+    until(lambda: "shop_data" in str(node.call_api("/shoal/v1/cluster/volumes")), "the node reports the volume")
+
+    project.shoal("down", "-v")
+    remaining = {name for name in node.docker("volume", "ls", "-q").split() if name.startswith("shop_")}
+    assert remaining == {"shop_manual", "shop_outside"}
+    node.docker("volume", "rm", *remaining)
+
+
 def test_build_uses_another_service_image_as_context(project: ComposeProject) -> None:
     """The build also uses an additional context directory and an SSH agent."""
     project.write("compose.yaml", ADDITIONAL_CONTEXTS_COMPOSE)

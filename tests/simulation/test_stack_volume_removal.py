@@ -2,11 +2,14 @@
 
 from typing import Any
 
-from common.model import Deployment, Volume
+from msgspec.structs import replace
+
+from common.model import Deployment, Node, Volume
 from manager.stacks.planner import plan_deploy
 from manager.stacks.teardown import plan_stack_removal
 from manager.stacks.translate import prepare_deployment
 from manager.state.vault import Vault
+from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
 
 EXTERNAL = {"external": True, "name": "shop_data"}
@@ -56,3 +59,16 @@ def test_volume_that_another_stack_mounts_is_kept() -> None:
     deploy_stack(cluster, "shop", {"data": {}, "cache": {}})
     deploy_stack(cluster, "reports", {"data": EXTERNAL})
     assert deleted_volumes(cluster) == {"shop_cache"}
+
+
+def test_removed_stack_loses_only_declared_volumes_that_nothing_else_could_own() -> None:
+    cluster = Simulation()
+    cluster.add_node("node")
+    deploy_stack(cluster, "reports", {"data": EXTERNAL})
+    declared = ["shop_cache", "shop_data", "shop_test_data", "shared", "shop_path.data"]
+    node = cluster.view.get(Node, "node")
+    description = replace(node.description, volumes=[*declared, "shop_old"], volume_stacks=["shop", "shop_test"])
+    cluster.commit(PutObject(replace(node, description=description)))
+
+    _, steps = plan_stack_removal(cluster.view, "shop", volumes=True, declared_volumes=[*declared, "shop_missing"])
+    assert [step.name for step in steps] == ["shop_cache"]

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import click
 
 from cli.api.errors import ApiError, CliError
-from cli.compose.find import ProjectLoader
+from cli.compose.find import ComposeProjectOptions, ProjectLoader
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import stop_timeout_option
@@ -20,7 +21,9 @@ from cli.stack.image_removal import list_project_images, remove_project_images
 from cli.stack.options import project_options, project_options_from, remove_orphans_option
 from cli.stack.target import announce_target, confirm_origin
 from cli.stack.teardown import remove_stack, remove_with_dependents
-from cli.stack.variables import with_stored_variables
+from cli.stack.variables import load_stack_project, with_stored_variables
+from common.compose.names import StackContext, is_external_resource
+from common.errors import ShoalError
 
 
 @click.command(
@@ -77,8 +80,17 @@ def down(
         return
 
     images = list_project_images(session.client, options, only_unnamed=rmi == "local") if rmi else []
+    list_volumes = partial(_list_declared_volumes, session, options, name)
     try:
-        remove_stack(session.client, name, volumes=volumes, scope=scope, timeout=timeout, prompt=prompt)
+        remove_stack(
+            session.client,
+            name,
+            volumes=volumes,
+            scope=scope,
+            timeout=timeout,
+            prompt=prompt,
+            list_declared_volumes=list_volumes,
+        )
     except ApiError as error:
         if error.status != 404:
             raise
@@ -86,6 +98,21 @@ def down(
         if volumes:
             _name_leftover_volumes(session, name)
     remove_project_images(session.client, name, images)
+
+
+def _list_declared_volumes(session: CliSession, options: ComposeProjectOptions, stack: str) -> list[str]:
+    """Return the full names of the file's own volumes, or none if the file is invalid or the stack was selected by name."""
+    if options.name and not options.files:
+        return []
+    try:
+        declared = load_stack_project(session.client, options).compose["volumes"]
+        entries = {key: entry or {} for key, entry in declared.items()}
+        context = StackContext(stack, {"volumes": entries})
+        names = {key: context.resolve_name("volumes", key, "") for key in entries}
+        external = {names[key] for key, entry in entries.items() if is_external_resource(entry, "")}
+    except (CliError, ShoalError):
+        return []
+    return sorted(set(names.values()) - external)
 
 
 def _name_leftover_volumes(session: CliSession, stack: str) -> None:
