@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
@@ -11,6 +12,7 @@ from common.text.addresses import split_address
 from common.text.image_reference import DEFAULT_DOMAIN
 
 OFF = "off"
+LOOPBACK_REGISTRY = re.compile(r"(localhost|127\.[0-9.]+|\[::1\]):")
 
 
 class ListenAddress(NamedTuple):

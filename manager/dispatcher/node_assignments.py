@@ -143,6 +143,7 @@ class NodeAssignments:
             self._dirty["certificates"][id] = None
         self._dirty["web"][proxy_config.SETTINGS_ID] = None
         self._dirty["targets"].update(dict.fromkeys(target.spec.name for target in view.all(BackupTarget)))
+        self._dirty["standby"].update(dict.fromkeys(self._subscriptions.standby.find_groups(view, self.node_id)))
         changed, _ = self.take_changes(view)
         return changed
 
@@ -213,7 +214,7 @@ class NodeAssignments:
                     view, id, self._sent["homes"].values(), self.node_id, self._subscriptions.unseal
                 )
             case "standby":
-                return build_standby_tasks(view, id, self.node_id) if self._ref_counts[kind, id] else None
+                return self._desired_standby_tasks(view, id)
             case "configs":
                 return view.get(Config, id) if self._ref_counts[kind, id] else None
             case "peers":
@@ -231,6 +232,13 @@ class NodeAssignments:
             case "holds":
                 return _blob_assignment(view.get(RegistryContent, id), self.node_id)
         return self._desired_endpoint(view, id)
+
+    def _desired_standby_tasks(self, view: StoreView, group: str) -> list[Task] | None:
+        """Return the group's standby tasks. An empty list keeps a node with one of its volumes subscribed."""
+        if not self._supports_standby:
+            return None
+        tasks = build_standby_tasks(view, group, self.node_id, self._subscriptions.standby)
+        return tasks if tasks or self._ref_counts["standby", group] else None
 
     def _desired_credentials(self, view: StoreView, service_id: str) -> object:
         service = view.get(Service, service_id) if self._ref_counts["accounts", service_id] else None

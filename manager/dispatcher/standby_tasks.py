@@ -7,17 +7,19 @@ from common.model import ContainerSpec, Node, Service, Task, TaskSpec
 from common.model.shared import Mount
 from common.specs.project_mounts import mounted_images
 from manager.dispatcher.registry_auth import has_registry_credentials
+from manager.dispatcher.standby_selections import StandbySelections
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.foreign_images import find_foreign_images
 from manager.state.standby import find_standby_services
 from manager.store.base import StoreView
 
 
-def build_standby_tasks(view: StoreView, group: str, node_id: str) -> list[Task]:
+def build_standby_tasks(view: StoreView, group: str, node_id: str, selections: StandbySelections) -> list[Task]:
     node = view.get(Node, node_id)
     if node is None:
         return []
-    services = sorted(find_standby_services(view, group, node_id), key=lambda service: service.id)
+    found = find_standby_services(view, group, node_id, lambda service: node_id in selections.get(view, service))
+    services = sorted(found, key=lambda service: service.id)
     eligible = (service for service in services if node_satisfies_placement(node, service.spec.task_template))
     return [_build_standby_task(view, service) for service in eligible]
 

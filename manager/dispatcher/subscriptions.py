@@ -30,6 +30,7 @@ from common.model import (
 )
 from common.protocol.wire import Peer, ServiceEndpoint, WebSettings
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
+from manager.dispatcher.standby_selections import StandbySelections
 from manager.state.specs import only_secrets_or_configs_differ, route_ports, task_route_ports
 from manager.state.standby import find_service_placements, find_standby_groups, standby_group
 from manager.store.base import ObjectChange, StoreView
@@ -63,6 +64,7 @@ class SubscriptionIndex:
         self._peers: dict[str, Peer | None] = {}
         self._route_ports: dict[str, dict[tuple[int, int], tuple[int, ...]]] = {}  # by service ID, then by versions
         self._proxy_settings: list[WebSettings | None] = []  # cache; empty until first use
+        self.standby = StandbySelections(self._mark_standby_group)
 
     # -- subscriptions
 
@@ -172,6 +174,7 @@ class SubscriptionIndex:
         if services[0].image_copies != services[-1].image_copies:
             self._mark_service_tasks(view, change.object.id)
         if len(services) == 1 or _affects_standby(*services):
+            self.standby.refresh_service(view, change.object.id)
             for service in services:
                 self._mark_standby_service(service)
                 for placement in find_service_placements(view, service):
@@ -181,6 +184,10 @@ class SubscriptionIndex:
         group = standby_group(service)
         self._mark_subscribers("standby", group, group)
         self._mark_subscribers("standby", group, service.id, as_kind="accounts")
+
+    def _mark_standby_group(self, node_id: str, group: str) -> None:
+        if node_id in self._nodes:
+            self._nodes[node_id].mark_dirty("standby", group)
 
     def _mark_standby_node(self, view: StoreView, node_id: str) -> None:
         for placement in view.find(VolumePlacement, "node", node_id):
@@ -236,6 +243,7 @@ class SubscriptionIndex:
         self.mark_endpoints_dirty(endpoints.endpoints_affected_by_node(view, before, after))
         for placement in volume_placements.placements_affected_by_node(view, change):
             self._mark_placement(ObjectChange(placement, placement))
+        self.standby.refresh_node(view, change.object.id, before, after)
         subscriber = self._nodes.get(change.object.id)
         if subscriber is not None and after is None:
             subscriber.close("the node was removed from the cluster")

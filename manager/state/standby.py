@@ -2,11 +2,12 @@
 
 A node that has a copy of a replicated volume stands by for the services that mount it. It also stands by for the stateless services
 of their stacks, which may run on the node that fails. A *group* is a stack's name, or the ID of a service that is in no stack.
+manager/scheduling/scheduler/standby_nodes.py selects further nodes for stateless services.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from common.compose.names import STACK_LABEL
 from common.model import Node, Service, Task, TaskState, VolumePlacement
@@ -35,13 +36,16 @@ def find_standby_groups(view: StoreView, placement: VolumePlacement) -> set[str]
     return {standby_group(service) for service, _ in services_pinned_to_volume(view, placement.spec.name)}
 
 
-def find_standby_services(view: StoreView, group: str, node_id: str) -> Iterator[Service]:
+def find_standby_services(
+    view: StoreView, group: str, node_id: str, is_selected: Callable[[Service], bool]
+) -> Iterator[Service]:
     """Yield the group's services for which the node stands by, regardless of their placement constraints."""
     has_group_data = node_id in find_standby_nodes(view, group)
     for service in _group_services(view, group):
         placements = find_service_placements(view, service)
         holds_volume = any(node_id in (*_replicating_nodes(each), each.move_target) for each in placements)
-        if holds_volume or (has_group_data and _can_run_anywhere(view, service)):
+        is_candidate = has_group_data or is_selected(service)
+        if holds_volume or (is_candidate and _can_run_anywhere(view, service)):
             yield service
 
 
@@ -58,6 +62,10 @@ def find_standby_nodes(view: StoreView, group: str) -> set[str]:
 def find_service_placements(view: StoreView, service: Service) -> list[VolumePlacement]:
     named = (find_volume_placement(view, name) for name in mounted_volume_names(view, service))
     return [*filter(None, named), *find_slot_placements(view, service.id)]
+
+
+def lacks_standby_image(node: Node, service_id: str) -> bool:
+    return service_id in node.description.standby_errors or service_id in node.description.standby_pulls
 
 
 def is_move_target_pulling(view: StoreView, placement: VolumePlacement) -> bool:

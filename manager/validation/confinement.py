@@ -39,6 +39,7 @@ from common.model.kinds import kind_noun
 from common.model.policy import DeclaredField, Rule, Setter, declared_fields
 from common.model.service import NetworkAttachmentConfig
 from common.model.shared import Driver, Mount
+from common.net.registry_address import LOOPBACK_REGISTRY
 from common.project_paths import stack_of_project_volume
 from common.specs.project_mounts import mounted_image
 from common.specs.volume_labels import parse_placement_spec
@@ -56,7 +57,6 @@ from manager.state.specs import is_same_task_template, task_template_at_version
 from manager.store.base import Change, DeleteObject, PutObject, StoredObject, StoreView
 from manager.store.indices import object_name
 from manager.validation.hostname_grants import grant_command, is_hostname_granted, private_hostname_patterns
-from manager.validation.references import LOOPBACK_REGISTRY
 
 ALLOWED_LOG_DRIVERS = ("", "json-file", "local", "journald", "none")  # these keep logs on the node
 _LOG_SIZE_OPTIONS = re.compile(r"(cache-)?(max-size|max-file|compress|disabled)|mode|max-buffer-size")

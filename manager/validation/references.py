@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ipaddress
-import re
 from collections.abc import Iterator, Mapping
 from typing import TypeVar
 
@@ -26,6 +25,7 @@ from common.model import (
 from common.model.kinds import kind_noun
 from common.model.registry import repository_object_id
 from common.model.service import NetworkAttachmentConfig
+from common.net.registry_address import LOOPBACK_REGISTRY
 from common.notation.macs import ip_from_mac, mac_conflict_message, parse_mac
 from common.text.addresses import split_address
 from common.text.image_reference import parse_reference
@@ -41,8 +41,6 @@ from manager.store.indices import (
     referenced_secret_ids,
 )
 from manager.validation.web import check_proxy_port_conflict
-
-LOOPBACK_REGISTRY = re.compile(r"(localhost|127\.[0-9.]+|\[::1\]):")
 
 FileT = TypeVar("FileT", Secret, Config)
 

@@ -103,13 +103,24 @@ def test_stack_fails_over_while_its_private_registry_hangs(lab: ClusterLab, regi
     )
 
 
+def test_stateless_stack_restarts_while_its_registry_hangs(lab: ClusterLab, registry: subprocess.Popen[bytes]) -> None:
+    deploy(
+        lab, "site", services={"web": {**IDLE, **on("worker"), "restart": "always", "image": push_image(lab, "web")}}
+    )
+    idle, busy = sorted(lab.workers, key=lambda host: len(service_containers(host, "site_web")))
+    lab.cluster.until(lambda: list_private_images(idle), "the idle node has the image")
+    registry.send_signal(signal.SIGSTOP)
+    busy.kill()
+    lab.cluster.until(lambda: service_containers(idle, "site_web"), "the task runs again", timeout=90)
+
+
 def test_hostnames_resolve_on_other_nodes_and_a_server_binds_its_name(lab: ClusterLab) -> None:
     manager = lab.managers[0]
     box = {**IDLE, "image": "busybox", "pull_policy": "never"}
     own_address = "ping -c 1 -W 1 db | head -n 1 | tr '()' '  ' | awk '{print $$3}'"
     serve = f"echo hello >/index.html; exec httpd -f -h / -p $$({own_address}):80"
     services = {
-        "db": {**box, **on("worker"), "hostname": "postgres", "command": ["sh", "-c", serve]},
+        "db": {**box, **on("worker"), "hostname": "postgres", "command": ["sh", "-c", serve], "ports": ["8080:80"]},
         "plain": {**box, **on("worker"), "command": "sh -c 'hostname >/index.html; exec httpd -f -h /'"},
         "app": {**box, **on("manager")},
     }
@@ -121,3 +132,8 @@ def test_hostnames_resolve_on_other_nodes_and_a_server_binds_its_name(lab: Clust
 
     lab.cluster.until(lambda: fetch("db") == fetch("postgres") == "hello", "both names reach the server")
     lab.cluster.until(lambda: fetch(fetch("plain")), "the default hostname resolves")
+
+    def list_problems() -> str:
+        return str(call_host_api(manager, "/shoal/v1/cluster/status?stack=names")["Problems"])
+
+    lab.cluster.until(lambda: "port 80 only at its own name" in list_problems(), "status explains the published port")

@@ -5,7 +5,7 @@ The first rule that yields a node applies:
 1. The node that has the task's data, if the task is not pinned to it anyway, or else the best node that it prefers, or else
    the node on which its slot was stopped.
 2. The best node in the spread tree that has idle GPUs, if the task requests a number of GPUs.
-3. The best node that has the image, if the slot's node is down or shutting down, and its stack has a replicated volume.
+3. The best node that has the image, if the slot's node is down or shutting down, and other nodes stand by for the service.
 4. The best node in the spread tree.
 5. A node under disk pressure that has the task's data or ran its predecessor.
 """
@@ -13,10 +13,9 @@ The first rule that yields a node applies:
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import cached_property
 from itertools import chain, filterfalse
 
-from common.model import Node, Service, Task, TaskSpec, TaskState, VolumePlacement
+from common.model import Node, Service, Task, TaskSpec, TaskState
 from common.specs.bind_mounts import writable_host_paths
 from manager.scheduling.scheduler.devices import has_idle_gpus, requests_gpu_count
 from manager.scheduling.scheduler.filters import (
@@ -29,8 +28,9 @@ from manager.scheduling.scheduler.filters import (
 )
 from manager.scheduling.scheduler.pins import NO_AFFINITY, NodeAffinity
 from manager.scheduling.scheduler.placement import SpreadTreeBranch, SpreadTreeLeaf, build_spread_tree, spread_labels
+from manager.scheduling.scheduler.standby_nodes import select_standby_nodes
 from manager.scheduling.scheduler.usage import NodeLoad
-from manager.state.standby import find_standby_nodes, standby_group
+from manager.state.standby import find_standby_nodes, lacks_standby_image, standby_group
 from manager.state.stopped_tasks import find_stopped_predecessor_node
 from manager.state.volumes import local_volume_names, previous_task_node, previous_volume_location
 from manager.store.base import StoreView
@@ -53,6 +53,7 @@ class NodeChooser:
         self._view, self._service_id, self._spec = view, first.service_id, spec
         self._ready, self._locality, self._faulty_nodes = ready, locality, faulty_nodes
         self._affinity = affinity
+        self._nodes_with_image: dict[str, list[NodeLoad]] = {}  # cache, by the ID of the lost node
         self._has_unschedulable_nodes = len(ready) < len(loads)
         pinned = [PinnedNodeFilter(affinity.required)] if affinity.required else []
         task_filters = node_filters_for_task(first, spec, view.get(Service, first.service_id))
@@ -142,21 +143,27 @@ class NodeChooser:
         return self._build_tree(idle).best_node(self._passes_filters)
 
     def _find_standby_node(self, task: Task) -> NodeLoad | None:
-        if not self._has_unschedulable_nodes or not self._view.count(VolumePlacement):
+        if not self._has_unschedulable_nodes:
             return None
         replaced = self._view.get(Task, task.replaces)
         previous = self._view.get(Node, replaced.node_id) if replaced else previous_task_node(self._view, task)
-        if previous is None or previous.status.is_in_service or not self._nodes_with_image:
+        if previous is None or previous.status.is_in_service:
             return None
-        return self._build_tree(self._nodes_with_image).best_node(self._passes_filters)
+        if previous.id not in self._nodes_with_image:
+            self._nodes_with_image[previous.id] = self._find_nodes_with_image(previous.id)
+        loads = self._nodes_with_image[previous.id]
+        return self._build_tree(loads).best_node(self._passes_filters) if loads else None
 
-    @cached_property
-    def _nodes_with_image(self) -> list[NodeLoad]:
-        """The usable nodes that stand by for the service or run it. Empty if no node stands by."""
+    def _find_nodes_with_image(self, lost_node_id: str) -> list[NodeLoad]:
+        """Return the usable nodes that stand by for the service or run it. Empty if no node stands by."""
         service = self._view.get(Service, self._service_id)
-        ids = find_standby_nodes(self._view, standby_group(service)) if service else set()
-        if not ids:
+        if service is None:
             return []
+        ids = find_standby_nodes(self._view, standby_group(service))
+        ids.update(select_standby_nodes(self._view, service, lost_node_id))
+        if not ids - {lost_node_id}:
+            return []
+        ids -= {load.node.id for load in self._ready if lacks_standby_image(load.node, service.id)}
         tasks = self._view.find(Task, "service", self._service_id)
         ids.update(task.node_id for task in tasks if task.status.state is TaskState.RUNNING)
         ids -= self._faulty_nodes

@@ -21,6 +21,7 @@ from manager.scheduling.scheduler.volume_topology import find_sole_manager
 from manager.state.colocation import SERVICE_LINKS, Link, colocated_volumes, find_group
 from manager.state.group_locations import find_socket_group_volumes
 from manager.state.lookup import node_name, summarize_names
+from manager.state.standby import lacks_standby_image
 from manager.state.volume_lineage import find_replica_states
 from manager.state.volumes import (
     find_stable_version_volumes,
@@ -211,18 +212,21 @@ def rank_failover_nodes(
 
     1. Accepts tasks.
     2. Is the primary of a volume that has a hard or soft link to them.
-    3. Is the primary of the fewest volumes.
+    3. Has the images of their services.
+    4. Is the primary of the fewest volumes.
 
     `promoted` maps volume names to the new primaries that `view` does not show yet.
     """
     linked_primaries = {promoted.get(other.spec.name, other.primary) for other in _linked_volumes(view, group)}
     promotions = Counter(promoted.values())
+    service_ids = {service.id for each in group for service, _ in services_pinned_to_volume(view, each.spec.name)}
 
-    def rank(node_id: str) -> tuple[bool, bool, int, str]:
+    def rank(node_id: str) -> tuple[bool, bool, bool, int, str]:
         node = view.get(Node, node_id)
         is_active = node is not None and node.spec.availability == "active"
         volumes = view.size(VolumePlacement, "primary", node_id) + promotions[node_id]
-        return is_active, node_id in linked_primaries, -volumes, node_id
+        has_images = node is not None and not any(lacks_standby_image(node, id) for id in service_ids)
+        return is_active, node_id in linked_primaries, has_images, -volumes, node_id
 
     node_ids = {node_id for placement in group for node_id in placement.states}
     return {node_id: position for position, node_id in enumerate(sorted(node_ids, key=rank))}
