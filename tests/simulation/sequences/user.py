@@ -54,8 +54,13 @@ class StackUser:
             return
         if self.file.is_good:
             checks.awaits_replacement |= self._removes_working_service()
-        elif self._removes_working_service() or (not self.file.is_guarded and self.file.container("web").is_broken):
+        elif self._removes_working_service() or self._breaks_unguarded_site():
             checks.has_worked = False
+
+    def _breaks_unguarded_site(self) -> bool:
+        web = self.file.container("web")
+        gets_unmigrated_files = bool(web.schema) and self.file.uploads == "path"
+        return not self.file.is_guarded and (web.is_broken or gets_unmigrated_files)
 
     def _removes_working_service(self) -> bool:
         """Return whether the file replaces the site or the database with another service, which is not a rename that can be undone."""
@@ -272,7 +277,7 @@ class StackUser:
 
     def _compose(self, command: str, scope: str) -> set[str]:
         """Run a compose command on one role or on "all", and return the roles that it concerns."""
-        deployed = self.deployed()
+        deployed = self.deployed("&status=true")
         roles = set(ROLES) if scope == "all" else {scope}
         if roles.isdisjoint(deployed):
             return roles
@@ -281,6 +286,9 @@ class StackUser:
             container_of(each["Spec"]["TaskTemplate"]).is_broken for each in deployed.values()
         )
         can_start &= not any(each.get("Stopped") for role, each in deployed.items() if role not in roles)
+        can_start &= not any(
+            each["Health"]["Why"].startswith("task: non-zero exit") for role, each in deployed.items() if role in roles
+        )
 
         result = self._interruptible("compose", command, *names)
         if self._interruption:
