@@ -184,7 +184,12 @@ def _was_rejected_after_move(view: StoreView, service: Service, task: Task) -> b
 
 
 def _find_draining_task(view: StoreView, service: Service, evicted: list[Task], slot_tasks: list[Task]) -> Task | None:
-    return next((task for task in evicted if _serves_until_replaced(view, service, task, slot_tasks)), None)
+    for task in evicted:
+        # A replacement whose own node is drained during the handover takes over the role of its predecessor.
+        relevant = [other for other in slot_tasks if other.id != task.replaces or other not in evicted]
+        if _serves_until_replaced(view, service, task, relevant):
+            return task
+    return None
 
 
 def _serves_until_replaced(view: StoreView, service: Service, task: Task, slot_tasks: list[Task]) -> bool:

@@ -57,6 +57,7 @@ SEQUENCES = {
     "other checkouts": "checkouts local clone 1; checkouts imported colleague 2; checkouts imported followed 3",
     "project files while a migration is retried": f"edit job yes; edit uploads path; up; {FAILED_MIGRATION}; heal",
     "start while a dependency restarts": "up; stop migrate; crash db; start migrate",
+    "shutdown during a drain's handover": "up; drain 2; wait 0.5; shutdown 1 1",
     "repeated up": "up; edit fault web-hang; interrupt INT 4 up; up",
     "good up after a stop": "up; edit fault web-crash; up; stop all; edit undo all; up",
     "rollback to a partial revision": (
