@@ -96,20 +96,15 @@ class ServerEvents:
         for _ in range(2):
             self._site.advance_clocks(RENEWAL_AGE)
             if self._site.has_quorum:
-                for other in self._site.running:
-                    self._trigger_renewal(other)
+                # Any membership update makes the nodes check the date, which they otherwise do once a minute.
+                retry(partial(self._site.shoal, "network", "rotate-keys"))
+                retry(self._require_renewals)
         self._site.boot(host)
 
-    def _trigger_renewal(self, host: Host) -> None:
-        """Restart the daemon, which would otherwise take a minute to notice the new date."""
-
-        def require_renewal() -> None:
-            certificate = self._site.certificate(host)
-            require(certificate.not_after > self._site.now() + RENEWAL_AGE, f"{host.name} keeps its old certificate")
-
-        host.stop()
-        host.start()
-        retry(require_renewal)
+    def _require_renewals(self) -> None:
+        for host in self._site.running:
+            expiry = self._site.certificate(host).not_after
+            require(expiry > self._site.now() + RENEWAL_AGE, f"{host.name} keeps its old certificate")
 
     # -- disks
 
@@ -137,8 +132,7 @@ class ServerEvents:
     def _abandon_disk(self, host: Host) -> None:
         was_primary = host is retry(self._site.primary)
         host.kill()
-        if was_primary:
-            self._checker.record_destroyed_primary()
+        self._checker.record_destroyed_disk(was_primary=was_primary)
 
     # -- replacements
 
@@ -156,6 +150,7 @@ class ServerEvents:
         retry(require_drained)
         self._demote(host)
         retry(partial(site.shoal, "swarm", "leave", host=host))
+        retry(lambda: require(site.node(host)["Status"]["State"] == "down", f"{host.name} has left, but is not down"))
         self._remove(host)
 
     def replace_lost(self, host: Host) -> None:
@@ -163,7 +158,7 @@ class ServerEvents:
         self._abandon_disk(host)
         self._checker.check_outage_is_reported(host)
         self._demote(host)
-        self._remove(host)
+        self._remove(host, "--force")
         self._add_successor(host, as_manager=was_manager)
 
     def _add_successor(self, host: Host, *, as_manager: bool) -> None:
@@ -179,9 +174,9 @@ class ServerEvents:
             retry(partial(site.shoal, "node", "demote", host.name))
             retry(lambda: require(not site.node(host).get("ManagerStatus"), f"{host.name} stays in the quorum"))
 
-    def _remove(self, host: Host) -> None:
+    def _remove(self, host: Host, *flags: str) -> None:
         site = self._site
-        retry(partial(site.shoal, "node", "rm", "--force", site.node_ids.pop(host)))
+        retry(partial(site.shoal, "node", "rm", *flags, site.node_ids.pop(host)))
         host.erase_disk()
         del self._snapshot_releases[host]
         if len(site.managers) == 1:  # its snapshot does not know the new worker, which would have to join again

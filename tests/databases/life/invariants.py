@@ -46,6 +46,7 @@ class InvariantChecker:
         self._counts = counts
         self._lost_rows: set[int] = set()  # in earlier steps
         self._destroyed_rows: set[int] = set()  # those that existed only on a disk that was erased or restored
+        self._intact_primary: Host | None = None  # the primary before the event, unless a disk was destroyed
         self._backup_rows: set[int] = set()
         self._backup_ids: set[str] = set()
 
@@ -64,11 +65,14 @@ class InvariantChecker:
         self._backup_rows = rows
         for host in self._site.members:
             self._backup_ids |= disks.backup_ids(host)
+        require(self._backup_ids, "no server has the backup")
 
-    def record_destroyed_primary(self) -> None:
-        """Record the rows that no replica has. Call this after the primary has lost power, and before a failover."""
-        replicas = [retry(partial(disks.read_replica_rows, host)) for host in self._site.running]
-        self._destroyed_rows |= self.expected_rows().difference(*replicas)
+    def record_destroyed_disk(self, *, was_primary: bool) -> None:
+        """Record the rows that no replica has. Call this after the server has lost power, and before a failover."""
+        if was_primary:
+            replicas = [retry(partial(disks.read_replica_rows, host)) for host in self._site.running]
+            self._destroyed_rows |= self.expected_rows().difference(*replicas)
+        self._intact_primary = None
 
     # -- during an event
 
@@ -105,6 +109,9 @@ class InvariantChecker:
             with self._checking(Invariant.NO_PLANNED_LOSS):
                 require(not missing, f"{_describe_rows(missing)} are missing")
             self._check_nothing_is_reported(started_at)
+        elif retry(self._site.primary) is self._intact_primary:
+            with self._checking(Invariant.DATA_KEPT):
+                require(not missing, f"the primary has kept its disk and role, but lacks {_describe_rows(missing)}")
         elif missing:
             self._check_loss_is_reported(missing)
             self._check_data_is_kept(missing - self._destroyed_rows)
@@ -113,6 +120,7 @@ class InvariantChecker:
         self._resolve_losses()
         with self._checking(Invariant.STATUS_TRUE):
             retry(self._require_healthy_status)
+        self._intact_primary = retry(self._site.primary)
         return len(missing)
 
     def _check_redundancy(self) -> None:
@@ -191,7 +199,7 @@ class InvariantChecker:
             losses = self._site.volume()["Losses"]
             shown = [problem["Text"] for problem in self._site.status()["Problems"]]
             is_covered = any(
-                not loss["Taken"] or datetime.fromisoformat(loss["Taken"]).timestamp() <= first_lost_at
+                loss["Taken"] and datetime.fromisoformat(loss["Taken"]).timestamp() <= first_lost_at
                 for loss in losses
                 if loss["Message"] in shown
             )

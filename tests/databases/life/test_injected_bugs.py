@@ -34,9 +34,9 @@ BUGS = {
         "are missing",
     ),
     Invariant.LOSS_REPORTED: InjectedBug(
-        {"manager/state/volume_losses.py": "record_volume_loss = lambda view, placement, *_: placement"},
-        3,
-        "power_failure; power_failure",
+        {"worker/storage/replication/roles.py": "_find_divergence = lambda *_: None"},
+        2,
+        "restore",
         "are missing, but got []",
     ),
     Invariant.DATA_KEPT: InjectedBug(
