@@ -27,6 +27,7 @@ class Reason(StrEnum):
     UNHEALTHY = "unhealthy"  # whether it was stopped or keeps running
     LISTENING_UNHEALTHY = "listening_unhealthy"  # past its startup
     NONZERO_EXIT = "nonzero_exit"
+    NODE_FAILED = "node_failed"  # the node returned, without a record of the exit
     DEPENDENCY_RESTARTING = "dependency_restarting"  # after a crash, but not in a crash loop
     AWAITS_PROMOTION = "awaits_promotion"  # the update's canary is up
 

@@ -67,7 +67,7 @@ def wait_for_one_off_task(client: DaemonClient, job: str, *states: str) -> dict[
 
 
 def _has_run(status: dict[str, Any]) -> bool:
-    return read_task_reason(status) in (Reason.NONZERO_EXIT, *UNHEALTHY_REASONS)
+    return read_task_reason(status) in (Reason.NONZERO_EXIT, Reason.NODE_FAILED, *UNHEALTHY_REASONS)
 
 
 def _report_delay(client: DaemonClient, job: str, reported: str) -> str:

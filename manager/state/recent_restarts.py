@@ -12,6 +12,7 @@ from itertools import islice, pairwise
 import msgspec
 
 from common.model import Service, Task, TaskState
+from common.reasons import Reason
 from manager.state.health import STABLE_UPTIME, UNKNOWN_REASON
 from manager.state.slots import is_job, should_task_run, task_uptime
 from manager.state.task_counts import tasks_in_phase
@@ -77,6 +78,8 @@ def _is_in_slow_crash_loop(service: Service, tasks: list[Task], now: datetime) -
     if len(failed) < CRASH_LOOP_LENGTH or not should_task_run(current):
         return False
     if not all(_is_restart(task, successor) for task, successor in pairwise([*failed, current])):
+        return False
+    if any(task.status.reason == Reason.NODE_FAILED for task in failed):
         return False
 
     uptimes = sorted(task_uptime(service, task) for task in failed)

@@ -43,6 +43,7 @@ class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     exit_message: str = ""  # final output of a failed container
     fencing_reason: str = ""  # set if this node stopped the container to fence it
     stopped_by_shutdown: bool = False  # of the host
+    exit_unknown: bool = False  # as after a power failure
     failure: str = ""  # fails the task, regardless of phase or exit code
 
 

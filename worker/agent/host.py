@@ -290,6 +290,7 @@ class EngineTaskHost:
             stateless=not any(map(_can_hold_data, container.record.mounts)),
             hostname=container.config.hostname if has_persistent_data(container.record.mounts) else "",
             stopped_by_shutdown=state.stopped_by_shutdown,
+            exit_unknown=state.exit_unknown,
             dns_name=container.config.hostname,
             volume_paths=tuple(point.destination for point in container.record.mounts if point.type == "volume"),
             failure=self.hooks.get_failure(container),

@@ -261,6 +261,8 @@ def _advance_exited(tracked: TrackedTask, now: datetime) -> TaskStatus:
         return build_task_status(tracked, TaskState.SHUTDOWN, "shutdown", now, tracked.observed.fencing_reason)
     if tracked.observed.failure:
         return build_task_status(tracked, TaskState.FAILED, "failed", now, tracked.observed.failure)
+    if tracked.observed.exit_unknown:
+        return _exit_failure_status(tracked, now, "its node failed").with_reason(Reason.NODE_FAILED)
     if tracked.observed.exit_code == 0:
         return build_task_status(tracked, TaskState.COMPLETE, "finished", now)
     return _exit_failure_status(tracked, now, describe_oom_kill(tracked.task) if tracked.observed.oom_killed else "")

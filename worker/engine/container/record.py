@@ -114,6 +114,7 @@ class ContainerState(msgspec.Struct, frozen=True, kw_only=True):
     restart_count: int = 0
     manually_stopped: bool = False
     stopped_by_shutdown: bool = False
+    exit_unknown: bool = False  # as after a power failure; applications exit with 255 too
     health: ContainerHealth | None = None
 
     @property

@@ -102,7 +102,9 @@ async def _reconcile_stopped(deps: ContainerDeps, container: Container) -> None:
     if log_forwarding.should_forward_logs(container):
         deps.background.spawn(f"forward logs of {container.name}", log_forwarding.forward_logs(deps, container))
     if container.running:  # the host rebooted, or a full disk kept the exit from being saved
-        container.set_state(status="exited", pid=0, exit_code=UNKNOWN_EXIT_CODE, finished_at=datetime.now(UTC))
+        container.set_state(
+            status="exited", pid=0, exit_code=UNKNOWN_EXIT_CODE, exit_unknown=True, finished_at=datetime.now(UTC)
+        )
         deps.publish_event(container, "die", {"exitCode": str(UNKNOWN_EXIT_CODE)})
     elif container.state.starting or container.restarting:
         status = "created" if container.state.started_at is None else "exited"

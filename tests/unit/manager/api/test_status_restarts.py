@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Task, TaskState, TaskStatus
+from common.reasons import Reason
 from manager.api.status import PATH
 from manager.api.summaries import summarize_service
 from manager.state.health import HEALTHY
@@ -103,3 +104,15 @@ async def test_crashes_of_a_replaced_version_are_omitted(manager: Api) -> None:
     await deploy_with_history(manager, [60, 60, 60], 15)
     await manager.post(f"{STACKS}/shop", deploy_request(project(web={"command": ["fixed"]})))
     assert await fetch_restarts(manager) is None
+
+
+async def test_power_failures_are_restarts_but_not_a_crash_loop(manager: Api) -> None:
+    await deploy_with_history(manager, [60, 60, 60], 15)
+    failed = [task for task in manager.store.view().all(Task) if task.status.state is TaskState.FAILED]
+    await manager.store.commit(
+        [PutObject(replace(task, status=task.status.with_reason(Reason.NODE_FAILED))) for task in failed]
+    )
+
+    restarts = await fetch_restarts(manager)
+    assert restarts["Count"] == 3
+    assert not restarts["CrashLoop"]
