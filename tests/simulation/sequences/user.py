@@ -126,7 +126,7 @@ class StackUser:
     def _is_slow_first_start(self, result: Result) -> bool:
         """Return whether a slow task turned unhealthy outside an update. `docker compose up --wait` fails then too."""
         is_slow = any(each.fault == "slow" for each in self.checks.servers())
-        return is_slow and "unhealthy" in result.output and not re.search("rolled back|paused", result.output)
+        return is_slow and "unhealthy" in result.output and not re.search("update rolled back|paused", result.output)
 
     def check_deployed(self, project: Project, invariant: str) -> None:
         if project.canary == "yes":
