@@ -169,11 +169,15 @@ class Site:
         retry(lambda: self.call("/nodes", host))
         if self.managers:
             token = retry(lambda: self.call("/swarm"))["JoinTokens"]["Manager" if as_manager else "Worker"]
-            self.shoal("swarm", "join", "--token", token, f"{self._manager().ip}:{PORT}", host=host)
+            try:
+                self.shoal("swarm", "join", "--token", token, f"{self._manager().ip}:{PORT}", host=host)
+            except LabError as error:
+                if "continue in the background" not in str(error):  # on a slow machine
+                    raise
         else:
             self.shoal("swarm", "init", host=host)
 
-        self.node_ids[host] = self.call("/info", host)["Swarm"]["NodeID"]
+        self.node_ids[host] = retry(lambda: self.call("/info", host))["Swarm"]["NodeID"]
         if as_manager:
             self.managers.append(host)
         retry(lambda: self.require_ready(host))
