@@ -69,10 +69,15 @@ def choose_volume_move_target(view: StoreView, group: Sequence[VolumePlacement])
         return "" if target_id in failed else target_id
     if any(_is_primary_shutting_down(view, p) for p in group):
         return select_evacuation_target(view, group)
+    return _select_required_target(view, group, failed) or target_id
+
+
+def _select_required_target(view: StoreView, group: Sequence[VolumePlacement], failed: set[str]) -> str:
+    """Return a target if the volumes are on different nodes or have to leave theirs."""
     movable = [p for p in group if _primary_supports_moves(view, p)]
     is_split = len({p.primary for p in movable if is_primary_available(view, p)}) > 1
     must_move = is_split or any(must_evacuate_volume(view, p) for p in movable)
-    return (select_next_primary(view, movable, failed) if must_move else "") or target_id
+    return select_next_primary(view, movable, failed) if must_move else ""
 
 
 def find_volume_move_blockers(

@@ -213,14 +213,19 @@ def _assess_dependencies(view: StoreView, service: Service) -> Assessment | None
             cause = _describe_failure(view, target)
             return Assessment(_DEPENDENCY_FAILED, ": ".join([*waits.values(), cause]))
         service = target
+    return _assess_chain_end(view, service, waits)
+
+
+def _assess_chain_end(view: StoreView, service: Service, waits: dict[str, str]) -> Assessment:
+    """Assess a chain of waiting services by its last one."""
     if service.id in waits:
         before = [*waits.values()][: [*waits].index(service.id)]
         state, reason, cause = _assess_cycle(view, service) or Assessment(CONVERGING)
     else:
-        before, health = [*waits.values()], None if len(waits) == _MAX_CHAIN_LENGTH else assess_health(view, service)
-        state, reason, cause = (
-            Assessment(health.state, health.reason, health.cause) if health else Assessment(CONVERGING)
-        )
+        before = [*waits.values()]
+        health = None if len(waits) == _MAX_CHAIN_LENGTH else assess_health(view, service)
+        assessment = Assessment(health.state, health.reason, health.cause) if health else Assessment(CONVERGING)
+        state, reason, cause = assessment
         if state == HEALTHY and awaits_approval(service):
             return Assessment(_AWAITING_APPROVAL, ": ".join([*before, reason]))
     if state in (HEALTHY, CONVERGING):

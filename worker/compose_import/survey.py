@@ -144,8 +144,7 @@ async def _survey(engine: ComposeEngine, name: str) -> FoundComposeProject:
     ids = {document["Id"] for document in documents}
     others = [entry for entry in everything if entry["Id"] not in ids and not _is_finished_one_off(entry)]
     obstacles = [*filter(None, map(_describe_bad_state, documents)), *_find_outside_users(documents, others)]
-    options = (await engine.get("/info")).get("SecurityOptions") or ()
-    if engine.name == DOCKER_ENGINE and {"name=userns", "name=rootless"}.intersection(options):
+    if await _remaps_user_ids(engine):
         obstacles.append("Docker remaps user IDs, so files would get the wrong owners: copy the volumes with tar")
 
     used = {network for each in containers for network in each.networks} - {"bridge", "host", "none"}
@@ -168,6 +167,11 @@ async def _survey(engine: ComposeEngine, name: str) -> FoundComposeProject:
         env_files=[*filter(None, labels.get(_ENV_FILES_LABEL, "").split(","))],
         host_references=await asyncio.to_thread(find_host_references, _list_search_terms(name, directory, containers)),
     )
+
+
+async def _remaps_user_ids(engine: ComposeEngine) -> bool:
+    options = (await engine.get("/info")).get("SecurityOptions") or ()
+    return engine.name == DOCKER_ENGINE and not {"name=userns", "name=rootless"}.isdisjoint(options)
 
 
 def _is_finished_one_off(entry: Document) -> bool:
