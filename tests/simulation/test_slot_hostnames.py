@@ -29,6 +29,7 @@ def cluster() -> Simulation:
 
 def assigned_tasks(cluster: Simulation, features: Collection[str] = SUPPORTED_FEATURES) -> list[Task]:
     subscriptions = Mock(route_ports=Mock(return_value=()))
+    subscriptions.standby.find_groups.return_value = ()
     sent = NodeAssignments("node0", subscriptions, Mock(), Mock(), features).take_snapshot(cluster.view).tasks
     return sorted((sent[task.id] for task in cluster.running("db")), key=lambda task: task.slot)
 

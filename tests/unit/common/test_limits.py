@@ -15,7 +15,7 @@ from common.limits import InputLimits
 from common.model.compose_import import ComposeContainer
 from common.model.container import ContainerConfig, HostConfig
 from common.model.shared import Mount, VolumeOptions
-from common.model.stack import Deployment
+from common.model.stack import Deployment, EnvFileTemplate
 from common.protocol.project_files_api import CheckFilesRequest
 from common.protocol.references import ReferenceQuery
 from common.protocol.registry_api import PutManifest
@@ -82,7 +82,7 @@ def test_field_specific_limits_name_existing_fields() -> None:
     """The table spells class names as strings, so a rename would silently lower a limit."""
     fields = {
         f"{kind.__name__}.{field}"
-        for kind in (CheckFilesRequest, ComposeContainer, Deployment, PutManifest, ReferenceQuery)
+        for kind in (CheckFilesRequest, ComposeContainer, Deployment, EnvFileTemplate, PutManifest, ReferenceQuery)
         for field in kind.__struct_fields__
     }
     assert {name for name in limits._LIMIT_BY_FIELD if "." in name} <= fields
