@@ -1,4 +1,4 @@
-"""Measures how long `shoal up --wait` takes to roll out a good new version, compared with release 457761a4.
+"""Measures how long `shoal up --wait` takes to roll out a good new version, compared with the previous release.
 
 Each side is one lab host that runs its own daemon and command line. Their deploys alternate, so that both see the same load.
 """
@@ -16,9 +16,8 @@ from typing import Any
 
 from bench.figure import BenchResult, interleaved_medians
 from tests.harness.images import busybox_archive
-from tests.harness.release import VersionedHost, booted_lab
+from tests.harness.release import PREVIOUS_RELEASE, VersionedHost, booted_lab
 
-RELEASE = "457761a4"
 ROUNDS = 5
 _COMPOSE_FILE = "tmp/compose.yaml"  # in the host
 _SERVER = {
@@ -37,14 +36,14 @@ _versions = itertools.count()
 
 
 def main() -> Iterator[BenchResult]:
-    with _single_host("") as current, _single_host(RELEASE) as released:
+    with _single_host("") as current, _single_host(PREVIOUS_RELEASE) as released:
         for (shape, settings), replicas in itertools.product(_SHAPES.items(), (1, 2)):
             service = {**_SERVER, **settings, "deploy": {"replicas": replicas}}
             deploys = [partial(_time_deploy, host, service) for host in (current, released)]
             interleaved_medians(1, *deploys)
             value, peer_value = interleaved_medians(ROUNDS, *deploys)
             name = f"deploy_{shape}_{replicas}_ms"
-            yield BenchResult(name=name, value=value, unit="ms", peer=RELEASE, peer_value=peer_value)
+            yield BenchResult(name=name, value=value, unit="ms", peer=PREVIOUS_RELEASE, peer_value=peer_value)
 
 
 @contextmanager
