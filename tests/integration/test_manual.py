@@ -10,6 +10,7 @@ import pytest
 from examples.lab.host import REPO, Host
 from tests.harness.lab import ClusterLab
 from tests.harness.manual import WELCOME_PAGE, Reader, manual_lab
+from tests.harness.server_move import GUIDE as MOVE_GUIDE
 from tests.harness.wait import until
 
 SWARM_STACK = """
@@ -47,6 +48,7 @@ def machine(shared_machine: ClusterLab) -> Iterator[ClusterLab]:
 def test_every_guide_with_code_has_a_test() -> None:
     sources = "".join(path.read_text() for path in REPO.glob("tests/*/test_manual*.py"))
     followed = set(re.findall(r' Reader\(\w+, "docs/guides/([\w-]+\.md)".*\) as reader:', sources))
+    followed.add(Path(MOVE_GUIDE).name)  # its test shares the steps with a benchmark
     assert followed == {path.name for path in (REPO / "docs" / "guides").glob("*.md") if "```" in path.read_text()}
 
 
