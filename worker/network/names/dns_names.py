@@ -11,7 +11,7 @@ from typing import Any
 
 from common.protocol.wire import Backend, Peer, ServiceEndpoint
 from worker.network.model.records import NetworkEndpoint, parse_cidr_address
-from worker.network.resolver.names import RECORD_KINDS, dns_records_checksum, dnsrr_record_key, stack_record_key
+from worker.network.resolver.names import RECORD_KINDS, dns_records_checksum, single_replica_key, stack_record_key
 
 RecordChanges = dict[str, dict[str, dict[str, Any]]]  # network → kind → key → value, or None if deleted
 RecordLayer = dict[str, dict[str, dict[str, Any]]]
@@ -61,9 +61,9 @@ class DnsNameTable:
             records["targets"].update(_with_stack_keys(endpoint, _srv_records(endpoint).items()))
             if endpoint.vip:
                 records["vips"][endpoint.vip] = endpoint.service_name
-            else:
+            if _has_single_replica(endpoint):
                 for name in (endpoint.service_name, *endpoint.aliases):
-                    records["names"][dnsrr_record_key(endpoint.service_name, name)] = []
+                    records["names"][single_replica_key(endpoint.service_name, name)] = []
         self._mark_differences(self._services, layer)
         self._services = layer
 
@@ -143,6 +143,10 @@ def _with_stack_keys(endpoint: ServiceEndpoint, records: Iterable[tuple[str, Any
 
 def _endpoint_addresses(endpoint: NetworkEndpoint) -> list[str]:
     return [str(parse_cidr_address(text).ip) for text in (endpoint.ipv4, endpoint.ipv6) if text]
+
+
+def _has_single_replica(endpoint: ServiceEndpoint) -> bool:
+    return len({backend.slot or backend.node_id for backend in endpoint.backends}) <= 1
 
 
 def _service_names(endpoint: ServiceEndpoint) -> Iterator[tuple[str, list[str]]]:

@@ -37,7 +37,7 @@ class SandboxDnsConfig(msgspec.Struct, frozen=True):
 
     `zones` are (network ID, name, subnets). `upstreams` are (address, whether to query from the host's namespace). `links` are
     (network ID, alias, name) and define aliases that only this sandbox sees. The services of `stack` take precedence.
-    The names of `service` resolve to the sandbox itself and to that service's other tasks.
+    The names of `service` resolve to the sandbox itself if it is the only replica.
     """
 
     zones: Sequence[tuple[str, str, Sequence[tuple[str, int]]]]

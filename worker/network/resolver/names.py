@@ -2,8 +2,8 @@
 
 Each network has four maps: `names` (name → addresses), `owners` (address → name), `targets` (SRV name → [port, name] of each
 task) and `vips` (VIP → service). The `names` and `targets` that derive from a service's aliases are also stored under a key
-that includes its stack, because several stacks on one network may use the same alias. A service without a VIP marks each of its
-names with an empty record, so that its own tasks recognize them before they are ready.
+that includes its stack, because several stacks on one network may use the same alias. A service with one replica marks each of its
+names with an empty record, so that its task recognizes them before it is ready.
 """
 
 from __future__ import annotations
@@ -69,18 +69,17 @@ class DnsRecordStore:
     def prefer_own_address(
         self, name: str, addresses: list[str], zones: Sequence[NetworkDnsZone], service: str, container_id: str
     ) -> list[str]:
-        """Replace the service's VIPs with its tasks, as in Compose. The container comes first, so that it can bind the name."""
+        """Resolve a service's name to its only replica, so that the replica can bind the name as in Compose.
+
+        Several replicas keep the usual addresses, through which a new member of a database reaches the ready ones.
+        """
         own: list[str] = []
         for zone in zones:
             names = self._records(zone, "names")
-            if any(dnsrr_record_key(service, candidate) in names for candidate in _lookup_candidates(name, zone)):
+            if any(single_replica_key(service, candidate) in names for candidate in _lookup_candidates(name, zone)):
                 own += names.get(container_id[:12], ())
-
-            vips = self._records(zone, "vips")
-            others = [address for address in addresses if vips.get(address) != service]
-            if len(others) < len(addresses):
-                own += names.get(container_id[:12], ())
-                addresses = [*others, *names.get(f"tasks.{service.lower()}", ())]
+                vips = self._records(zone, "vips")
+                addresses = [address for address in addresses if vips.get(address) != service]
         return [*dict.fromkeys((*own, *addresses))]
 
     def resolve(self, name: str, zones: Sequence[NetworkDnsZone], stack: str = "") -> list[str] | None:
@@ -139,7 +138,7 @@ def stack_record_key(stack: str, name: str) -> str:
     return f"{stack.lower()}/{name}"
 
 
-def dnsrr_record_key(service: str, name: str) -> str:
+def single_replica_key(service: str, name: str) -> str:
     return f"{service}@{name}".lower()
 
 

@@ -184,6 +184,13 @@ def test_task_resolves_its_service_to_itself_before_it_is_ready(vip: str) -> Non
         assert synced.names.prefer_own_address(name, addresses, [NET], "other", "c2") == addresses
 
 
+def test_one_of_several_replicas_resolves_its_service_to_the_vip() -> None:
+    synced = SyncedNames()
+    synced.table.add("c2", endpoint("10.0.0.6/24", "c2"))
+    synced.table.set_services([web_endpoint(*BACKENDS, vip="10.0.0.2")])
+    assert synced.names.prefer_own_address("web", ["10.0.0.2"], [NET], "Web", "c2") == ["10.0.0.2"]
+
+
 def test_service_names() -> None:
     synced = SyncedNames()
     synced.table.set_services([web_endpoint(*BACKENDS, vip="10.0.0.2", aliases=["www"])])
