@@ -34,6 +34,7 @@ from worker.storage.backups.from_replica import ReplicaBackupClient, ReplicaBack
 from worker.storage.backups.retention import select_expired_snapshots
 from worker.storage.replication import delivery, replica_store, replicator, schedule, steps, sync
 from worker.storage.replication.manifest import BLOCK_SIZE
+from worker.storage.replication.memory_workspace import MemoryWorkspaces
 from worker.storage.replication.replicator import VolumeReplicator
 from worker.storage.replication.steps import SEGMENT_SIZE
 from worker.storage.replication.sync import VolumeSync
@@ -50,7 +51,7 @@ class Node:
         self.id = id
         self.directory = folder
         peers, self.server = PeerClient(membership), PeerServer(0, membership)
-        self.volumes = LocalVolumeStore(DaemonSettings(root=folder), EventBus())
+        self.volumes = LocalVolumeStore(DaemonSettings(root=folder, state=folder / "state"), EventBus())
         self.replicator = VolumeReplicator(self.volumes, create_quiescer(self.volumes), peers, lambda: id)
         self.backups_in_progress: list[list[str]] = []  # one entry per change
         self.backups = create_backup_operations(
@@ -65,6 +66,7 @@ class Node:
 
     async def start(self, stack: AsyncExitStack) -> None:
         await self.volumes.load_and_recover()
+        stack.callback(MemoryWorkspaces(self.volumes.memory_dir).remove_leftovers)
         await stack.enter_async_context(background_tasks(self.replicator.run()))
         await stack.enter_async_context(
             background_tasks(self.server.run([*self.replicator.routes(), self.replica_backups.route()]))
