@@ -76,8 +76,8 @@ def history(session: CliSession, form: str, no_trunc: bool, name: str | None) ->
             line = f"Revision {revision['Number']} ({revision['Status']}): {message}"
             echo(escape_control_chars(line), err=True)
     if follow := stack.get("Follow"):
-        is_named = follow.get("ExplicitPath") or follow["Path"] != "compose.yaml"
-        project = follow["Path"] if is_named else "the project"
+        is_named = follow.get("ExplicitPath") or "Path" in follow  # the default is omitted
+        project = follow.get("Path", "compose.yaml") if is_named else "the project"
         echo(escape_control_chars(f"Following {project} in {follow['URL']}"), err=True)
     if error := stack.get("Trouble"):
         echo(escape_controls_keep_newlines(f"Deployment failed: {error}"), err=True)
