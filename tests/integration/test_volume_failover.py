@@ -215,7 +215,11 @@ def test_a_removed_volume_takes_its_copies_along(cluster_lab: ClusterLab) -> Non
     for host in cluster_lab.workers:
         directory = Path(call_host_api(host, "/info")["DockerRootDir"]) / "volumes" / ".copies"
         assert "shop_data" not in volume_names(host)
-        assert host.run("sh", "-c", f"ls {directory} 2>/dev/null || true").split() == []
+        listing = f"ls {directory} 2>/dev/null || true"
+        # The managers do not wait for a replica whose first sync is still running.
+        cluster_lab.cluster.until(
+            lambda host=host, listing=listing: not host.run("sh", "-c", listing), "the replicas are deleted"
+        )
 
 
 @pytest.mark.usefixtures("shop")
