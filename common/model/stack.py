@@ -159,6 +159,7 @@ class ServiceProgress(Spec, frozen=True, kw_only=True):
 
     `spec_version` is the version that the revision deploys. `stable_version` is the last one that has worked for its monitor period, or 0.
     `has_completed` means that this version has run to completion before, whatever becomes of a rerun.
+    `was_ready` means that a superseded version was working, and only its monitor period had not passed.
     """
 
     service_id: str
@@ -168,6 +169,7 @@ class ServiceProgress(Spec, frozen=True, kw_only=True):
     state: str = DEPLOYING
     error: str = ""
     failed_task: str = ""
+    was_ready: bool = False
 
 
 class Revision(Spec, frozen=True, kw_only=True):

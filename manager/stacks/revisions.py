@@ -117,10 +117,13 @@ def default_rollback_revision(stack: Stack) -> int:
     """Return the number of the newest earlier revision that differs from the current one and has not failed. Raises NotFound.
 
     A revision that was replaced before it finished is chosen only if there is no other, and never if it still awaited a migration.
+    Once a revision has succeeded, the stack has a working version to lose, so the target must have worked too.
     """
     current = _without_metadata(stack.current_revision)
     earlier = [revision for revision in reversed(stack.revisions[:-1]) if _without_metadata(revision) != current]
     usable = [revision for revision in earlier if revision.status != FAILED and not _awaited_migration(revision)]
+    if any(revision.status == SUCCEEDED for revision in stack.revisions):
+        usable = [revision for revision in usable if not _was_never_ready(revision)]
     if usable:
         return min(usable, key=lambda revision: revision.status in (SUPERSEDED, DEPLOYING)).number
 
@@ -128,6 +131,11 @@ def default_rollback_revision(stack: Stack) -> int:
     if len(stack.revisions) > 1:
         missing += " that succeeded and differs from the current one: choose one with --to"
     raise _revision_not_found(stack, missing)
+
+
+def _was_never_ready(revision: Revision) -> bool:
+    replaced = (progress for progress in revision.progress.values() if progress.state == SUPERSEDED)
+    return revision.status == SUPERSEDED and not all(progress.was_ready for progress in replaced)
 
 
 def _awaited_migration(revision: Revision) -> bool:

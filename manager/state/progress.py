@@ -118,6 +118,7 @@ def close_progress(view: StoreView, progress: ServiceProgress, successor: int) -
         return progress
     current = health.assess_health(view, service)
     if current.state in (health.HEALTHY, health.CONVERGING):
+        progress = replace(progress, was_ready=is_ready(view, service, current))
         return _superseded(progress, f"revision {successor} replaced it before it was ready")
     return replace(progress, state=FAILED, error=current.reason[:MAX_ERROR_LENGTH])
 

@@ -91,6 +91,7 @@ def test_registry_names_work_while_a_project_publishes_port_5000(
 def test_switch_from_port_80_to_a_domain_can_be_rolled_back(shoald: Daemon, tmp_path: Path) -> None:
     directory = tmp_path / "site"
     assert up(shoald, directory, ["80:80"]).returncode == 0
+    until(lambda: "succeeded" in shoald.shoal("stack", "history", "site").stdout, "the first revision has succeeded")
     file = directory / "compose.yaml"
     file.write_text(file.read_text().replace("ports: ['80:80']", "x-shoal: {web: 'site.internal:80'}"))
     assert shoald.shoal("up", "-d", "-f", str(file)).returncode == 0

@@ -178,6 +178,15 @@ def test_stop_does_not_complete_an_update() -> None:
     assert (site.serving(), site.outcomes()) == (["good"], ["succeeded", "failed"])
 
 
+def test_rollback_restores_a_working_revision_that_was_replaced_in_its_monitor_period() -> None:
+    site = Site()
+    site.deploy("good", SHAPES["route"], 4)
+    site.deploy("good-2", SHAPES["route"])
+    assert site.outcomes() == ["superseded", "succeeded"]
+    roll_back(site)
+    assert site.serving() == ["good"]
+
+
 def test_rollback_runs_no_migration() -> None:
     site = Site()
     release(site, COMPLETES, "v1")

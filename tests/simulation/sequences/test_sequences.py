@@ -95,6 +95,9 @@ SEQUENCES = {
         "edit uploads path; edit depends no; up; down; edit fault web-crash; up; up; edit undo all; partial web deps; "
         f"{NEXT}; edit fault web-crash; interrupt INT 1 up; stop worker; start worker"
     ),
+    "rollback with only a revision that never worked": (
+        "edit rollout delay; edit fault web-hang; detach; edit fault none; up; rollback"
+    ),
     "repeated drain": "up; drain 2; drain 0; drain 2; drain 1; drain 2",
     "rollback to an unmigrated revision": f"edit fault migrate-crash; interrupt KILL 1 up; {NEXT}; up; rollback",
     "no dependencies after a failed migration": f"up; {FAILED_MIGRATION}; edit fault none; partial web no-deps",
