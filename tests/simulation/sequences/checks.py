@@ -59,6 +59,14 @@ class StackChecks:
     def servers(self) -> list[Container]:
         return [each for each in self._target.containers(self._stack) if each.role != "migrate"]
 
+    def list_needed_volumes(self) -> set[str]:
+        """Return the volumes of the services, and of the retained revisions that were seen working."""
+        containers = [container_of(each["Spec"]["TaskTemplate"]) for each in self.objects("services")]
+        for revision in self.revisions():
+            if project := self.verified.get(revision["Number"]):
+                containers += project.containers()
+        return {f"{self._stack}_{each.volume}" for each in containers if each.volume}
+
     def eventually(self, condition: Callable[[], object], invariant: str, seconds: float = SETTLE_TIME) -> None:
         deadline = self._target.now() + seconds
         while not condition():

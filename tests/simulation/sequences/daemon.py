@@ -14,6 +14,7 @@ from manager.context import Context
 from manager.controllers.members import StandaloneConsensusGroup
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.stacks.volume_restore import begin_restore
+from tests.simulation.sequences.builder import SimulatedBuilder
 from tests.simulation.sequences.world import NODES, VAULT, World
 
 INFO = {
@@ -101,6 +102,7 @@ class SimulatedDaemon:
             web.post("/shoal/v1/stacks/{name}/files/check", _respond_with({})),
             web.post("/shoal/v1/volumes/backup", self._back_up),
             web.post("/shoal/v1/volumes/restore/in-place", self._restore),
+            *SimulatedBuilder().routes(),
         ]
         self._runner = web.AppRunner(create_local_app([*own, *routes(context)], store), access_log=None)
         await self._runner.setup()

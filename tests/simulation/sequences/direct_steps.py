@@ -96,6 +96,8 @@ class DirectSteps:
     def do_stack_deploy(self) -> None:
         """Hand the stack to Swarm's rules, and back. A project path would become a host path, and a migration would restart forever."""
         file = self._user.file
+        if file.build == "yes":
+            return  # `stack deploy` does not build
         if not file.is_good or file.uploads == "path" or "migrate" in file.names:
             return
         self._user.do_up()

@@ -69,8 +69,9 @@ ACTIONS = {
     "partition": 1,
     "change-release": 0.7,
     "replace-node": 0.7,
+    "prune": 1,
 }
-VIRTUAL_ACTIONS = ("partition", "change-release", "replace-node")
+VIRTUAL_ACTIONS = ("partition", "change-release", "replace-node", "prune")
 MOVING_ACTIONS = ("drain", "move", "replace-node", "join-volumes")  # a worker with node-local data cannot follow them
 
 
@@ -90,6 +91,7 @@ class _Generator:
         self._omitted = [] if is_virtual else [*VIRTUAL_ACTIONS]
         if self._has_local_data:
             self._omitted += MOVING_ACTIONS
+        self._builds = is_virtual and seed % 7 == 3
         self._stores_variables = seed % 10 in (7, 8)
         self._random = Random(seed)
         self._follows = seed % 10 >= 8  # these seeds also deploy from a followed repository
@@ -104,6 +106,8 @@ class _Generator:
         steps.append(f"edit job {self._choose('no', 'no', 'no', 'yes')}")  # a service's mode cannot change later
         if self._has_local_data:
             steps.append(f"edit storage {self._choose('host', 'anonymous')}")
+        if self._builds:
+            steps.append("edit build yes")
         steps.append("up")
         while count_steps(steps) < length - 2:
             steps += self._action(self._choose_weighted(weights))

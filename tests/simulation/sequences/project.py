@@ -66,6 +66,7 @@ class Project:
     storage: str = "none"  # of the worker: a "host" path, an "anonymous" volume, or the "database" volume, read-only
     health: str = "yes"  # whether the site has a health check
     job: str = "no"  # whether the migration is a Swarm job
+    build: str = "no"  # whether all images but that of db are built, which requires virtual time
     network: str = "default"
     depends: str = "yes"
     fault: str = "none"  # ROLE-crash, ROLE-unhealthy (it listens), ROLE-hang (it does not) or ROLE-slow
@@ -143,12 +144,15 @@ class Project:
             "networks": {self.network: {}},
         }
         document["volumes"].pop(PATH_VOLUME, None)
-        return {
+        files = {
             "site/release": self.release,
             "compose.yaml": json.dumps(document),
             "key.txt": self.secret,
             "app.conf": self.config,
         }
+        if self.build == "yes":
+            files["Dockerfile"] = f"FROM scratch\nLABEL image={self.container('web').image}\n"
+        return files
 
     def _service(self, role: str) -> dict:
         container = self.container(role)
@@ -161,6 +165,9 @@ class Project:
         }
         if role != "db":
             service["environment"]["STORED"] = "${STORED:-0}"
+        if role != "db" and self.build == "yes":
+            del service["image"]
+            service["build"] = "."
         if role != "migrate":
             service["restart"] = "always"
         if role == "db" or (role == "web" and self.health == "yes"):

@@ -96,6 +96,15 @@ class SequenceRunner:
         self._target.world.older_nodes ^= {self._target.nodes[int(number)]}
         self._target.kill_leader()
 
+    def do_prune(self) -> None:
+        """Prune the networks, and check that the managers would let no node prune a volume of a service or a revision."""
+        result = self._users[0].shoal("network", "prune", "--force")
+        require(result.code == 0, "prune-succeeds", result.output)
+        for user in self._users:
+            if needed := user.checks.list_needed_volumes():
+                prunable = self._target.find_prunable_volumes(needed)
+                require(not prunable, "prune-keeps-needed-data", prunable)
+
     def do_replace_node(self, number: str) -> None:
         """Drain a node, and unless it keeps data that no service uses, remove it and add an empty one."""
         world = self._target.world

@@ -98,6 +98,10 @@ SEQUENCES = {
     "rollback with only a revision that never worked": (
         "edit rollout delay; edit fault web-hang; detach; edit fault none; up; rollback"
     ),
+    "prune before a rollback": (
+        "up; edit volume data2; edit network back; up; edit dbenv next; up; stop all; prune; rollback-to 0"
+    ),
+    "built images": f"edit build yes; up; {NEXT}; planned-up; rollback; heal; {NEXT}; push",
     "repeated drain": "up; drain 2; drain 0; drain 2; drain 1; drain 2",
     "rollback to an unmigrated revision": f"edit fault migrate-crash; interrupt KILL 1 up; {NEXT}; up; rollback",
     "no dependencies after a failed migration": f"up; {FAILED_MIGRATION}; edit fault none; partial web no-deps",
@@ -185,6 +189,11 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         "newest-commit-wins",
         "push during a build",
         (builds, "cancel_build", lambda stack, *_: stack),
+    ),
+    "prune ignores revisions": (
+        "prune-keeps-needed-data",
+        "prune before a rollback",
+        ("manager.state.references._referencing_stacks", lambda *_: ()),
     ),
     "update stops first": (
         "no-downtime",

@@ -13,7 +13,7 @@ from tests.simulation.sequences.project import ROLES, Project
 from tests.simulation.sequences.target import BACKUP_TARGET, Disturbance, Result, Target
 
 DIRECT_UPDATE = "DIRECT"  # the variable that `service update` adds
-COMMANDS_THAT_START_NOTHING = ("node", "volume", "plan", "compose stop", "compose run", "env")
+COMMANDS_THAT_START_NOTHING = ("node", "network", "volume", "plan", "compose stop", "compose run", "env")
 
 
 class StackUser:

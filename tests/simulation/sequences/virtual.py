@@ -16,6 +16,7 @@ from cli.api.connection import DaemonConnection
 from cli.api.errors import ApiError
 from cli.main import run_command_line
 from common.model import Service
+from common.protocol import references
 from manager.loops.invariants import find_invariant_violations
 from tests.simulation.sequences.daemon import SimulatedDaemon
 from tests.simulation.sequences.invariants import require
@@ -146,6 +147,11 @@ class VirtualCluster:
         except ApiError as error:
             require(error.status == 404, "api-responds", error.message)
             return None
+
+    def find_prunable_volumes(self, names: set[str]) -> set[str]:
+        """Send the query that a node sends before it prunes volumes."""
+        query = {"kind": "volume", "candidates": [{"name": name} for name in sorted(names)]}
+        return names.difference(DaemonClient(ENDPOINT, connect=self._connect).post(references.PATH, query))
 
     def containers(self, stack: str) -> list[Container]:
         running = map(self._world.container, self._world.running_tasks.values())

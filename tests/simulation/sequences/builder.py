@@ -1,0 +1,51 @@
+"""Stands in for the daemon's builder and registry. The client decides for itself what to build, push and pin."""
+
+import io
+import tarfile
+
+from aiohttp import web
+
+from common.api import http
+from common.errors import NotFound
+
+
+class SimulatedBuilder:
+    """An image's ID and digest are the number that ends its Dockerfile."""
+
+    def __init__(self) -> None:
+        self._local: dict[str, str] = {}  # digests by reference
+        self._pushed: dict[str, str] = {}
+
+    def routes(self) -> list[web.RouteDef]:
+        return [
+            web.post("/build", self._build),
+            web.post("/images/{name:.+}/tag", self._tag),
+            web.post("/images/{name:.+}/push", self._push),
+            web.get("/distribution/{name:.+}/json", self._describe),
+        ]
+
+    async def _build(self, request: web.Request) -> web.Response:
+        with tarfile.open(fileobj=io.BytesIO(await request.read())) as archive:
+            number = int(archive.extractfile("Dockerfile").read().rpartition(b"=")[2])
+        digest = f"sha256:{number:064}"
+        self._local[digest] = digest
+        self._local[request.query["t"]] = digest
+        return http.json_response({"aux": {"ID": digest}})
+
+    async def _tag(self, request: web.Request) -> web.Response:
+        self._local[f"{request.query['repo']}:{request.query['tag']}"] = self._local[request.match_info["name"]]
+        return web.Response(status=201)
+
+    async def _push(self, request: web.Request) -> web.Response:
+        repository = request.match_info["name"]
+        tagged = f"{repository}:{request.query['tag']}"
+        digest = self._local[tagged]
+        for reference in (tagged, f"{tagged}@{digest}", f"{repository}@{digest}"):
+            self._pushed[reference] = digest
+        return http.json_response({"aux": {"Digest": digest}})
+
+    async def _describe(self, request: web.Request) -> web.Response:
+        name = request.match_info["name"]
+        if name not in self._pushed:
+            raise NotFound(f"no such image: {name}")
+        return http.json_response({"Descriptor": {"digest": self._pushed[name]}, "Platforms": []})
