@@ -41,6 +41,7 @@ from manager.state.task_condition import (
     slow_start_deadline,
 )
 from manager.store.base import StoreView
+from manager.store.indices import slot_key
 
 # After this time, an unschedulable task no longer counts toward the batch. If the slot's old task is still serving, the timeout is at
 # least the monitor period.
@@ -391,7 +392,16 @@ class Rollout:
         """Return whether the task is running and healthy enough for the update to proceed."""
         if task.id in self._loading_tasks:
             return False
-        return _is_running(task) and (task.status.healthy or (is_unhealthy(task) and self._tolerates_unhealthy))
+        if _is_running(task) and task.status.healthy:
+            return True
+        return is_unhealthy(task) and self._tolerates_unhealthy and not self._is_awaited_by_rollback(task)
+
+    def _is_awaited_by_rollback(self, task: Task) -> bool:
+        """Return whether a restored task may still be starting, while a healthy predecessor serves in its slot."""
+        if not is_rolling_back(self._service) or self._classify(task) is not TaskCondition.SLOW:
+            return False
+        live = filter(should_task_run, self._view.find(Task, "slot", slot_key(task)))
+        return any(self._is_old(other) and _is_running(other) and other.status.healthy for other in live)
 
     @cached_property
     def _tolerates_unhealthy(self) -> bool:
@@ -408,9 +418,7 @@ class Rollout:
             return False
         if fallback is not None:
             return not fallback.healthy
-        status = self._service.update_status
-        is_rollback = status is not None and status.state == "rollback_started"
-        return is_rollback or not (route_ports(spec) and self.config.order == START_FIRST)
+        return is_rolling_back(self._service) or not (route_ports(spec) and self.config.order == START_FIRST)
 
     def _is_done(self, task: Task) -> bool:
         """Return whether the task has done its work. In a trial, a server that exits has failed, whatever its exit code."""
@@ -428,10 +436,13 @@ class Rollout:
         return node is None or not node_satisfies_placement(node, service.spec.task_template)
 
 
+def is_rolling_back(service: Service) -> bool:
+    return service.update_status is not None and service.update_status.state == "rollback_started"
+
+
 def _waits_for_loading(service: Service, config: UpdatePolicy) -> bool:
     """Return whether this is a trial or its rollback, whose completion tells the user that the service works."""
-    is_rollback = service.update_status is not None and service.update_status.state == "rollback_started"
-    return config.has_trial or (is_rollback and service_policy(service).update.has_trial)
+    return config.has_trial or (is_rolling_back(service) and service_policy(service).update.has_trial)
 
 
 def _find_loading_tasks(view: StoreView, service: Service, tasks: Sequence[Task]) -> list[Task]:

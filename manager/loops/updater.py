@@ -26,7 +26,7 @@ from manager.loops.handover import can_prepare_replacement
 from manager.loops.ordered import replaceable_slots, task_became_healthy
 from manager.loops.restart_backoff import delay_before_restart
 from manager.loops.rollback import UpdateFailure, roll_back_service
-from manager.loops.rollout import MAX_OVERLAP_ATTEMPTS, Rollout, SlotUpdateProgress
+from manager.loops.rollout import MAX_OVERLAP_ATTEMPTS, Rollout, SlotUpdateProgress, is_rolling_back
 from manager.state.canary import (
     IN_PROGRESS_MESSAGE,
     awaits_approval,
@@ -150,7 +150,7 @@ class RollingUpdateLoop(TaskCreatingLoop):
         serving = slot.serving_task
         may_overlap = slot.failure_count < MAX_OVERLAP_ATTEMPTS
         start_first = may_overlap and starts_replacement_first(
-            view, service, serving, rollback=_is_rolling_back(service)
+            view, service, serving, rollback=is_rolling_back(service)
         )
         if start_first:
             keeps_serving = slot.is_assigned and not is_on_lost_node(view, serving)
@@ -212,10 +212,6 @@ def _relevant_task_fields(task: Task) -> tuple[object, ...]:
     return status.healthy, status.err, status.reason, task.desired_state, task.settled_at, task.node_wait_reason
 
 
-def _is_rolling_back(service: Service) -> bool:
-    return service.update_status is not None and service.update_status.state == "rollback_started"
-
-
 def _start_update(view: StoreView, service: Service) -> PutObject:
     status = UpdateStatus(state="updating", started_at=view.now, message=IN_PROGRESS_MESSAGE)
     return PutObject(replace(service, update_status=status))
@@ -225,11 +221,11 @@ def _complete_or_wait(view: StoreView, service: Service, rollout: Rollout) -> Ch
     if deadline := rollout.monitor_deadline:
         return Requeue(service.id, deadline)
     assert service.update_status is not None
-    if _is_rolling_back(service):
+    if is_rolling_back(service):
         state, message = "rollback_completed", f"rollback completed: {service.update_status.message}"
     else:
         state, message = "completed", "update completed"
-    reason = service.update_status.reason if _is_rolling_back(service) else RecordedReason()
+    reason = service.update_status.reason if is_rolling_back(service) else RecordedReason()
     status = replace(service.update_status, state=state, completed_at=view.now)
     status = status.with_message(message + rollout.failure_summary, reason.code, reason.task_id)
     return PutObject(with_finished_update(replace(service, update_status=status)))
@@ -238,7 +234,7 @@ def _complete_or_wait(view: StoreView, service: Service, rollout: Rollout) -> Ch
 def _apply_failure_action(view: StoreView, service: Service, config: UpdatePolicy, task: Task) -> list[Change]:
     """Return the changes that pause or roll back the update, or none if the failure action is "continue"."""
     error = _describe_task_failure(task)
-    rolling_back = _is_rolling_back(service)
+    rolling_back = is_rolling_back(service)
     if config.failure_action == "continue":
         return []
     assert service.update_status is not None

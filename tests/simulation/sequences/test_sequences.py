@@ -102,6 +102,7 @@ SEQUENCES = {
         "up; edit volume data2; edit network back; up; edit dbenv next; up; stop all; prune; rollback-to 0"
     ),
     "built images": f"edit build yes; up; {NEXT}; planned-up; rollback; heal; {NEXT}; push",
+    "service rollback to a slow starter": "up; edit fault web-slow; up; edit fault none; up; service-rollback web",
     "repeated drain": "up; drain 2; drain 0; drain 2; drain 1; drain 2",
     "rollback to an unmigrated revision": f"edit fault migrate-crash; interrupt KILL 1 up; {NEXT}; up; rollback",
     "no dependencies after a failed migration": f"up; {FAILED_MIGRATION}; edit fault none; partial web no-deps",
