@@ -357,6 +357,8 @@ def _assess_starting_task(view: StoreView, service: Service) -> Assessment:
 
 
 def _assess_canary(service: Service, counts: TaskCounts, message: str) -> Assessment:
+    if service.spec.mode.replicated and counts.healthy > counts.desired:
+        return Assessment(CONVERGING, message)  # a scale-down can still remove the canary
     if awaits_approval(service):
         return Assessment(HEALTHY, message)
     if not counts.ready and total_completions(service.spec.mode) is None:
