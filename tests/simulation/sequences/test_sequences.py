@@ -104,8 +104,8 @@ SEQUENCES = {
     "built images": f"edit build yes; up; {NEXT}; planned-up; rollback; heal; {NEXT}; push",
     "service rollback to a slow starter": "up; edit fault web-slow; up; edit fault none; up; service-rollback web",
     "scale-down that removes the canary": (
-        "edit migrate none; edit canary yes; edit replicas 2; up; edit env next; up; service-rollback web; drain 1; "
-        "edit replicas 3; edit fault worker-crash; up; rollback"
+        "edit migrate none; edit canary yes; edit replicas 2; edit storage database; up; edit env next; up; drain 2; "
+        "service-rollback web; drain 1; edit replicas 3; edit fault worker-crash; up; rollback"
     ),
     "repeated drain": "up; drain 2; drain 0; drain 2; drain 1; drain 2",
     "rollback to an unmigrated revision": f"edit fault migrate-crash; interrupt KILL 1 up; {NEXT}; up; rollback",
