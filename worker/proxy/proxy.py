@@ -218,9 +218,11 @@ class WebProxy:
             if desired.inputs is not None or not self.processes.pid:
                 self._tear_down()
         else:
+            opened_generation = None
             try:
                 await self.loader.check_version()
                 self._sockets.open(self._describe_port_owner, loopback_only=is_localhost_only(desired.sites))
+                opened_generation = self._sockets.generation
                 listen_errors = ", ".join(self._describe_listen_errors())  # now, while the ports have these owners
                 async with self._servers.update(desired.sites, desired.tasks, desired.held) as in_sync:
                     await self._sync_routes(desired, in_sync)
@@ -230,7 +232,9 @@ class WebProxy:
                     self._reconcile_delay = _RENEWAL_CHECK_INTERVAL
                 self._set_error(listen_errors, warn=not is_localhost_only(desired.sites))
             except (Unavailable, OSError) as error:
-                self._set_error(str(error))
+                # HAProxy cannot start on a socket that a container takes meanwhile. That also triggers the next attempt.
+                has_yielded_port = opened_generation not in (None, self._sockets.generation)
+                self._set_error(str(error), warn=not has_yielded_port)
 
     def _tear_down(self) -> None:
         self._sockets.shut_down()
