@@ -329,7 +329,8 @@ class StackUser:
         self._compose("restart", scope)
 
     def do_down_volumes(self) -> None:
-        volume = self._live_volume()
+        database = self.deployed().get("db")  # an outgoing task can have an earlier revision's volume, which is kept
+        volume = database and f"{self._stack}_{container_of(database['Spec']['TaskTemplate']).volume}"
         result = self.shoal("down", "--volumes")
         require(result.code == 0, "down-succeeds", result.output)
         self.checks.check_removed()
