@@ -14,7 +14,7 @@ from common.compose.names import STACK_LABEL
 from common.compose.service_names import compose_service_key
 from common.errors import Conflict, InvalidArgument, ShoalError
 from common.model import Service, ServiceSpec, Stack, Task, UpdateStatus, User
-from common.model.stack import STABLE, FilesGeneration
+from common.model.stack import DEPLOYING, ROLLED_BACK, STABLE, FilesGeneration
 from common.specs.project_mounts import project_volume_images
 from manager.state.dependencies import is_awaited_to_complete
 from manager.state.path_files import find_mount_of_image, find_sharing_services, is_stable_image_of_update
@@ -129,13 +129,15 @@ class _RollbackPlanner:
                 )
 
     def _record_progress(self, stack: Stack) -> Stack:
-        """Record the rollback of the services that had already reached the current revision."""
+        """Record the rollback of the services that had already reached the current revision, or their return to it."""
         revision = stack.current_revision
         progress = dict(revision.progress)
         for key, each in revision.progress.items():
             restored = self._restored.get(each.service_id)
             if restored and each.state == STABLE and self._leaves_version(restored, each.spec_version):
                 progress[key] = with_rollback(restored, each)
+            elif restored and each.state == ROLLED_BACK and restored.spec_version.index == each.spec_version:
+                progress[key] = replace(each, state=DEPLOYING, error="", failed_task="")
         if progress == revision.progress:
             return stack
         return replace(stack, revisions=[*stack.revisions[:-1], with_progress(stack, revision, progress)])

@@ -59,4 +59,14 @@ def find_running_revision(stack: Stack, service: Service) -> Revision:
             is_match = is_defined and latest.state == ROLLED_BACK and revision.status == SUCCEEDED
         if is_match:
             return revision
+    if latest.state == ROLLED_BACK:  # a direct update or a stored value has changed the restored version
+        return _find_last_reached_revision(stack, service)
+    return stack.current_revision
+
+
+def _find_last_reached_revision(stack: Stack, service: Service) -> Revision:
+    for revision in reversed(stack.revisions):
+        progress = progress_in_revision(revision, service)
+        if progress and (progress.state in REACHED_STATES or progress.was_ready):
+            return revision
     return stack.current_revision

@@ -107,6 +107,12 @@ SEQUENCES = {
         "edit migrate none; edit canary yes; edit replicas 2; edit storage database; up; edit env next; up; drain 2; "
         "service-rollback web; drain 1; edit replicas 3; edit fault worker-crash; up; rollback"
     ),
+    "variables after a rolled back service was updated": (
+        f"edit uploads path; up; {NEXT}; edit fault db-crash; up; service-update web env; variable apply 1"
+    ),
+    "variables after an undone rollback and an update": (
+        f"up; {NEXT}; up; service-rollback web; service-rollback web; service-update web env; variable apply 1"
+    ),
     "repeated drain": "up; drain 2; drain 0; drain 2; drain 1; drain 2",
     "rollback to an unmigrated revision": f"edit fault migrate-crash; interrupt KILL 1 up; {NEXT}; up; rollback",
     "no dependencies after a failed migration": f"up; {FAILED_MIGRATION}; edit fault none; partial web no-deps",
