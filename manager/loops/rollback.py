@@ -136,11 +136,17 @@ class _RollbackPlanner:
             restored = self._restored.get(each.service_id)
             if restored and each.state == STABLE and self._leaves_version(restored, each.spec_version):
                 progress[key] = with_rollback(restored, each)
-            elif restored and each.state == ROLLED_BACK and restored.spec_version.index == each.spec_version:
+            elif restored and each.state == ROLLED_BACK and self._undoes_rollback_of(restored, each.spec_version):
                 progress[key] = replace(each, state=DEPLOYING, error="", failed_task="")
         if progress == revision.progress:
             return stack
         return replace(stack, revisions=[*stack.revisions[:-1], with_progress(stack, revision, progress)])
+
+    def _undoes_rollback_of(self, restored: Service, version: int) -> bool:
+        before = self._view.get(Service, restored.id)
+        if before is None or before.update_status is None:
+            return False
+        return before.update_status.state.startswith("rollback") and restored.spec_version.index == version
 
     def _leaves_version(self, restored: Service, version: int) -> bool:
         before = self._view.get(Service, restored.id)

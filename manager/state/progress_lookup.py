@@ -44,13 +44,13 @@ def find_running_revision(stack: Stack, service: Service) -> Revision:
     """Return the revision whose definition of the service is in effect. It is an earlier one if the service was rolled back."""
     latest = progress_in_revision(stack.current_revision, service)
     version = service.spec_version.index
-    if latest is None or latest.spec_version == version:
+    if latest is None or _describes_version(latest, version):
         return stack.current_revision
 
     key = compose_service_key(service.spec.name, service.spec.labels)
     for revision in reversed(stack.revisions[:-1]):
         if progress := progress_in_revision(revision, service):
-            is_match = progress.spec_version == version
+            is_match = _describes_version(progress, version)
             is_match |= (
                 progress.state in REACHED_STATES and progress.stable_version == version
             )  # after a forced restart
@@ -62,6 +62,11 @@ def find_running_revision(stack: Stack, service: Service) -> Revision:
     if latest.state == ROLLED_BACK:  # a direct update or a stored value has changed the restored version
         return _find_last_reached_revision(stack, service)
     return stack.current_revision
+
+
+def _describes_version(progress: ServiceProgress, version: int) -> bool:
+    """Return whether the record is of this version. A later update can reuse the number of one that was rolled back."""
+    return progress.spec_version == version and progress.state != ROLLED_BACK
 
 
 def _find_last_reached_revision(stack: Stack, service: Service) -> Revision:

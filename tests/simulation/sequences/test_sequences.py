@@ -110,6 +110,9 @@ SEQUENCES = {
     "variables after a rolled back service was updated": (
         f"edit uploads path; up; {NEXT}; edit fault db-crash; up; service-update web env; variable apply 1"
     ),
+    "variables after an update that reuses a rolled back version number": (
+        f"edit uploads path; up; {NEXT}; edit fault db-crash; up; wait 35; service-update web env; variable apply 1"
+    ),
     "variables after an undone rollback and an update": (
         f"up; {NEXT}; up; service-rollback web; service-rollback web; service-update web env; variable apply 1"
     ),
