@@ -111,7 +111,7 @@ SEQUENCES = {
         f"edit uploads path; up; {NEXT}; edit fault db-crash; up; service-update web env; variable apply 1"
     ),
     "variables after an update that reuses a rolled back version number": (
-        f"edit uploads path; up; {NEXT}; edit fault db-crash; up; wait 35; service-update web env; variable apply 1"
+        f"edit uploads path; up; edit replicas 3; {NEXT}; edit fault db-crash; up; service-update web env; variable apply 1"
     ),
     "variables after an undone rollback and an update": (
         f"up; {NEXT}; up; service-rollback web; service-rollback web; service-update web env; variable apply 1"
