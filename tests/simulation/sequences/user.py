@@ -16,6 +16,13 @@ DIRECT_UPDATE = "DIRECT"  # the variable that `service update` adds
 COMMANDS_THAT_START_NOTHING = ("node", "network", "volume", "plan", "compose stop", "compose run", "env")
 
 
+def _has_returned_to_swarm(revisions: list[dict]) -> bool:
+    """Return whether a service was rolled back in the revision that follows a `stack deploy`."""
+    if len(revisions) < 2 or revisions[-2].get("Note") != "stack deploy":
+        return False
+    return any(each.get("State") == "rolled back" for each in revisions[-1]["Progress"].values())
+
+
 class StackUser:
     def __init__(self, target: Target, stack: str, directory: Path, log: Callable[[str], None]) -> None:
         self._target = target
@@ -361,6 +368,8 @@ class StackUser:
         project = self.checks.verified.get(revisions[-1]["Number"]) if revisions else None
         is_exact = project and Counter(self.checks.servers()) == project.containers() and not self.checks.stopped
         result = self.shoal("env", "set", f"STORED={value}", "--apply")
+        if result.code and "was deployed by `stack deploy`" in result.output and _has_returned_to_swarm(revisions):
+            return  # such a definition has no variables to evaluate
         if is_exact:
             require(self.is_acceptable(result), "apply-succeeds", result.output)
             self.check_deployed(project, "apply-is-exact")
