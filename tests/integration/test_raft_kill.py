@@ -48,7 +48,7 @@ async def main():
     peers = RaftPeerTransport(identity.node_id, address, context=lambda: tls.client, identify=node_id)
     options = RaftOptions(tick=0.02, snapshot_every=50, keep=5)
     log = RaftLog(folder, identity.node_id, address=address, joins=bool(leader), keys=[bytes(32)], options=options, transport=peers)
-    handlers = {r.path: r.handler for r in [*peers.routes(), raft_join_route(log, node_id)]}
+    handlers = {r.path: r.handler for r in [*peers.routes(), raft_join_route(log, node_id, peers.learn_address)]}
     machine = Recorder()
     async with log.run(machine):
         print(address, flush=True)
