@@ -69,6 +69,7 @@ class ComposeContainer(Spec, frozen=True, kw_only=True):
     image_settings: list[str] = []
     has_lost_image: bool = False
     networks: list[str] = []
+    aliases: list[str] = []  # on all networks
 
 
 class ComposeNetwork(Spec, frozen=True, kw_only=True):

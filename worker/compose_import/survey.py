@@ -236,9 +236,15 @@ async def _describe_container(engine: ComposeEngine, document: Document) -> Comp
         settings=settings,
         image_settings=_list_equal_keys(settings, list_image_settings(image)),
         networks=sorted(_network_names(document)),
+        aliases=_list_aliases(document),
         volumes=[await _describe_mount(engine, mount) for mount in mounts],
         published_ports=dict(_list_published_ports(document)),
     )
+
+
+def _list_aliases(document: Document) -> list[str]:
+    endpoints = document["NetworkSettings"].get("Networks") or {}
+    return sorted({alias for endpoint in endpoints.values() for alias in endpoint.get("Aliases") or ()})
 
 
 def _list_equal_keys(first: dict[str, str], second: dict[str, str]) -> list[str]:

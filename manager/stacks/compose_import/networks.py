@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from common.model import Network, Service, ServiceSpec
-from common.model.compose_import import ComposeNetwork, FoundComposeProject, ImportDifference
+from common.model.compose_import import ComposeContainer, ComposeNetwork, FoundComposeProject, ImportDifference
 from common.web.service_routes import closed_traefik_paths, explicit_web_routes, traefik_routes
 from manager.stacks.compose_import.mounts import container_spec_of
 from manager.stacks.translate import PreparedDeployment
@@ -61,12 +61,23 @@ def compare_networks(
             if names != container.networks:
                 change = f"from {', '.join(container.networks) or 'none'} to {', '.join(names)}"
                 yield ImportDifference(text=f"service {container.service}: its networks change {change}")
+            yield from _compare_aliases(container, spec)
 
     if not any(_runs_traefik(spec) for spec in specs.values()):
         for key, spec in specs.items():
             if not explicit_web_routes(spec) and traefik_routes(spec).routes:
                 remedy = "run `shoal web update --labels traefik`"
                 yield ImportDifference(text=f"service {key}: its Traefik labels create no route: {remedy}")
+
+
+def _compare_aliases(container: ComposeContainer, spec: ServiceSpec) -> Iterator[ImportDifference]:
+    implicit = {container.service, container.name, container.hostname, container.id[:12]}
+    old = {*container.aliases} - implicit
+    new = {alias for attachment in spec.task_template.networks for alias in attachment.aliases} - implicit
+    if old != new:
+        change = f"from {', '.join(sorted(old)) or 'none'} to {', '.join(sorted(new)) or 'none'}"
+        text = f"service {container.service}: its network aliases change {change}"
+        yield ImportDifference(text=text, needs_acceptance=False)
 
 
 def _compare_network(prepared: PreparedDeployment, old: ComposeNetwork) -> Iterator[ImportDifference]:

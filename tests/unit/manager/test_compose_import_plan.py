@@ -18,6 +18,7 @@ from common.model.compose_import import (
     FoundComposeProject,
 )
 from common.protocol.compose_import_api import ImportReport, digest_value
+from manager.stacks.compose_import.networks import compare_networks
 from manager.stacks.compose_import.planning import check_nothing_left_behind, plan_import
 from manager.stacks.compose_import.transitions import abandon_import, advance_import
 from manager.stacks.planner import plan_deploy
@@ -100,6 +101,17 @@ def test_record_orders_containers_and_holds_no_variables():
     db, web = plan_record(prepare(found, db={"environment": {"KEY": "x", "NEW": "y"}})).containers
     assert db.start_order < web.start_order
     assert not db.variables
+
+
+def test_only_a_changed_network_alias_is_shown():
+    found = compose_project(aliases=["blog-db-1", "db", "postgres"])
+
+    def list_alias_changes(**settings):
+        prepared = prepare(found, db=settings)
+        return [each.text for each in compare_networks(prepared, prepared.services, found) if "aliases" in each.text]
+
+    assert list_alias_changes() == ["service db: its network aliases change from postgres to none"]
+    assert list_alias_changes(networks={"default": {"aliases": ["postgres"]}}) == []
 
 
 def test_external_volume_is_copied():
