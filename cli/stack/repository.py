@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import Any
 
 from cli.compose.find import ComposeProject
-from common.fs.local_git import find_work_tree, query_git
+from common.fs.local_git import find_work_tree, query_git, read_head_commit
+from common.text.commits import SHORT_COMMIT_LENGTH
 
 _URL = re.compile(r"[\w+]+://(?:[^/]*@)?(?P<host>[^/:]+)(?::\d+)?/(?P<path>.*)")
 _SCP_ADDRESS = re.compile(r"(?:[^/]*@)?(?P<host>[^/:]{2,}):(?!//)(?P<path>.*)")
 _ID_LENGTH = 16
-_SHORT_COMMIT_LENGTH = 12
 
 
 def find_project_id(project: ComposeProject) -> str:
@@ -49,7 +49,7 @@ def describe_missing_commit(project: ComposeProject, source: Mapping[str, Any] |
         return ""
     directory = Path(project.compose.directory)
     commit = source["Commit"]
-    head = query_git(directory, "rev-parse", "HEAD")
+    head = read_head_commit(project.compose.directory)
     if head in ("", commit):
         return ""
 
@@ -59,6 +59,6 @@ def describe_missing_commit(project: ComposeProject, source: Mapping[str, Any] |
     if not common and query_git(directory, "rev-parse", "--is-shallow-repository") == "true":
         return ""  # a CI job's clone has no history to compare
     return (
-        f"Stack {project.name} runs commit {commit[:_SHORT_COMMIT_LENGTH]} ({source.get('Subject', '')}), which this "
+        f"Stack {project.name} runs commit {commit[:SHORT_COMMIT_LENGTH]} ({source.get('Subject', '')}), which this "
         "checkout does not include. Unless you want to undo it, run `git pull` first."
     )

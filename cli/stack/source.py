@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from common.fs.local_git import GitError, find_work_tree, run_git
+from common.fs.local_git import GitError, find_work_tree, read_git_text
 from common.text.commits import MAX_SUBJECT_LENGTH
 
 
@@ -18,10 +18,10 @@ def read_checkout_source(directory: str) -> dict[str, Any] | None:
         path = Path(directory).resolve()
         if not find_work_tree(path):
             return None
-        if not _run_git(path, "ls-tree", "--name-only", "HEAD"):
+        if not read_git_text(path, "ls-tree", "--name-only", "HEAD"):
             return None  # an unrelated repository, such as a home directory, surrounds the project
-        head = _run_git(path, "log", "-1", "--no-show-signature", "--encoding=UTF-8", "--format=%H %s")
-        changes = _run_git(path, "status", "--porcelain", "--untracked-files=normal")
+        head = read_git_text(path, "log", "-1", "--no-show-signature", "--encoding=UTF-8", "--format=%H %s")
+        changes = read_git_text(path, "status", "--porcelain", "--untracked-files=normal")
     except (OSError, GitError):
         return None
 
@@ -33,11 +33,7 @@ def is_committed_file(file: str) -> bool:
     """Return whether Git tracks the file, and it has no uncommitted changes."""
     path = Path(file).resolve()
     try:
-        _run_git(path.parent, "ls-files", "--error-unmatch", "--", path.name)
-        return not _run_git(path.parent, "status", "--porcelain", "--", path.name)
+        read_git_text(path.parent, "ls-files", "--error-unmatch", "--", path.name)
+        return not read_git_text(path.parent, "status", "--porcelain", "--", path.name)
     except (OSError, GitError):
         return False
-
-
-def _run_git(directory: Path, *arguments: str) -> str:
-    return run_git(directory, *arguments).decode(errors="replace").strip()

@@ -35,10 +35,15 @@ def run_git(directory: Path, *arguments: str) -> bytes:
     return result.stdout
 
 
+def read_git_text(directory: Path, *arguments: str) -> str:
+    """Return the command's output as text. Blocking. Raises GitError."""
+    return run_git(directory, *arguments).decode(errors="replace").strip()
+
+
 def query_git(directory: Path, *arguments: str) -> str:
     """Return the command's output as text, or "" if it fails. Blocking."""
     try:
-        return run_git(directory, *arguments).decode(errors="replace").strip()
+        return read_git_text(directory, *arguments)
     except GitError:
         return ""
 
