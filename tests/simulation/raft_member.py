@@ -244,6 +244,8 @@ class Member:
         log = self.core.state.log
         if self.applied == log.commit and self.applied - log.snapshot.index >= self.world.snapshot_every:
             config = self.core.state.config
-            snapshot = RaftSnapshot(self.applied, log.term(self.applied), config, self.machine.snapshot())
+            snapshot = RaftSnapshot(
+                self.applied, log.term(self.applied), config, self.machine.snapshot(), log.term_starts(self.applied)
+            )
             self.disk.save_snapshot(snapshot)
             self.core.compact(snapshot, keep=self.rng.randrange(10))

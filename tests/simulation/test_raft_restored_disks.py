@@ -1,6 +1,7 @@
 """Tests Raft groups in which disks return to an earlier state, in situations that random runs rarely reach."""
 
 from itertools import count, islice
+from unittest.mock import Mock
 
 import pytest
 
@@ -103,3 +104,44 @@ def test_member_keeps_its_newer_log_if_a_restored_majority_went_ahead(monkeypatc
     with pytest.raises(DivergedLogError):
         world.run(500)
     assert newest.disk.entries == entries
+
+
+def restart_members(world: RaftWorld, members: list[Member]) -> None:
+    for member in members:
+        member.crash()
+    world.run(20)
+    for member in members:
+        member.start()
+    world.run(1500)
+
+
+@pytest.mark.parametrize("snapshot_every", [3, 1000])
+@pytest.mark.parametrize("seed", SEEDS)
+def test_member_keeps_its_log_if_a_longer_history_reuses_its_terms(
+    seed: int, snapshot_every: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world, absent, restored = start_group(seed)
+    for member in restored:
+        member.copy_disk()
+    restart_members(world, [absent, *restored])
+    commit_writes(world)
+    absent.crash()
+    world.run(20)
+    entries = [*absent.disk.entries]
+
+    monkeypatch.setattr(world, "validate", lambda: None)
+    monkeypatch.setattr(world, "checks", Mock())
+    monkeypatch.setattr(world.history, "record_write", Mock())
+    world.snapshot_every = snapshot_every
+    for member in restored:
+        member.restore_disk()
+    restart_members(world, restored)
+    for _ in range(6):
+        commit_writes(world)
+    restart_members(world, restored)
+
+    world.snapshot_every = 1000
+    absent.start()
+    with pytest.raises(DivergedLogError):
+        world.run(500)
+    assert absent.disk.entries == entries

@@ -10,6 +10,8 @@ import asyncio
 from concurrent.futures import Executor
 from itertools import accumulate, takewhile
 
+from msgspec.structs import replace
+
 from common.errors import NoSpace
 from manager.store.log import ReplicatedStateMachine
 from manager.store.raft.core import RaftCore, RaftSnapshot
@@ -54,7 +56,9 @@ class RaftLogCompactor:
             self._running = True
             self._is_forced, self.force_snapshot = self.force_snapshot, False
             log = self._core.state.log
-            snapshot = RaftSnapshot(applied, log.term(applied), self._core.state.config)
+            snapshot = RaftSnapshot(
+                applied, log.term(applied), self._core.state.config, term_starts=log.term_starts(applied)
+            )
             group.create_task(self._save(snapshot, now, wake))
 
     def _should_snapshot(self, applied: int, now: int) -> bool:
@@ -69,7 +73,7 @@ class RaftLogCompactor:
         encode = self._machine.snapshot()
 
         def save() -> RaftSnapshot:
-            full = RaftSnapshot(snapshot.index, snapshot.term, snapshot.config, encode())
+            full = replace(snapshot, data=encode())
             self._storage.save_snapshot(full)
             return snapshot
 

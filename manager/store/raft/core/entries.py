@@ -7,7 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from manager.store.raft.core.types import RaftEntry, RaftSnapshot
+from msgspec.structs import replace
+
+from manager.store.raft.core.types import RaftEntry, RaftEntryKind, RaftSnapshot
+
+MAX_TERM_STARTS = 256
 
 
 class RaftEntryLog:
@@ -41,6 +45,14 @@ class RaftEntryLog:
     def slice(self, start: int, end: int) -> list[RaftEntry]:
         """Return the entries in [start, end). `start` must not be compacted."""
         return self._entries[start - self.offset - 1 : end - self.offset - 1]
+
+    def term_starts(self, index: int) -> list[RaftEntry]:
+        """Return the first entries of the latest leaders, up to `index`."""
+        recent = [
+            entry for entry in self._entries if entry.kind is RaftEntryKind.EMPTY and entry.index > self.snapshot.index
+        ]
+        starts = [entry for entry in (*self.snapshot.term_starts, *recent) if entry.index <= index]
+        return starts[-MAX_TERM_STARTS:]
 
     def unstable(self) -> list[RaftEntry]:
         return self._entries[self.stable - self.offset :]
@@ -132,4 +144,4 @@ class RaftEntryLog:
 
 def _without_data(snapshot: RaftSnapshot) -> RaftSnapshot:
     """Drop the snapshot's data to save memory."""
-    return RaftSnapshot(snapshot.index, snapshot.term, snapshot.config)
+    return replace(snapshot, data=b"")

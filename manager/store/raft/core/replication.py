@@ -138,6 +138,10 @@ def _check_committed_prefix(state: RaftState, message: Append) -> None:
 def _reject_entry(state: RaftState, index: int, term: int) -> None:
     """Report to the leader that this log has no entry of `term` at `index`."""
     hint = state.log.find_match_hint(index, term)
+    commit = state.log.commit
+    is_comparable = commit > max(state.log.offset, 1)  # all histories share the first entry
+    if is_comparable and state.log.term(commit) != state.term:
+        hint = min(hint, commit - 1)  # a new leader resends one committed entry, for `_check_committed_prefix`
     state.send(AppendReply(state.id, state.leader, state.term, index, True, hint, state.log.term(hint)))
 
 
@@ -157,10 +161,20 @@ def _commit_from_heartbeat(state: RaftState, index: int) -> None:
 
 def on_snapshot(state: RaftState, message: InstallSnapshot) -> None:
     _accept_leader(state, message.sender)
+    _check_snapshot_history(state, message.snapshot)
     if not _restore_snapshot(state, message.snapshot):
         state.send(AppendReply(state.id, message.sender, state.term, state.log.commit))
         return
     state.send(AppendReply(state.id, message.sender, state.term, message.snapshot.index))
+
+
+def _check_snapshot_history(state: RaftState, snapshot: RaftSnapshot) -> None:
+    """Raise DivergedLogError if another leader wrote the snapshot's entry at the last index that both sides have committed."""
+    index = min(state.log.commit, snapshot.index)
+    own_starts = state.log.term_starts(index)
+    leader_starts = [entry for entry in snapshot.term_starts if entry.index <= index]
+    if own_starts and leader_starts and own_starts[-1] != leader_starts[-1]:
+        raise DivergedLogError(index)
 
 
 def _restore_snapshot(state: RaftState, snapshot: RaftSnapshot) -> bool:

@@ -168,7 +168,7 @@ class RaftState:
         self.read_number = 0
         self.progress = {peer: self.new_progress() for peer in self.peers}
         self.first_index = self.log.last_index + 1
-        self.append_entries([(RaftEntryKind.EMPTY, b"")])
+        self.append_entries([(RaftEntryKind.EMPTY, self.rng.randbytes(8))])
 
     def new_progress(self) -> FollowerProgress:
         return FollowerProgress(self.log.last_index + 1, self.settings.window)

@@ -16,7 +16,7 @@ class DivergedLogError(AssertionError):
 
 class RaftEntryKind(IntEnum):
     DATA = 0  # payload for the state machine
-    EMPTY = 1  # a new leader's first entry, which commits those of earlier terms
+    EMPTY = 1  # a new leader's first entry, which commits those of earlier terms; its data is random
     CONFIG = 2  # an encoded RaftMemberConfig, effective once committed
 
 
@@ -53,12 +53,17 @@ class RaftMemberConfig(msgspec.Struct, frozen=True):
 
 
 class RaftSnapshot(msgspec.Struct, frozen=True):
-    """Holds the state after the entry at `index`. The core handles only the metadata; the driver stores and attaches `data`."""
+    """Holds the state after the entry at `index`. The core handles only the metadata; the driver stores and attaches `data`.
+
+    `term_starts` holds the first entries of the latest leaders. They identify the history, because members that were restored from
+    earlier copies of their disks reuse indices and terms.
+    """
 
     index: int = 0
     term: int = 0
     config: RaftMemberConfig = RaftMemberConfig()
     data: bytes = b""
+    term_starts: list[RaftEntry] = []
 
 
 class HardState(msgspec.Struct, frozen=True, array_like=True):
