@@ -169,11 +169,11 @@ def init_cluster(
         "AdvertiseAddr": bracket_ipv6(address),
         "DataPathEncryption": is_encrypted,
         "DefaultIPv6": is_ipv6(address) or needs_ipv6,
+        "RebalanceStateless": True,
         "Spec": {"Labels": {CLUSTER_NAME_LABEL: name}},
     }
     _enter_cluster(daemon, "/swarm/init", request)
     wait_until(lambda: list_nodes(daemon)[0].is_reachable_manager, "the manager to restart", report)
-    daemon.post("/shoal/v1/cluster/balance", {"Stateless": True})
 
 
 def _enter_cluster(daemon: DaemonClient, path: str, request: dict[str, Any]) -> None:

@@ -27,12 +27,11 @@ class RebalanceRequest(Spec, frozen=True, kw_only=True):
     """A request to start or configure rebalancing.
 
     `now` moves tasks until the cluster is balanced. `always` enables rebalancing whenever a node joins or recovers, and None leaves
-    that setting unchanged. `stateless` enables it only for the tasks that move unnoticed.
+    that setting unchanged.
     """
 
     now: bool = False
     always: bool | None = None
-    stateless: bool = False
 
 
 class RebalanceApi(Endpoints):
@@ -65,8 +64,6 @@ class RebalanceApi(Endpoints):
             changed = cluster
             if body.always is not None:
                 changed = replace(changed, auto_rebalance=body.always, auto_rebalance_stateless=False)
-            if body.stateless:
-                changed = replace(changed, auto_rebalance_stateless=True)
             if body.now:
                 changed = replace(changed, rebalancing_since=view.now, rebalancing_stateless_only=False)
             return [PutObject(changed)] if changed != cluster else [], None

@@ -305,6 +305,7 @@ def _apply_init_request(cluster: Cluster, body: SwarmInitRequest) -> Cluster:
         data_path_port=body.data_path_port or cluster.data_path_port,
         data_path_encryption=body.data_path_encryption,
         default_ipv6=body.default_ipv6,
+        auto_rebalance_stateless=body.rebalance_stateless,
         default_addr_pool=body.default_addr_pool or cluster.default_addr_pool,
         subnet_size=body.subnet_size or cluster.subnet_size,
     )

@@ -22,6 +22,7 @@ class SwarmInitRequest(Spec, frozen=True, kw_only=True):
     data_path_port: int = 0
     data_path_encryption: bool = False
     default_ipv6: bool = field(default=False, name="DefaultIPv6")
+    rebalance_stateless: bool = False
     default_addr_pool: list[str] = []
     subnet_size: int = 0
     force_new_cluster: bool = False

@@ -187,7 +187,7 @@ class FakeHost:
             node = world.nodes[path.split("/")[2]]
             status = self._manager_status() if body["Role"] == "manager" else None
             world.change(f"update {node['ID']}", lambda: node.update(Spec=body, ManagerStatus=status))
-        elif not path.endswith("/balance"):
+        else:
             world.change(f"{self.facts.hostname} {path}", lambda: self._enter_cluster(body))
         return None
 
