@@ -60,13 +60,11 @@ class ClosedPorts(Spec, frozen=True, kw_only=True):
     """Lists the published and routed TCP `ports` on which a running task accepts no connections. Long lists are truncated.
 
     `loopback` holds those of them that are open on localhost only, and `listening` the ports that do accept connections.
-    `internal` holds those that are open only on a network other than ingress.
     """
 
     ports: list[int] = []
     loopback: list[int] = []
     listening: list[int] = []
-    internal: list[int] = []
 
 
 UNKNOWN_EXIT_CODE = 255  # for an exit that was not observed, as after a reboot

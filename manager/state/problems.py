@@ -105,11 +105,6 @@ def find_port_problem(view: StoreView, service: Service) -> ServiceProblem | Non
 
 def explain_closed_ports(closed: set[int], report: ClosedPorts) -> tuple[str, str]:
     """Return the cause, which needs a subject before it, and the remedy."""
-    if internal := closed.intersection(report.internal):
-        cause = (
-            f"listens on {format_ports(internal)} only at its own name, which routes and published ports do not reach"
-        )
-        return cause, "make the application listen on 0.0.0.0"
     if loopback := closed.intersection(report.loopback):
         return f"listens on {format_ports(loopback)} only on localhost", "make the application listen on 0.0.0.0"
     cause = f"does not listen on {format_ports(closed)}"

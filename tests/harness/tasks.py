@@ -113,6 +113,9 @@ class FakeHost:
     async def list_tcp_sockets(self, task_id: str, *, listening: bool) -> list[TcpSocket]:
         return []
 
+    async def forward_ingress_port(self, task_id: str, listener: TcpSocket) -> None:
+        await self._record_call("forward", task_id)
+
     async def is_busy(self, task_id: str) -> bool:
         return False
 

@@ -133,7 +133,7 @@ def test_hostnames_resolve_on_other_nodes_and_a_server_binds_its_name(lab: Clust
     lab.cluster.until(lambda: fetch("db") == fetch("postgres") == "hello", "both names reach the server")
     lab.cluster.until(lambda: fetch(fetch("plain")), "the default hostname resolves")
 
-    def list_problems() -> str:
-        return str(call_host_api(manager, "/shoal/v1/cluster/status?stack=names")["Problems"])
+    def fetch_published() -> set[str]:
+        return {lab.outside("curl", "-sSf", "--max-time", "5", f"http://{host.ip}:8080/") for host in lab.hosts}
 
-    lab.cluster.until(lambda: "port 80 only at its own name" in list_problems(), "status explains the published port")
+    lab.cluster.until(lambda: fetch_published() == {"hello\n"}, "the published port works on every node")

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from datetime import UTC, datetime
 from functools import partial
 
-from common.model import Task, TaskStatus
+from common.model import TaskStatus
 from common.model.task import ClosedPorts
 from common.protocol.wire import Assignments
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
@@ -52,7 +52,7 @@ class TaskAgent:
             self._expected_ports,
             partial(host.list_tcp_sockets, listening=True),
             self._report_closed_ports,
-            self._get_task,
+            self._executor.forward_bound_ports,
         )
         self._loading_watcher = LoadingWatcher(self._reconciler.list_loading_tasks, host.is_busy, self._report_activity)
         self._state_changed = asyncio.Event()
@@ -85,9 +85,6 @@ class TaskAgent:
             for task in self._assignments.tasks.values()
             if self._reconciler.has_visible_sockets(task.id)
         }
-
-    def _get_task(self, task_id: str) -> Task | None:
-        return self._assignments.tasks.get(task_id)
 
     def _report_closed_ports(self, task_id: str, closed: ClosedPorts | None) -> None:
         self._reconciler.record_closed_ports(task_id, closed)

@@ -67,6 +67,9 @@ class TaskContainerHost(Protocol):
     async def list_tcp_sockets(self, task_id: str, *, listening: bool) -> Sequence[TcpSocket]:
         """Return the container's listening sockets or its connections. The result is empty unless it is running."""
 
+    async def forward_ingress_port(self, task_id: str, listener: TcpSocket) -> None:
+        """Deliver routes and published ports to a listener on another network than ingress. Idempotent."""
+
     async def is_busy(self, task_id: str) -> bool:
         """Return whether the container is using or waiting for a processor or a disk at this moment."""
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -18,12 +18,14 @@ from structlog.contextvars import bound_contextvars
 
 from common.aio.backoff import Backoff
 from common.aio.supervise import describe_failure
+from common.errors import ShoalError
 from common.net.tcp_sockets import TcpSocket
 from common.protocol.wire import Assignments
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ObservedContainer, TaskContainerHost
 from worker.agent.draining import request_wait_limit, wait_for_requests
 from worker.agent.metrics import SessionMetrics
+from worker.network.services.bound_ports import find_bound_listeners
 
 STARTS_PER_CPU = 4
 DELIVERY_RETRY_DELAY = 5.0  # seconds
@@ -70,6 +72,7 @@ class TaskActionExecutor:
         if action.kind is TaskActionKind.CHECK_PORTS:
             await asyncio.sleep(action.delay)
             listeners = await self._list_sockets(action.task_id, listening=True)
+            await self.forward_bound_ports(action.task_id, action.ports, listeners)
             self.report(TaskActionResult(action=action, listeners=listeners))
             return
         try:
@@ -99,6 +102,19 @@ class TaskActionExecutor:
         if ports and (task := assignments.tasks.get(task_id)):
             limit = request_wait_limit(task, assignments.endpoints.values(), timeout)
             await wait_for_requests(task, ports, partial(self._list_sockets, task_id, listening=False), limit)
+
+    async def forward_bound_ports(self, task_id: str, ports: Collection[int], listeners: Sequence[TcpSocket]) -> bool:
+        """Forward those `ports` that the task has bound to its own name, and return whether there are any."""
+        task = self.assignments().tasks.get(task_id)
+        bound = find_bound_listeners(task, ports, listeners) if task else []
+        for listener in bound:
+            try:
+                await self.host.forward_ingress_port(task_id, listener)
+            except (ShoalError, OSError) as error:
+                log.warning(
+                    "failed to forward a port to the task's address", port=listener.local_port, error=str(error)
+                )
+        return bool(bound)
 
     async def _list_sockets(self, task_id: str, *, listening: bool) -> Sequence[TcpSocket]:
         try:

@@ -83,6 +83,7 @@ class EngineTaskHost:
         self._files = TaskSecretConfigFiles(self.settings.state / "tasks")
         self._project_mounts = ProjectMountPreparer(self.images, self.volumes)
         self._container_ids: dict[str, str] = {}
+        self._forwarded_listeners: dict[str, set[TcpSocket]] = {}
         self._observed_at_ns = 0
         self._is_host_stopping = False
 
@@ -181,6 +182,13 @@ class EngineTaskHost:
             return []
         return await asyncio.to_thread(read_tcp_sockets, process_net_dir(container.state.pid), listening=listening)
 
+    async def forward_ingress_port(self, task_id: str, listener: TcpSocket) -> None:
+        container_id = self._container_id(task_id)
+        forwarded = self._forwarded_listeners.setdefault(task_id, set())
+        if listener not in forwarded:
+            await self.networks.forward_ingress_port(container_id, listener)
+            forwarded.add(listener)
+
     async def is_busy(self, task_id: str) -> bool:
         try:
             container = self.containers.get(self._container_id(task_id))
@@ -194,6 +202,7 @@ class EngineTaskHost:
                 await self._slot_volumes.remove_container(self.containers.get(id))
             self._container_ids.pop(task_id, None)
             self.hooks.clear_state(id)
+        self._forwarded_listeners.pop(task_id, None)
         self._files.remove(task_id)
 
     async def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:

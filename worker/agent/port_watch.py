@@ -10,7 +10,6 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from ipaddress import ip_interface
 
 from common.model import Task
 from common.model.task import ClosedPorts
@@ -32,32 +31,13 @@ def published_target_ports(task: Task, endpoints: Mapping[str, ServiceEndpoint])
     return {port.target_port for port in ports if port.protocol == "tcp"}
 
 
-def internal_addresses(task: Task) -> set[str]:
-    """Return the task's addresses to which neither routes nor published ports deliver."""
-    attachments = task.networks_attachments
-    others = [each for each in attachments if not (each.network and each.network.spec.ingress)]
-    if len(others) == len(attachments):
-        return set()
-    has_host_ports = any(port.publish_mode == "host" for port in task.endpoint_ports)
-    if has_host_ports and any(each.gw_priority > 0 for each in others):
-        return set()  # host ports deliver to the network of the default route
-    return {str(ip_interface(address).ip) for each in others for address in each.addresses}
-
-
-def find_closed_ports(
-    expected: Collection[int], listeners: Iterable[TcpSocket], unreachable_addresses: Collection[str] = ()
-) -> ClosedPorts | None:
+def find_closed_ports(expected: Collection[int], listeners: Iterable[TcpSocket]) -> ClosedPorts | None:
     """Compare a container's listening sockets with its expected ports. Return None if all of those accept connections."""
     reachable = set[int]()
     loopback = set[int]()
-    internal = set[int]()
     for listener in listeners:
-        if listener.local_address.is_loopback:
-            loopback.add(listener.local_port)
-        elif str(listener.local_address) in unreachable_addresses:
-            internal.add(listener.local_port)
-        else:
-            reachable.add(listener.local_port)
+        ports = loopback if listener.local_address.is_loopback else reachable
+        ports.add(listener.local_port)
 
     closed = set(expected) - reachable
     if not closed:
@@ -65,8 +45,7 @@ def find_closed_ports(
     return ClosedPorts(
         ports=sorted(closed)[:MAX_LISTED_PORTS],
         loopback=sorted(closed & loopback)[:MAX_LISTED_PORTS],
-        listening=sorted(reachable | (internal - closed))[:MAX_LISTED_PORTS],
-        internal=sorted(closed & internal)[:MAX_LISTED_PORTS],
+        listening=sorted(reachable)[:MAX_LISTED_PORTS],
     )
 
 
@@ -89,9 +68,9 @@ class PortWatcher:
         expected_ports: Callable[[], Mapping[str, Collection[int]]],
         list_listeners: Callable[[str], Awaitable[Sequence[TcpSocket]]],
         report: Callable[[str, ClosedPorts | None], None],
-        get_task: Callable[[str], Task | None],
+        forward_bound_ports: Callable[[str, Collection[int], Sequence[TcpSocket]], Awaitable[bool]],
     ) -> None:
-        self._get_task = get_task
+        self._forward_bound_ports = forward_bound_ports
         self._expected_ports = expected_ports
         self._list_listeners = list_listeners
         self._report = report
@@ -126,11 +105,12 @@ class PortWatcher:
     async def _check(self, task_id: str, watched: _WatchedTask) -> None:
         watched.rounds += 1
         if watched.rounds <= FREQUENT_CHECKS or watched.rounds % SLOW_CHECK_ROUNDS == 0:
-            task = self._get_task(task_id)
-            unreachable = internal_addresses(task) if task else ()
             with suppress(OSError):  # the next round tries again
-                watched.closed = find_closed_ports(watched.expected, await self._list_listeners(task_id), unreachable)
-                watched.is_open = watched.closed is None
+                listeners = await self._list_listeners(task_id)
+                is_forwarded = await self._forward_bound_ports(task_id, watched.expected, listeners)
+                watched.closed = find_closed_ports(watched.expected, listeners)
+                # A forwarded port stays watched, because a restarted container has lost the rule.
+                watched.is_open = watched.closed is None and not is_forwarded
 
         if watched.is_open or watched.rounds > 1:  # in its first round, the task may have started a moment ago
             self._report(task_id, watched.closed)

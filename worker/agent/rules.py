@@ -314,7 +314,7 @@ def build_action(kind: TaskActionKind, task_id: str, tracked: TrackedTask) -> Ta
         case TaskActionKind.PREPARE | TaskActionKind.RENEW | TaskActionKind.DELIVER:
             return TaskAction(kind, task_id, tracked.task)
         case TaskActionKind.CHECK_PORTS:
-            return TaskAction(kind, task_id, delay=tracked.readiness.next_check_delay)
+            return TaskAction(kind, task_id, ports=tracked.checked_ports, delay=tracked.readiness.next_check_delay)
         case TaskActionKind.STOP:
             return TaskAction(kind, task_id, ports=tracked.route_ports)
     return TaskAction(kind, task_id)

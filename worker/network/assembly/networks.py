@@ -24,6 +24,7 @@ from common.model import IPAM, Network, NetworkInspect, NetworkSpec, WireGuard
 from common.model.container import EndpointSettings
 from common.model.web import ProxyListenConfig
 from common.net.mtu import MTU_OPTION
+from common.net.tcp_sockets import TcpSocket
 from common.protocol.data_path import DataPathProbe, DataPathReport
 from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import Peer, ServiceEndpoint
@@ -479,6 +480,10 @@ class LocalNetworkManager:
     def interface_stats(self, container_id: str) -> dict[str, dict[str, int]]:
         """Return the counters of each interface (rx_bytes, tx_packets and so on), named as in Docker's stats."""
         return self._sandboxes.interface_stats(container_id)
+
+    async def forward_ingress_port(self, container_id: str, listener: TcpSocket) -> None:
+        """Deliver ingress traffic to a listener on another of the container's networks."""
+        await self._sandboxes.forward_ingress_port(container_id, listener)
 
     def _build_network(self, spec: NetworkSpec) -> Network:
         now = datetime.now(UTC)

@@ -19,6 +19,7 @@ import structlog
 
 from common.errors import Forbidden, InvalidArgument, NotFound, ShoalError
 from common.model.container import EndpointSettings
+from common.net.tcp_sockets import TcpSocket
 from worker.host.locks import KeyedLocks
 from worker.network.base import ExtraHost, NetworkAttachmentRequest, NetworkSandbox, NetworkSandboxSpec
 from worker.network.firewall.antispoofing import AntiSpoofing
@@ -37,7 +38,7 @@ from worker.network.overlay.bridges import BridgeManager
 from worker.network.overlay.gratuitous_arp import announce_mac
 from worker.network.sandbox import plumbing
 from worker.network.sandbox.plumbing import DefaultRoute, SandboxInterfaceSpec
-from worker.network.services import return_path
+from worker.network.services import bound_ports, return_path
 
 log = structlog.get_logger()
 
@@ -345,6 +346,12 @@ class NetworkSandboxes:
                     return_path.install_return_path_rules, self.records.namespace_path(record.id), endpoint.interface
                 )
                 await self.threads.run(install)
+
+    async def forward_ingress_port(self, container_id: str, listener: TcpSocket) -> None:
+        path = self.records.namespace_path(container_id)
+        for endpoint in self.get_record(container_id).endpoints:
+            if self._network(endpoint).model.spec.ingress:
+                await self.threads.run(partial(bound_ports.forward_to_listener, path, endpoint.interface, listener))
 
     async def _prepare_interface(self, network: LiveNetwork, endpoint: NetworkEndpoint) -> SandboxInterfaceSpec:
         await self.bridges.set_up(network)

@@ -111,7 +111,6 @@ async def test_route_of_an_unhealthy_task_is_down(manager: Api) -> None:
         ({"ports": ["8080:81"]}, ClosedPorts(ports=[81], listening=[80]), "error", "port 81, only on port 80"),
         ({"ports": ["8080:80"]}, ClosedPorts(ports=[80], loopback=[80]), "error", "port 80 only on localhost"),
         ({"ports": ["8080:80", "8443:443"]}, ClosedPorts(ports=[443], listening=[80]), "warning", "port 443"),
-        (ROUTE, ClosedPorts(ports=[80], internal=[80]), "error", "port 80 only at its own name"),
         (ROUTE, ClosedPorts(ports=[80]), "error", "port 80 or any other port"),
     ],
 )

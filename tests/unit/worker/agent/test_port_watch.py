@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Collection
+from unittest.mock import AsyncMock
 
 from msgspec.structs import replace
 
@@ -54,7 +55,7 @@ def test_watcher_reports_a_closed_port_until_it_opens_and_then_stops_checking() 
         return listeners
 
     async def scenario(_: object) -> None:
-        watcher = PortWatcher(lambda: expected, list_listeners, reports.__setitem__, lambda _: task())
+        watcher = PortWatcher(lambda: expected, list_listeners, reports.__setitem__, AsyncMock(return_value=False))
         running = asyncio.create_task(watcher.run())
         watcher.wake()
         await asyncio.sleep(1.5)
