@@ -3,6 +3,7 @@
 import hashlib
 import shutil
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -13,10 +14,10 @@ from tests.release.distributions.debian import CACHE
 
 BASE_IMAGE = "example/debian:12"
 _PACKAGES = (
-    "apache2 gunicorn libapache2-mod-php mariadb-server nginx php-xml postgresql-15 python3-celery python3-django "
+    "apache2 gunicorn libapache2-mod-php mariadb-server nginx php-fpm php-xml postgresql-15 python3-django "
     "python3-flask python3-psycopg2 python3-redis python3-websockets rabbitmq-server redis-server wordpress"
 )
-# Overrides Debian 12's Celery, whose Kombu 5.2 can stop consuming after any restart of Redis.
+# Debian 12's Celery has Kombu 5.2, which can stop consuming after any restart of Redis.
 _CELERY_REQUIREMENT = "celery[redis]==5.5.3"
 _UNNEEDED_PATHS = (
     "var/cache/apt var/lib/apt var/lib/mysql/* var/lib/postgresql/* var/lib/rabbitmq/mnesia/* "
@@ -27,28 +28,34 @@ _TIMEOUT = 3600  # seconds
 
 def base_image() -> bytes:
     """Return the image's archive. The first call on a machine takes a few minutes."""
-    fingerprint = hashlib.sha256(f"{_PACKAGES} {_UNNEEDED_PATHS}".encode()).hexdigest()[:12]
+    layers = [
+        _read_cached_layer(f"{_PACKAGES} {_UNNEEDED_PATHS}", _build_debian_layer),
+        _read_cached_layer(_CELERY_REQUIREMENT, _build_celery_layer),
+    ]
+    return archive(layers, [], {"Env": ["PATH=/usr/local/bin:/usr/sbin:/usr/bin", "LANG=C.UTF-8"]})
+
+
+def _read_cached_layer(inputs: str, build: Callable[[Path], Path]) -> bytes:
+    fingerprint = hashlib.sha256(inputs.encode()).hexdigest()[:12]
     cached = CACHE / f"apps-{fingerprint}.tar"
     if not cached.exists():
         CACHE.mkdir(exist_ok=True)
         with TemporaryDirectory(dir=CACHE) as directory:
-            shutil.move(_build_layer(Path(directory)), cached)
-    layers = [cached.read_bytes(), _build_celery_layer()]
-    return archive(layers, [], {"Env": ["PATH=/usr/local/bin:/usr/sbin:/usr/bin", "LANG=C.UTF-8"]})
+            shutil.move(build(Path(directory)), cached)
+    return cached.read_bytes()
 
 
-def _build_celery_layer() -> bytes:
-    with TemporaryDirectory() as directory:
-        target = Path(directory, "usr/local/lib/python3.11/dist-packages")
-        options = (f"--target={target}", "--python-version=3.11.2", "--only-binary=:all:")
-        run(sys.executable, "-m", "pip", "install", *options, _CELERY_REQUIREMENT, timeout=_TIMEOUT)
+def _build_celery_layer(directory: Path) -> Path:
+    target = directory / "usr/local/lib/python3.11/dist-packages"
+    options = (f"--target={target}", "--python-version=3.11.2", "--only-binary=:all:")
+    run(sys.executable, "-m", "pip", "install", *options, _CELERY_REQUIREMENT, timeout=_TIMEOUT)
 
-        layer = Path(directory, "layer.tar")
-        run("tar", "--create", f"--file={layer}", f"--directory={directory}", "usr")
-        return layer.read_bytes()
+    layer = directory / "layer.tar"
+    run("tar", "--create", f"--file={layer}", f"--directory={directory}", "usr")
+    return layer
 
 
-def _build_layer(directory: Path) -> Path:
+def _build_debian_layer(directory: Path) -> Path:
     root = directory / "root"
     mirror = run(str(REPO / "packaging/mirror")).strip()
     run("unshare", "--mount", "debootstrap", "--variant=minbase", "bookworm", str(root), mirror, timeout=_TIMEOUT)
