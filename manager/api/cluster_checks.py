@@ -11,9 +11,9 @@ from common.protocol.checkup import ERROR, WARNING, DoctorFinding, certificate_e
 from common.upgrade_lease import HEARTBEAT_LABEL, find_active_lease
 from common.web.service_routes import explicit_web_routes, is_private_hostname
 from manager.api import volume_checks
-from manager.api.verdict import ServiceAssessor
-from manager.api.web_details import PORT_CONFLICT_HINT
 from manager.dispatcher.proxy_config import services_with_routes
+from manager.findings.verdict import ServiceAssessor
+from manager.findings.web_details import PORT_CONFLICT_HINT
 from manager.recovery.backup.schedule import describe_cluster_backup_problem
 from manager.registry.replication import is_fully_replicated
 from manager.scheduling.allocator.nodes import ingress_exhaustion_warnings, subnet_overlap_warnings

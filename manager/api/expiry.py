@@ -14,8 +14,8 @@ from common.identity.certificate import first_to_expire
 from common.model import Cluster, Credential, Secret, Token, User
 from common.model.user import CERTIFICATE, TOKEN
 from common.protocol.checkup import WARNING, DoctorFinding, certificate_expiry_findings, expiry_findings
-from manager.api.web_details import inspect_custom_certificate
 from manager.dispatcher.proxy_config import services_with_routes
+from manager.findings.web_details import inspect_custom_certificate
 from manager.state.user_credentials import iter_credentials
 from manager.store.base import StoreView
 

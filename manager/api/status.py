@@ -22,9 +22,9 @@ from manager.api import cluster_checks, serializers
 from manager.api.base import Endpoints
 from manager.api.services import MAX_INLINE_SERVICES
 from manager.api.summaries import stack_name_of
-from manager.api.verdict import ServiceAssessor, ServiceVerdict, public_hostnames
 from manager.api.volume_checks import loss_findings, replica_findings
 from manager.api.web import service_urls
+from manager.findings.verdict import ServiceAssessor, ServiceVerdict, public_hostnames
 from manager.scheduling.scheduler.replicas import has_current_replica, replication_lag
 from manager.stacks.builds import describe_sync_failure, describe_sync_remedy
 from manager.state.health import CONVERGING

@@ -14,9 +14,9 @@ from common.model.web import HTTP_PORT, HTTPS_PORT, TLS_OFF
 from common.protocol.checkup import ERROR
 from common.web.idn import display_hostname
 from common.web.service_routes import is_localhost_name
-from manager.api import route_problems, web_details
 from manager.api.base import Endpoints
-from manager.api.verdict import ServiceAssessor
+from manager.findings import route_problems, web_details
+from manager.findings.verdict import ServiceAssessor
 from manager.state.health import assess_health
 from manager.state.problems import CERTIFICATE, exposed_port
 from manager.state.served_routes import served_web_routes

@@ -15,8 +15,8 @@ from common.net.error_messages import describe_request_error
 from common.net.outbound import outbound_request
 from common.protocol.checkup import WARNING, DoctorFinding, clock_skew_findings
 from common.web.service_routes import acme_hostnames, explicit_web_routes
-from manager.api.verdict import public_hostnames
 from manager.dispatcher.proxy_config import services_with_routes
+from manager.findings.verdict import public_hostnames
 from manager.state.lookup import node_name, summarize_names
 from manager.state.web_certificates import get_web_config
 from manager.store.base import StoreView

@@ -1,4 +1,4 @@
-"""Computes the health of a service's tasks. The API, the metrics and the verdict (manager/api/verdict.py) use this one result."""
+"""Computes the health of a service's tasks. The API, the metrics and the verdict (manager/findings/verdict.py) use this one result."""
 
 from __future__ import annotations
 

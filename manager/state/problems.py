@@ -1,6 +1,6 @@
 """Turns a service's health and its tasks' port reports into problems, each with a severity and a remedy.
 
-manager/api/verdict.py adds the problems of routes, DNS records and certificates.
+manager/findings/verdict.py adds the problems of routes, DNS records and certificates.
 """
 
 from __future__ import annotations
@@ -32,6 +32,8 @@ class ServiceProblem(NamedTuple):
     level: str
     text: str
     remedy: str = ""
+    is_pending: bool = False  # the first order of a certificate is still running
+    secret_id: str = ""  # the secret that holds the affected certificate
 
 
 def find_task_problem(service: Service, health: ServiceHealth) -> ServiceProblem | None:

@@ -1,7 +1,7 @@
 """Decides whether each service of a revision has reached its definition, and so whether the deploy has succeeded.
 
 The result is stored in the revision by manager/loops/deployments.py, and is history from then on. Whether a service works now is a
-separate question, for manager/api/verdict.py.
+separate question, for manager/findings/verdict.py.
 
     DEPLOYING ──▶ STABLE or COMPLETED     it has worked for its monitor period, or has exited successfully
               ──▶ FAILED                  it can still become STABLE or COMPLETED, until a later revision replaces it

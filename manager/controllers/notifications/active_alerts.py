@@ -14,7 +14,6 @@ from common.model import Alert, Node, Service, Stack, Task
 from common.protocol import wire
 from manager.api.doctor import request_node_report
 from manager.api.expiry import find_expiring
-from manager.api.verdict import public_hostnames
 from manager.context import Context
 from manager.controllers.notifications.alert_rules import (
     cluster_alerts,
@@ -24,6 +23,7 @@ from manager.controllers.notifications.alert_rules import (
     stack_alerts,
 )
 from manager.dispatcher.proxy_config import services_with_routes
+from manager.findings.verdict import public_hostnames
 from manager.state.health import HEALTHY, assess_health
 from manager.state.lookup import node_name
 from manager.store.base import ObjectChange, StoreView

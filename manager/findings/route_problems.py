@@ -13,7 +13,7 @@ from common.protocol.checkup import ERROR, WARNING
 from common.web.idn import display_hostname
 from common.web.route_support import has_gated_access_control
 from common.web.service_routes import acme_hostnames, closed_traefik_paths
-from manager.api.web_details import PORT_CONFLICT_HINT
+from manager.findings.web_details import PORT_CONFLICT_HINT
 from manager.state.health import ServiceHealth
 from manager.state.lookup import node_name, redact_if_hidden, summarize_names
 from manager.state.problems import (
@@ -113,7 +113,7 @@ def find_acme_problems(view: StoreView, route: WebRoute) -> Iterator[ServiceProb
             remedy = "wait, and check again with `shoal status`"
         else:
             remedy = f"fix the cause, then retry with `shoal web renew {route.host}`"
-        yield ServiceProblem(CERTIFICATE, ERROR if has_failed else WARNING, error, remedy)
+        yield ServiceProblem(CERTIFICATE, ERROR if has_failed else WARNING, error, remedy, is_pending=is_pending)
 
 
 def _nodes_without_route_options(view: StoreView) -> list[str]:

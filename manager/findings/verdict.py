@@ -13,9 +13,9 @@ from common.model import Secret, Service, WebRoute
 from common.protocol.checkup import ERROR, WARNING
 from common.web.idn import display_hostname
 from common.web.service_routes import explicit_web_routes, is_private_hostname, route_hostnames, terminates_tls
-from manager.api import route_problems
-from manager.api.web_details import CustomCertificateStatus, custom_certificate_ids, inspect_custom_certificate
 from manager.dispatcher.proxy_config import services_with_routes
+from manager.findings import route_problems
+from manager.findings.web_details import CustomCertificateStatus, custom_certificate_ids, inspect_custom_certificate
 from manager.state.health import HEALTHY, ServiceHealth, assess_health
 from manager.state.problems import (
     CERTIFICATE,
@@ -97,7 +97,8 @@ class ServiceAssessor:
         yield from route_problems.find_acme_problems(view, route)
 
         for finding in self.custom_certificate(route).findings:
-            yield ServiceProblem(CERTIFICATE, finding.level, f"{finding.text}: {finding.next}")
+            text = f"{finding.text}: {finding.next}"
+            yield ServiceProblem(CERTIFICATE, finding.level, text, secret_id=self._certificate_secret_id(route))
         for setting in unenforced_access_controls(view, service.spec):
             if setting.host_path in ("", route.host_path):
                 yield ServiceProblem(ROUTE, WARNING, setting.reason)
@@ -112,8 +113,10 @@ class ServiceAssessor:
         """Inspect the certificate from a secret that nodes present for the route, if there is one."""
         if self._unseal is None or not terminates_tls(route):
             return CustomCertificateStatus(None, [])
-        secret_id = route.certificate or self._custom_certificate_ids.get(route.host, "")
-        return inspect_custom_certificate(self._view, route, secret_id, self._unseal)
+        return inspect_custom_certificate(self._view, route, self._certificate_secret_id(route), self._unseal)
+
+    def _certificate_secret_id(self, route: WebRoute) -> str:
+        return route.certificate or self._custom_certificate_ids.get(route.host, "")
 
     @cached_property
     def _custom_certificate_ids(self) -> dict[str, str]:

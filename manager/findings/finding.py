@@ -1,0 +1,126 @@
+"""Defines a finding, its kinds, and the names under which each kind is reported."""
+
+from __future__ import annotations
+
+from enum import Enum, StrEnum, auto, unique
+from typing import NamedTuple
+
+from common.protocol.checkup import DoctorFinding
+
+# The topics of notifications. A leader of an earlier release cannot resolve a stored alert with any other topic.
+SERVICES, NODES, QUORUM, CERTIFICATES, DISK, WEB, BACKUPS, UPDATES, ACCOUNTS, LOSSES, REPLICATION, DEPLOYS = TOPICS = (
+    "services",
+    "nodes",
+    "quorum",
+    "certificates",
+    "disk",
+    "web",
+    "backups",
+    "updates",
+    "accounts",
+    "losses",
+    "replication",
+    "deploys",
+)
+
+
+class Category(Enum):
+    """Determines where a finding is reported."""
+
+    FAULT = auto()  # everywhere
+    PROGRESS = auto()  # part of every deploy, so it causes no notification
+    PROBE = auto()  # known only to `doctor` and the notifier, which query the nodes
+    ADVICE = auto()  # nothing has failed, so only `doctor` reports it
+
+
+class SubjectType(StrEnum):
+    SERVICE = "service"
+    STACK = "stack"
+    VOLUME = "volume"
+    NODE = "node"
+    CLUSTER = "cluster"
+
+
+class KindSpec(NamedTuple):
+    """Holds the released names of a kind: its `check` in `status`, and its topics in `doctor` and in notifications.
+
+    Findings with the same alert topic and subject share one alert. An `alert_label` gives the kind a separate one, so that a
+    lasting warning does not hide the next outage of its subject.
+    """
+
+    subject_type: SubjectType
+    check: str
+    doctor_topic: str
+    alert_topic: str = ""
+    alert_label: str = ""
+    category: Category = Category.FAULT
+
+
+@unique
+class Kind(Enum):
+    TASKS = KindSpec(SubjectType.SERVICE, "tasks", "services", SERVICES)
+    UPDATE = KindSpec(SubjectType.SERVICE, "update", "updates", UPDATES)
+    PORT = KindSpec(SubjectType.SERVICE, "port", "services", SERVICES)
+    ROUTE = KindSpec(SubjectType.SERVICE, "route", "services", SERVICES)
+    PROXY = KindSpec(SubjectType.SERVICE, "proxy", "services", SERVICES)
+    DNS = KindSpec(SubjectType.SERVICE, "dns", "web", SERVICES)
+    CERTIFICATE = KindSpec(SubjectType.SERVICE, "certificate", "web", WEB)
+    CERTIFICATE_SECRET = KindSpec(SubjectType.SERVICE, "certificate", "certificates", CERTIFICATES)
+    DATA_LOCATION = KindSpec(SubjectType.SERVICE, "volumes", "volumes", REPLICATION, "data location")
+    SOCKET_GROUP = KindSpec(SubjectType.SERVICE, "services", "services", SERVICES, "Docker socket")
+    STARTING = KindSpec(SubjectType.SERVICE, "tasks", "services", category=Category.PROGRESS)
+    CERTIFICATE_PENDING = KindSpec(SubjectType.SERVICE, "certificate", "web", category=Category.PROGRESS)
+
+    DEPLOY = KindSpec(SubjectType.STACK, "deploy", "deploys", DEPLOYS)
+
+    DATA_LOSS = KindSpec(SubjectType.VOLUME, "volumes", "volumes", LOSSES)
+    REPLICAS = KindSpec(SubjectType.VOLUME, "volumes", "volumes", REPLICATION)
+    SLOW_SYNC = KindSpec(SubjectType.VOLUME, "volumes", "volumes", REPLICATION, "sync interval")
+    VOLUME_CONFLICT = KindSpec(SubjectType.VOLUME, "volumes", "volumes", REPLICATION, "conflict")
+    VOLUME_BACKUP = KindSpec(SubjectType.VOLUME, "backups", "backups", BACKUPS)
+
+    NODE_DOWN = KindSpec(SubjectType.NODE, "nodes", "nodes", NODES)
+    DISK_PRESSURE = KindSpec(SubjectType.NODE, "disk", "disk", DISK)
+    NODE_PROXY = KindSpec(SubjectType.NODE, "proxy", "web", WEB)
+    FIREWALL = KindSpec(SubjectType.NODE, "firewall", "firewall", NODES, "firewall")
+    PORT_CONFLICT = KindSpec(SubjectType.NODE, "ports", "ports", NODES, "ports")
+    ADDRESSES = KindSpec(SubjectType.NODE, "addresses", "addresses", NODES, "addresses")
+    OUTDATED_MANAGER = KindSpec(SubjectType.NODE, "versions", "versions", NODES, "release")
+    PROBED_DISK = KindSpec(SubjectType.NODE, "disk", "disk", DISK, category=Category.PROBE)
+    PROBED_BACKUPS = KindSpec(SubjectType.NODE, "backups", "backups", BACKUPS, category=Category.PROBE)
+    PROBED_EXPIRY = KindSpec(SubjectType.NODE, "certificates", "certificates", CERTIFICATES, category=Category.PROBE)
+
+    MANAGERS = KindSpec(SubjectType.CLUSTER, "quorum", "quorum", QUORUM)
+    EXPIRY = KindSpec(SubjectType.CLUSTER, "certificates", "certificates", CERTIFICATES)
+    REGISTRY_CREDENTIALS = KindSpec(SubjectType.CLUSTER, "accounts", "accounts", ACCOUNTS)
+    RECEIVER = KindSpec(SubjectType.CLUSTER, "messages", "messages", ACCOUNTS, "receiver")
+    CLUSTER_BACKUP = KindSpec(SubjectType.CLUSTER, "backups", "backups", BACKUPS)
+    BACKUP_TARGET = KindSpec(SubjectType.CLUSTER, "backups", "backups", BACKUPS, "target")
+
+
+class Finding(NamedTuple):
+    """Describes one problem. `level` is ERROR or WARNING, and `subject` is the name of the affected object, if there is one.
+
+    `alert_subject` replaces `subject` in the key of the finding's alert. Keys are stored, so a changed one is notified again.
+    """
+
+    kind: Kind
+    level: str
+    subject: str
+    text: str
+    remedy: str = ""
+    stack: str = ""
+    alert_subject: str | None = None
+
+    @classmethod
+    def from_doctor_finding(cls, kind: Kind, subject: str, finding: DoctorFinding) -> Finding:
+        return cls(kind, finding.level, subject, finding.text, finding.next)
+
+    @property
+    def node(self) -> str:
+        """The name of the node that the text calls "this node", or ""."""
+        return self.subject if self.kind.value.subject_type is SubjectType.NODE else ""
+
+    def to_doctor_finding(self) -> DoctorFinding:
+        topic = self.kind.value.doctor_topic
+        return DoctorFinding(level=self.level, topic=topic, text=self.text, next=self.remedy, node=self.node)

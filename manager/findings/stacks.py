@@ -1,0 +1,59 @@
+"""Finds deploys that are not in effect although the services may work, because they were rolled back or never applied."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from common.model import Revision, Service, Stack
+from common.model.stack import FAILED, ROLLED_BACK
+from common.protocol.checkup import WARNING
+from common.text.commits import format_commit
+from manager.findings.finding import Finding, Kind
+from manager.stacks.builds import describe_sync_remedy, find_failing_build
+from manager.state.progress import describe_revision
+from manager.store.base import StoreView
+
+STACK_ALERT_PREFIX = "stack "  # distinguishes a stack's alert from that of a service, whose name has no space
+
+
+def stack_findings(view: StoreView, stack: Stack) -> Iterator[Finding]:
+    yield from _sync_findings(stack)
+    yield from _rollback_findings(view, stack)
+
+
+def _sync_findings(stack: Stack) -> Iterator[Finding]:
+    """Report why a followed repository is not deployed. Each commit has its own alert, so each is notified once."""
+    name = stack.spec.name
+    remedy = describe_sync_remedy(name)
+    if stack.sync_error:
+        text = f"stack {name} cannot poll its repository: {stack.sync_error}"
+        yield Finding(Kind.DEPLOY, WARNING, name, text, remedy, name, f"{STACK_ALERT_PREFIX}{name}")
+
+    if build := find_failing_build(stack):
+        commit = format_commit(build.source.commit, build.source.subject)
+        text = f"stack {name} cannot deploy commit {commit}: {build.error}"
+        alert_subject = f"{STACK_ALERT_PREFIX}{name} at {format_commit(build.source.commit)}"
+        yield Finding(Kind.DEPLOY, WARNING, name, text, remedy, name, alert_subject)
+
+
+def _rollback_findings(view: StoreView, stack: Stack) -> Iterator[Finding]:
+    """Report a revision that was rolled back. Its alert lasts until the first affected service is deployed successfully."""
+    revision = stack.current_revision
+    ids = (progress.service_id for progress in revision.progress.values() if progress.state == ROLLED_BACK)
+    services = [service.spec.name for id in ids if (service := view.get(Service, id))]
+    if revision.status != FAILED or not services:
+        return
+
+    name = stack.spec.name
+    cause = describe_revision(view, revision)
+    text = f"revision {revision.number} of stack {name}{describe_origin(revision)} failed: {cause}"
+    yield Finding(Kind.DEPLOY, WARNING, name, text, "fix the cause, then deploy again", name, min(services))
+
+
+def describe_origin(revision: Revision) -> str:
+    """Return " from commit … by …", or "" if the revision has no commit."""
+    source = revision.source
+    if source is None:
+        return ""
+    commit = format_commit(source.commit, source.subject, uncommitted=source.uncommitted)
+    return f" from commit {commit} by {revision.author}"
