@@ -6,6 +6,7 @@ The cases are generated (field_cases.py). Each is valid for the admin, so a reje
 import pytest
 
 from common.model.policy import Setter
+from tests.harness.api_requests import forwarded_headers
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.conftest import manager
 from tests.unit.manager.api.entry_points import (
@@ -28,7 +29,6 @@ from tests.unit.manager.api.field_cases import (
     FieldCase,
     merge,
 )
-from tests.unit.manager.api.test_stack_isolation import forwarded_headers
 
 __all__ = ["cluster_objects", "manager"]
 

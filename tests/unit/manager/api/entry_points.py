@@ -31,14 +31,13 @@ from manager.loops.rollback import UpdateFailure, roll_back_service
 from manager.stacks.translate import PreparedDeployment, prepare_deployment
 from manager.state.scoped_view import SHARED_LABEL
 from manager.store.base import DeleteObject, PutObject
+from tests.harness.api_requests import deploy_request, forwarded_headers, project
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.field_cases import (
     Json,
     container,
 )
 from tests.unit.manager.api.test_gitops import URL, FakeRepository, GitOpsHarness
-from tests.unit.manager.api.test_stack_isolation import forwarded_headers
-from tests.unit.manager.api.test_stacks import deploy_request, project
 
 ADMIN, ALICE, VERA = Caller("root"), Caller("alice", DEPLOY, ("shop",)), Caller("vera", VIEW)
 SERVICE_PATH, STACK_PATH = "/shoal/v1/cluster/services/shop_web", f"{stacks.PATH}/shop"

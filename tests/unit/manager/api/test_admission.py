@@ -18,10 +18,8 @@ from manager.api.web import PATH as WEB
 from manager.loops.rollback import UpdateFailure, roll_back_service
 from manager.store.base import DeleteObject, PutObject
 from manager.validation.admission import admit_job_run
+from tests.harness.api_requests import STACKS, deploy_request, make_service_spec, project
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_services import make_service_spec
-from tests.unit.manager.api.test_stacks import PATH as STACKS
-from tests.unit.manager.api.test_stacks import deploy_request, project
 from tests.unit.manager.api.test_web import SHOP, create, traefik_labels
 
 MANAGER = Path(manager_package.__file__).parent

@@ -9,8 +9,8 @@ from common.model import Node, Service
 from common.model.service import ScalingStatus
 from manager.store.base import PutObject
 from manager.validation.admission import admit_replica_count
+from tests.harness.api_requests import create_and_settle, current_service_version, make_service_spec
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_services import create_and_settle, current_service_version, make_service_spec
 
 RULE = {"Min": 2, "Max": 10, "CPU": 70}
 

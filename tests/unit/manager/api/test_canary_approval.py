@@ -13,8 +13,8 @@ from manager.api.summaries import summarize_service
 from manager.controllers.notifications.alert_rules import alert_resolution_message, service_alerts
 from manager.state.canary import promote_canary
 from manager.store.base import ObjectChange, PutObject
+from tests.harness.api_requests import create_and_settle, current_service_version, make_service_spec
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_services import create_and_settle, current_service_version, make_service_spec
 
 PATH = "/shoal/v1/cluster/services/web/approve"
 AGENT = {"User-Agent": "shoal"}

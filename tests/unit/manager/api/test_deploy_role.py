@@ -14,9 +14,8 @@ from common.model.kinds import stored_name
 from common.model.node import AttachedContainer
 from manager.state.scoped_view import StackScopedView
 from manager.store.base import KINDS, PutObject
+from tests.harness.api_requests import STACKS, deploy_request, project
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_stacks import PATH as STACKS
-from tests.unit.manager.api.test_stacks import deploy_request, project
 
 ALICE = Caller("alice", "deploy", ("shop",))
 

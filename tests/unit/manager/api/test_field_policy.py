@@ -27,6 +27,7 @@ from common.model.policy import Rule, Setter, declared_fields
 from common.model.shared import Driver
 from common.model.web import WEB_SECRET_CONTEXTS, WebConfig
 from manager.store.base import PutObject
+from tests.harness.api_requests import forwarded_headers
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.entry_points import (
     ADMIN,
@@ -61,7 +62,6 @@ from tests.unit.manager.api.field_cases import (
     mount,
     port,
 )
-from tests.unit.manager.api.test_stack_isolation import forwarded_headers
 
 __all__ = ["cluster_objects"]
 

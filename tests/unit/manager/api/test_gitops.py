@@ -25,11 +25,11 @@ from manager.dispatcher.dispatcher import Dispatcher
 from manager.stacks.build_log import MAX_COMPRESSED_SIZE
 from manager.stacks.builds import with_build
 from manager.store.base import DeleteObject, PutObject
+from tests.harness.api_requests import forwarded_headers
 from tests.harness.controllers import SteppedController
 from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 from tests.unit.manager.api.api import NODE, POOLS, Api
-from tests.unit.manager.api.test_stack_isolation import forwarded_headers
 
 PATH = "/shoal/v1/cluster/stacks/shop"
 URL = "https://git.example/shop.git"

@@ -9,8 +9,8 @@ from common.model import BackupTarget, BackupTargetSpec, Cluster, Service
 from common.model.node import RootCA
 from manager.api.web import PATH
 from manager.store.base import PutObject
+from tests.harness.api_requests import make_service_spec
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_services import make_service_spec
 
 STACK = "/shoal/v1/cluster/stacks/shop"
 HOST = "shop.internal"

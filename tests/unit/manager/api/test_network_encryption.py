@@ -12,8 +12,8 @@ from common.upgrade_lease import LEASE_LABEL
 from manager.api.data_path import encryption
 from manager.api.data_path.exposure import find_missing_ipv6, find_unencrypted_networks
 from manager.store.base import PutObject
+from tests.harness.api_requests import STACKS, deploy_request, deploy_stack, project
 from tests.unit.manager.api.api import NODE, Api
-from tests.unit.manager.api.test_stacks import PATH, deploy_request, deploy_stack, project
 
 
 @pytest.fixture(autouse=True)
@@ -69,7 +69,7 @@ async def test_changed_empty_option_is_rejected(
     manager: Api, before: dict[str, str], after: dict[str, str], error: str
 ) -> None:
     await deploy_stack(manager, stack_request(**before))
-    _, message = await manager.expect_error("POST", f"{PATH}/shop", stack_request(**after))
+    _, message = await manager.expect_error("POST", f"{STACKS}/shop", stack_request(**after))
     assert error in message
 
 

@@ -25,10 +25,10 @@ from manager.controllers.registry_credentials.refresher import HELPER_REFRESH_IN
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.registry_auth import has_registry_credentials, unseal_service_credentials
 from manager.store.base import ObjectChange, PutObject
+from tests.harness.api_requests import deploy_request, deploy_stack, project
 from tests.harness.controllers import SteppedController
 from tests.unit.manager.api.api import NODE, POOLS, Api
 from tests.unit.manager.api.test_service_credentials import app_service_spec, encode_auth_header
-from tests.unit.manager.api.test_stacks import deploy_request, deploy_stack, project
 from worker.agent.images import select_pull_credentials
 
 REGISTRY_HOST = "registry.example.com"

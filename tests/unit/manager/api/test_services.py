@@ -15,14 +15,8 @@ from manager.loops import reaper
 from manager.store.base import PutObject
 from manager.store.tables import ObjectTables
 from manager.store.view import LiveStoreView
+from tests.harness.api_requests import JOB, Json, create_and_settle, current_service_version, make_service_spec
 from tests.unit.manager.api.api import Api
-
-Json = dict[str, Any]
-JOB: Json = {"Mode": {"ReplicatedJob": {}}}
-
-
-def make_service_spec(name: str = "web", **more: Any) -> Json:
-    return {"Name": name, "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}, **more}
 
 
 def container_overrides(**fields: Any) -> Json:
@@ -31,16 +25,6 @@ def container_overrides(**fields: Any) -> Json:
 
 def template_overrides(**fields: Any) -> Json:
     return {"TaskTemplate": {"ContainerSpec": {"Image": "busybox"}, **fields}}
-
-
-async def create_and_settle(manager: Api, **more: Any) -> str:
-    response = await manager.post("/services/create", make_service_spec(**more))
-    await manager.settle()
-    return str(response["ID"])
-
-
-async def current_service_version(manager: Api, id: str) -> str:
-    return str((await manager.get(f"/services/{id}"))["Version"]["Index"])
 
 
 async def test_service_is_found_by_id_name_or_id_prefix(manager: Api) -> None:

@@ -17,9 +17,9 @@ from common.protocol.slot_pins import PINS_PATH
 from manager.api.volume_checks import check_data_locations
 from manager.api.volumes import PATH as VOLUMES_PATH
 from manager.store.base import DeleteObject, PutObject
+from tests.harness.api_requests import ALICE, forwarded_headers
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_references import SHOP, deploy
-from tests.unit.manager.api.test_stack_isolation import ALICE, forwarded_headers
 
 
 @pytest.fixture(autouse=True)

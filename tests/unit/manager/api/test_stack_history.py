@@ -1,12 +1,12 @@
 """Tests the changes that a stack's history lists, and deploys that keep the content of secrets."""
 
 from common.model import Secret
+from tests.harness.api_requests import DIGEST, STACKS, deploy_request, deploy_stack, project, shop_request
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_stacks import DIGEST, PATH, deploy_request, deploy_stack, project, shop_request
 
 
 async def list_changes(manager: Api) -> list[list[str] | None]:
-    return [revision["Changes"] for revision in (await manager.get(f"{PATH}/shop"))["Revisions"]]
+    return [revision["Changes"] for revision in (await manager.get(f"{STACKS}/shop"))["Revisions"]]
 
 
 async def test_history_names_changed_settings_without_their_values(manager: Api) -> None:
@@ -33,16 +33,16 @@ async def test_changes_are_unknown_if_the_preceding_revision_was_dropped(manager
     for number in range(11):
         await deploy_stack(manager, deploy_request(project(web={"command": ["sleep", str(number)]})))
     assert await list_changes(manager) == [None, *[["web: command"]] * 9]
-    newest = (await manager.get(f"{PATH}/shop", projects="0"))["Revisions"][-1]
+    newest = (await manager.get(f"{STACKS}/shop", projects="0"))["Revisions"][-1]
     assert (newest["Status"], "Project" in newest) == ("deploying", False)
 
 
 async def test_deploy_can_keep_the_content_of_a_secret(manager: Api) -> None:
     request = shop_request() | {"KeepContents": ["secrets.key"]}
     del request["Contents"]["secrets.key"]
-    _, message = await manager.expect_error("POST", f"{PATH}/shop", request)
+    _, message = await manager.expect_error("POST", f"{STACKS}/shop", request)
     assert "secrets.key has no deployed content to keep" in message
     await deploy_stack(manager, shop_request())
     secrets = [*manager.store.view().all(Secret)]
-    assert not (await manager.post(f"{PATH}/shop", request))["Changed"]
+    assert not (await manager.post(f"{STACKS}/shop", request))["Changed"]
     assert [*manager.store.view().all(Secret)] == secrets

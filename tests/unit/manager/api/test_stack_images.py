@@ -10,8 +10,8 @@ from common.model.shared import Mount, Platform
 from common.model.user import UserSpec
 from manager.state.foreign_images import find_foreign_images
 from manager.store.base import PutObject
+from tests.harness.api_requests import STACKS, deploy_request, project
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_stacks import PATH, deploy_request, project
 
 ARM = {"OS": "linux", "Architecture": "arm64"}
 
@@ -28,30 +28,30 @@ def service_platforms(manager: Api) -> list[Platform]:
 
 
 async def test_missing_image_rejects_the_whole_deploy(manager: Api) -> None:
-    await manager.post(f"{PATH}/shop", deploy_request(project(web={})))
+    await manager.post(f"{STACKS}/shop", deploy_request(project(web={})))
     before = [*manager.store.view().all(Service)]
     request = deploy_request(project(web={"image": "busybox:typo"}, db={})) | {
         "Images": {"web": {"Error": "not found"}}
     }
     for query in ({}, {"dry-run": "1"}):
-        status, message = await manager.expect_error("POST", f"{PATH}/shop", request, **query)
+        status, message = await manager.expect_error("POST", f"{STACKS}/shop", request, **query)
         assert (status, message) == (400, "services.web.image: not found")
     assert [service.spec for service in manager.store.view().all(Service)] == [before[0].spec]
 
 
 async def test_platform_is_added_with_the_next_changed_image(manager: Api) -> None:
-    await manager.post(f"{PATH}/shop", pinned_request("a"))  # as versions before 0.2.0 deployed a built image
-    plan = await manager.post(f"{PATH}/shop", pinned_request("a", "one", Platforms=[ARM]))
+    await manager.post(f"{STACKS}/shop", pinned_request("a"))  # as versions before 0.2.0 deployed a built image
+    plan = await manager.post(f"{STACKS}/shop", pinned_request("a", "one", Platforms=[ARM]))
     assert (plan["Changed"], plan["Revision"]) == (False, 1)
 
-    await manager.post(f"{PATH}/shop", pinned_request("b", Platforms=[ARM]))
+    await manager.post(f"{STACKS}/shop", pinned_request("b", Platforms=[ARM]))
     assert service_platforms(manager) == [Platform(os="linux", architecture="arm64")]
-    assert not (await manager.post(f"{PATH}/shop", pinned_request("b")))["Changed"]
+    assert not (await manager.post(f"{STACKS}/shop", pinned_request("b")))["Changed"]
 
 
 async def test_build_inputs_stay_with_the_image_that_they_produced(manager: Api) -> None:
     async def deploy(request: dict[str, Any] | None, action: str = "") -> tuple[int, dict[str, str]]:
-        await manager.post(f"{PATH}/shop{action}", request)
+        await manager.post(f"{STACKS}/shop{action}", request)
         (stack,) = manager.store.view().all(Stack)
         return stack.current_revision.number, stack.current_revision.build_inputs
 
@@ -64,7 +64,7 @@ async def test_build_inputs_stay_with_the_image_that_they_produced(manager: Api)
 
 async def test_images_named_after_another_stack_are_foreign_to_a_deploy_user(manager: Api) -> None:
     for stack in ("shop", "shop-eu", "bank"):
-        await manager.post(f"{PATH}/{stack}", deploy_request(project(web={})))
+        await manager.post(f"{STACKS}/{stack}", deploy_request(project(web={})))
     names = ("shop-web", "shop-eu-web", "bank/core:1", "bankers", "busybox")
     mounts = [Mount(type="image", source=name, target=f"/{index}") for index, name in enumerate(names)]
     template = TaskSpec(container_spec=ContainerSpec(image="bank_web", mounts=mounts))

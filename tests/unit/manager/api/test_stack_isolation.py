@@ -44,14 +44,12 @@ from manager.state.lookup import object_names
 from manager.state.scoped_view import SHARED_LABEL, StackOwnership
 from manager.store.base import KINDS as STORED
 from manager.store.base import PutObject
+from tests.harness.api_requests import ALICE, BOB, STACKS, deploy_request, forwarded_headers, project
 from tests.harness.existence_leaks import nonexistent_name, normalize_response
 from tests.unit.manager.api.api import NODE, Api
 from tests.unit.manager.api.test_deploy_role import stack_service_spec
 from tests.unit.manager.api.test_registry import fake_digest, make_blob, put_manifest
-from tests.unit.manager.api.test_stacks import PATH as STACKS
-from tests.unit.manager.api.test_stacks import deploy_request, project
 
-ALICE, BOB = Caller("alice", "deploy", ("shop",)), Caller("bob", "deploy", ("blog",))
 USERS = {"shop": (ALICE, 8081), "blog": (BOB, 8082)}  # stack -> (user, port)
 FieldPath = tuple[str | int, ...]
 StatusAndBody = tuple[int, str]  # status and body
@@ -61,15 +59,6 @@ SHARED_OBJECTS = (
     ("network", "Id", {"Driver": "overlay"}),
 )
 STREAMING_PATHS = ("/shoal/v1/events", "/shoal/v1/users", "/shoal/v1/users/listener", "/shoal/v1/cluster/watch")
-VERSIONS = ("1.24", "1.52")  # oldest and newest Engine API versions
-
-
-def forwarded_headers(user: Caller, version: str = VERSIONS[-1]) -> dict[str, str]:
-    """Return the headers that a node adds when it forwards a user's request."""
-    caller.set_caller(user)
-    identity_headers = caller.caller_headers() | {FORWARDED_HEADER: version, "User-Agent": "shoal"}
-    caller.set_caller(caller.DAEMON)
-    return identity_headers
 
 
 def test_every_route_maps_to_a_kind_and_matches_its_role_permissions() -> None:

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from common.auth.caller import Caller
 from common.model import Node, StackVariables
 from manager.store.base import PutObject
+from tests.harness.api_requests import ALICE, BOB, forwarded_headers
 from tests.unit.manager.api.api import NODE, Api
-from tests.unit.manager.api.test_stack_isolation import ALICE, BOB, forwarded_headers
 
 PATH = "/shoal/v1/cluster/stacks/shop/variables"
 

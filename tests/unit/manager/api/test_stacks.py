@@ -27,34 +27,8 @@ from common.model.node import EngineDescription
 from manager.api import stacks
 from manager.stacks import revisions
 from manager.store.base import DeleteObject, PutObject
+from tests.harness.api_requests import DIGEST, STACKS, deploy_request, deploy_stack, project, shop_request
 from tests.unit.manager.api.api import NODE, Api
-
-PATH = "/shoal/v1/cluster/stacks"
-DIGEST = "sha256:" + "a" * 64
-
-
-def project(**services: Any) -> dict[str, Any]:
-    return {"services": {name: {"image": "busybox", **service} for name, service in services.items()}}
-
-
-def deploy_request(project: dict[str, Any], **contents: bytes) -> dict[str, Any]:
-    """Return a deploy request. Each keyword is SECTION_NAME, such as `secrets_key`, and gives that file's content."""
-    packed = {name.replace("_", ".", 1): base64.b64encode(data).decode() for name, data in contents.items()}
-    return {"Project": project, "Contents": packed, "By": "me@laptop"}
-
-
-def shop_request(password: bytes = b"one", **web: Any) -> dict[str, Any]:
-    compose = project(web={"secrets": ["key"], "configs": ["conf"], "networks": ["front"], **web}, db={})
-    compose |= {"networks": {"front": {}}, "secrets": {"key": {}}, "configs": {"conf": {}}}
-    return deploy_request(compose, secrets_key=password, configs_conf=b"conf")
-
-
-async def deploy_stack(
-    manager: Api, wanted: dict[str, Any], name: str = "shop", **query: str
-) -> dict[str, dict[str, Any]]:
-    """Deploy a stack and return the plan's steps, keyed by compose path, or by "KIND NAME" if not in the file."""
-    plan = await manager.post(f"{PATH}/{name}", wanted, **query)
-    return {step.get("Key") or f"{step['Kind']} {step['Name']}": step for step in plan["Steps"]}
 
 
 async def converge_tasks(manager: Api) -> None:
@@ -85,7 +59,7 @@ async def test_deploy_creates_all_objects_in_one_transaction(manager: Api) -> No
     web = await manager.get("/services/shop_web")
     (secret,) = web["Spec"]["TaskTemplate"]["ContainerSpec"]["Secrets"]
     assert secret["SecretID"] == (await manager.get("/secrets/shop_key"))["ID"]
-    history = (await manager.get(f"{PATH}/shop"))["Revisions"]
+    history = (await manager.get(f"{STACKS}/shop"))["Revisions"]
     assert [(revision["Number"], revision["By"]) for revision in history] == [(1, "me@laptop")]
 
 
@@ -108,7 +82,7 @@ async def test_deploy_with_any_invalid_service_changes_nothing(manager: Api) -> 
         fourth={"networks": ["ext"]},
     )
     invalid |= {"secrets": {"ext": {"external": True}}, "networks": {"ext": {"external": True}}}
-    status, response = await manager.call("POST", f"{PATH}/shop", deploy_request(invalid))
+    status, response = await manager.call("POST", f"{STACKS}/shop", deploy_request(invalid))
     assert status == 400
     assert [error["Where"] for error in response["Faults"]] == ["services.other.tty", "services.web"]
     assert "must be true or false" in response["message"]
@@ -117,7 +91,7 @@ async def test_deploy_with_any_invalid_service_changes_nothing(manager: Api) -> 
 
 async def test_missing_external_secret_is_rejected(manager: Api) -> None:
     compose = project(web={"secrets": ["ext"]}) | {"secrets": {"ext": {"external": True}}}
-    _, response = await manager.call("POST", f"{PATH}/shop", deploy_request(compose))
+    _, response = await manager.call("POST", f"{STACKS}/shop", deploy_request(compose))
     assert [error["Where"] for error in response["Faults"]] == ["services.web.secrets"]
     assert "secret ext does not exist: create it" in response["message"]
 
@@ -130,11 +104,11 @@ async def test_external_volume_must_exist_on_an_eligible_node(manager: Api, monk
     description = replace(node.description, hostname="here", volumes=["other"])
     await manager.store.commit([PutObject(replace(node, description=description))])
     message = 'services.db.volumes: external volume "old" not found'
-    assert await manager.expect_error("POST", f"{PATH}/shop", deploy_request(compose)) == (400, message)
+    assert await manager.expect_error("POST", f"{STACKS}/shop", deploy_request(compose)) == (400, message)
     assert shop_object_names(manager, Service) == []
     (node,) = manager.store.view().all(Node)
     await manager.store.commit([PutObject(replace(node, description=replace(description, volumes=["old"])))])
-    error = await manager.expect_error("POST", f"{PATH}/shop", deploy_request(compose))
+    error = await manager.expect_error("POST", f"{STACKS}/shop", deploy_request(compose))
     assert error == (400, f"{message} on any node that can run the service: it exists on here")
     deploy["placement"] = {}
     await deploy_stack(manager, deploy_request(compose))
@@ -156,11 +130,11 @@ async def test_changing_driver_opts_of_an_existing_volume_is_rejected(
     before, after = ({"type": "nfs", "device": f":/{name}", "o": "addr=192.0.2.1"} for name in ("old", "new"))
     await deploy_stack(manager, make_request(**before))
     await report_volumes({"shop_data": options_fingerprint(before)}, "shop_data")
-    status, message = await manager.expect_error("POST", f"{PATH}/shop?dry-run=true", make_request(**after))
+    status, message = await manager.expect_error("POST", f"{STACKS}/shop?dry-run=true", make_request(**after))
     assert (status, "volume shop_data already exists on here with different driver_opts" in message) == (400, True)
     assert (await deploy_stack(manager, make_request(**before)))["services.db"]["Action"] == "keep"
     await report_volumes({}, "shop_data")
-    assert (await manager.expect_error("POST", f"{PATH}/shop", make_request(**after)))[0] == 400, (
+    assert (await manager.expect_error("POST", f"{STACKS}/shop", make_request(**after)))[0] == 400, (
         "the volume was created without options"
     )
     await report_volumes(None, "shop_data")  # an older node reports no option hashes
@@ -222,18 +196,18 @@ async def test_rollback_restores_services_and_secrets_of_a_revision(manager: Api
     await deploy_stack(manager, shop_request(b"one"))
     await converge_tasks(manager)
     no_revision = "stack shop has no earlier revision (available revisions: 1)"
-    assert await manager.expect_error("POST", f"{PATH}/shop/rollback") == (404, no_revision)
+    assert await manager.expect_error("POST", f"{STACKS}/shop/rollback") == (404, no_revision)
     await deploy_stack(manager, shop_request(b"two", hostname="new"))
     await converge_tasks(manager)
-    plan = await manager.post(f"{PATH}/shop/rollback", None, by="you@laptop")
+    plan = await manager.post(f"{STACKS}/shop/rollback", None, by="you@laptop")
     assert plan["Revision"] == 3
     await converge_tasks(manager)
     secret = manager.store.view().find(Secret, "name", "shop_key")[0]
     assert manager.vault.unseal_secret(secret).spec.data == b"one"
     assert "Hostname" not in (await manager.get("/services/shop_web"))["Spec"]["TaskTemplate"]["ContainerSpec"]
-    last = (await manager.get(f"{PATH}/shop"))["Revisions"][-1]
+    last = (await manager.get(f"{STACKS}/shop"))["Revisions"][-1]
     assert (last["Number"], last["By"], last["Note"]) == (3, "you@laptop", "rollback to 1")
-    assert (await manager.expect_error("POST", f"{PATH}/shop/rollback", to="9")) == (
+    assert (await manager.expect_error("POST", f"{STACKS}/shop/rollback", to="9")) == (
         404,
         "stack shop has no revision 9 (available revisions: 1, 2, 3)",
     )
@@ -245,7 +219,7 @@ async def test_secrets_are_never_stored_or_returned_in_plaintext(manager: Api) -
     await deploy_stack(manager, shop_request(b"hunter2hunter2"))
     stored = msgspec.msgpack.encode([*manager.store.view().all(Stack), *manager.store.view().all(Secret)])
     assert b"hunter2" not in stored
-    responses = msgspec.json.encode([await manager.get(f"{PATH}/shop"), await manager.get(PATH)])
+    responses = msgspec.json.encode([await manager.get(f"{STACKS}/shop"), await manager.get(STACKS)])
     assert b"hunter2" not in responses
     assert base64.b64encode(b"hunter2hunter2") not in responses
 
@@ -253,7 +227,7 @@ async def test_secrets_are_never_stored_or_returned_in_plaintext(manager: Api) -
 async def test_removing_a_stack_removes_all_its_objects(manager: Api) -> None:
     await deploy_stack(manager, shop_request())
     await converge_tasks(manager)
-    removed = await manager.call("DELETE", f"{PATH}/shop")
+    removed = await manager.call("DELETE", f"{STACKS}/shop")
     assert removed[0] == 200
     assert len(removed[1]["Steps"]) == 6
     tasks = await manager.get("/tasks", filters='{"label": ["com.docker.stack.namespace=shop"]}')
@@ -262,17 +236,17 @@ async def test_removing_a_stack_removes_all_its_objects(manager: Api) -> None:
     await converge_tasks(manager)
     for kind in (Service, Network, Secret, Config, Stack):
         assert shop_object_names(manager, kind) == []
-    assert (await manager.expect_error("DELETE", f"{PATH}/shop"))[0] == 404
+    assert (await manager.expect_error("DELETE", f"{STACKS}/shop"))[0] == 404
 
 
 async def test_stack_disappears_when_its_last_service_is_removed(manager: Api) -> None:
     await deploy_stack(manager, deploy_request(project(web={}, db={})))
     await manager.settle()
     for name in ("web", "db"):
-        assert [stack["Services"] for stack in await manager.get(PATH)] == [2 if name == "web" else 1]
+        assert [stack["Services"] for stack in await manager.get(STACKS)] == [2 if name == "web" else 1]
         await manager.call("DELETE", f"/services/shop_{name}")
         await manager.settle()
-    assert await manager.get(PATH) == []
+    assert await manager.get(STACKS) == []
 
 
 async def test_200_services_are_one_transaction(manager: Api) -> None:
@@ -323,9 +297,9 @@ async def test_plan_shows_service_fields_in_compose_syntax(manager: Api) -> None
     def field_changes(step: dict[str, Any]) -> dict[str, tuple[str, str]]:
         return {field["Name"]: (field.get("Old", ""), field.get("New", "")) for field in step["Shown"]}
 
-    plan = await manager.post(f"{PATH}/shop", make_request(), **{"dry-run": "1"})
+    plan = await manager.post(f"{STACKS}/shop", make_request(), **{"dry-run": "1"})
     assert [step["Name"] for step in plan["Steps"] if step["Kind"] == "volume"] == ["shop_data"]
-    with_volume = await manager.post(f"{PATH}/shop", make_request() | {"Volumes": ["shop_data"]}, **{"dry-run": "1"})
+    with_volume = await manager.post(f"{STACKS}/shop", make_request() | {"Volumes": ["shop_data"]}, **{"dry-run": "1"})
     assert "volume" not in [step["Kind"] for step in with_volume["Steps"]]
     assert field_changes(plan["Steps"][-1]) == {
         "image": ("", "busybox:latest"),
@@ -337,7 +311,7 @@ async def test_plan_shows_service_fields_in_compose_syntax(manager: Api) -> None
     }
     await deploy_stack(manager, make_request())
     plan = await manager.post(
-        f"{PATH}/shop", make_request(volumes=["data:/data"], ports=["8081:80"]), **{"dry-run": "1"}
+        f"{STACKS}/shop", make_request(volumes=["data:/data"], ports=["8081:80"]), **{"dry-run": "1"}
     )
     assert field_changes(plan["Steps"][-1]) == {
         "ports": ("53/udp, 8080:80", "8081:80"),
@@ -353,7 +327,7 @@ async def test_volume_removal_stays_pending_until_nodes_confirm(manager: Api) ->
     compose |= {"volumes": {"data": {}, "unused": {"name": "own"}, "ext": {"external": True}}}
     await deploy_stack(manager, deploy_request(compose))
     await converge_tasks(manager)
-    removed = (await manager.call("DELETE", f"{PATH}/shop", volumes="1"))[1]["Steps"]
+    removed = (await manager.call("DELETE", f"{STACKS}/shop", volumes="1"))[1]["Steps"]
     assert [step["Name"] for step in removed if step["Kind"] == "volume"] == ["own", "shop_data"]
     await converge_tasks(manager)
     removal_ids = {volume.spec.name: volume.id for volume in manager.store.view().all(Volume)}
@@ -378,7 +352,7 @@ async def test_removing_a_stack_with_volumes_covers_every_slot(manager: Api) -> 
     assert node is not None
     description = replace(node.description, volumes=["db-1", "db-12", "db-", "db-x", "mydb-3"])
     await manager.store.commit([PutObject(replace(node, description=description))])
-    removed = (await manager.call("DELETE", f"{PATH}/shop", volumes="1"))[1]["Steps"]
+    removed = (await manager.call("DELETE", f"{STACKS}/shop", volumes="1"))[1]["Steps"]
     assert [step["Name"] for step in removed if step["Kind"] == "volume"] == ["db-1", "db-12"]
 
 
@@ -395,7 +369,7 @@ async def test_anonymous_volumes_are_renewed_only_when_tasks_are_replaced(manage
 
     await deploy_stack(manager, make_request(1))
     await converge_tasks(manager)
-    assert not (await manager.post(f"{PATH}/shop", make_request(1, RenewVolumes=True)))["Changed"]
+    assert not (await manager.post(f"{STACKS}/shop", make_request(1, RenewVolumes=True)))["Changed"]
     assert await renewal_label() is None, "no task is replaced"
     (field,) = (await deploy_stack(manager, make_request(2, RenewVolumes=True)))["services.db"]["Fields"]
     assert (field["Name"], await renewal_label()) == ("environment.LEVEL", "2")
@@ -411,31 +385,31 @@ async def test_plan_notes_node_bound_services_and_volumes(manager: Api) -> None:
         name: {PINNED_NODE_KEY: {"id": "n", "reason": f"./{name} is a directory on node n"}} for name in ("a", "b")
     }
     request = deploy_request(project(db={"volumes": ["/d"], "deploy": deploy}, web={"deploy": deploy}, **pinned))
-    assert not (await manager.post(f"{PATH}/shop", request, **{"dry-run": "1"}))["Notes"]
+    assert not (await manager.post(f"{STACKS}/shop", request, **{"dry-run": "1"}))["Notes"]
     (node,) = manager.store.view().all(Node)
     await manager.store.commit([PutObject(Node(id="other", description=node.description, status=node.status))])
-    pin_note, volume_note = (await manager.post(f"{PATH}/shop", request))["Notes"]
+    pin_note, volume_note = (await manager.post(f"{STACKS}/shop", request))["Notes"]
     assert pin_note == "services a, b are pinned to one node: ./a is a directory on node n, and 1 more"
     assert volume_note.startswith("service db: anonymous volumes stay on their node")
 
 
 async def test_oversized_integer_is_rejected(manager: Api) -> None:
     request = deploy_request(project(web={"environment": {"A": 1 << 70}}))
-    status, message = await manager.expect_error("POST", f"{PATH}/shop", request)
+    status, message = await manager.expect_error("POST", f"{STACKS}/shop", request)
     assert (status, "is out of range" in message) == (400, True)
 
 
 async def test_revision_history_is_limited_by_count_and_size(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     for number in range(12):
         await deploy_stack(manager, shop_request(b"%d" % number))
-    retained = (await manager.get(f"{PATH}/shop"))["Revisions"]
+    retained = (await manager.get(f"{STACKS}/shop"))["Revisions"]
     assert [revision["Number"] for revision in retained] == [*range(3, 13)]
     monkeypatch.setattr(revisions, "MAX_REVISIONS_SIZE", 400_000)
     for number in range(6):
         request = shop_request()
         request["Contents"]["configs.conf"] = base64.b64encode(b"%d" % number * 90_000).decode()
         await deploy_stack(manager, request)
-    retained = (await manager.get(f"{PATH}/shop"))["Revisions"]
+    retained = (await manager.get(f"{STACKS}/shop"))["Revisions"]
     assert [revision["Number"] for revision in retained] == [*range(15, 19)]
     (stack,) = manager.store.view().all(Stack)
     assert set(stack.contents) == {key for revision in stack.revisions for key in revision.contents.values()}
@@ -446,12 +420,12 @@ async def test_no_revisions_are_stored_while_a_manager_is_outdated(manager: Api)
     assert node is not None
     old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
     await manager.store.commit([PutObject(replace(node, description=old))])
-    plan = await manager.post(f"{PATH}/shop", shop_request())
+    plan = await manager.post(f"{STACKS}/shop", shop_request())
     assert plan["Notes"] == [
         "manager old runs an older release that does not support revisions: no revision is recorded"
     ]
     assert (shop_object_names(manager, Service), shop_object_names(manager, Stack)) == (["shop_db", "shop_web"], [])
-    status, message = await manager.expect_error("POST", f"{PATH}/shop/follow", {"URL": "https://git.example/x.git"})
+    status, message = await manager.expect_error("POST", f"{STACKS}/shop/follow", {"URL": "https://git.example/x.git"})
     assert (status, message) == (
         409,
         "manager old runs an older release that does not support stacks: upgrade it first",
@@ -473,13 +447,13 @@ async def test_partial_deploy_changes_only_named_services_and_their_dependencies
     assert await manager.get("/services/shop_web") == before["web"]
     assert (await manager.get("/services/shop_db"))["Version"] != before["db"]["Version"]
     assert shop_object_names(manager, Secret) == ["shop_key", "shop_more"]
-    current = (await manager.get(f"{PATH}/shop"))["Revisions"][-1]["Project"]
+    current = (await manager.get(f"{STACKS}/shop"))["Revisions"][-1]["Project"]
     assert current["services"]["web"]["networks"] == ["front"], "a service that was not named must be unchanged"
     assert (current["services"]["db"]["command"], sorted(current["services"]), current["networks"]) == (
         "new", ["db", "web"], {"front": {}},
     )  # fmt: skip
-    assert not (await manager.post(f"{PATH}/shop", request))["Changed"]
-    (step,) = [s for s in (await manager.post(f"{PATH}/shop/rollback", None))["Steps"] if s["Action"] == "update"]
+    assert not (await manager.post(f"{STACKS}/shop", request))["Changed"]
+    (step,) = [s for s in (await manager.post(f"{STACKS}/shop/rollback", None))["Steps"] if s["Action"] == "update"]
     assert step["Name"] == "shop_db"
 
 
@@ -499,21 +473,21 @@ async def test_services_of_an_inactive_profile_are_kept(manager: Api) -> None:
         "services.web": "update",
     }
     assert await manager.get("/services/shop_tool") == before
-    current = (await manager.get(f"{PATH}/shop"))["Revisions"][-1]["Project"]
+    current = (await manager.get(f"{STACKS}/shop"))["Revisions"][-1]["Project"]
     assert (sorted(current["services"]), current["networks"]) == (["tool", "web"], {"tools": {}})
-    assert not (await manager.post(f"{PATH}/shop", later))["Changed"]
+    assert not (await manager.post(f"{STACKS}/shop", later))["Changed"]
     assert (await deploy_stack(manager, {**later, "Inactive": []}))["service shop_tool"]["Action"] == "remove"
 
 
 async def test_invalid_partial_deploys_are_rejected(manager: Api) -> None:
-    error = await manager.expect_error("POST", f"{PATH}/shop", {**shop_request(), "Only": ["x"]})
+    error = await manager.expect_error("POST", f"{STACKS}/shop", {**shop_request(), "Only": ["x"]})
     assert error == (400, "service x is not defined in the project")
     invalid = {**deploy_request(project(web={"secrets": 5}, db={})), "Only": ["web"]}
-    assert (await manager.expect_error("POST", f"{PATH}/shop", invalid))[0] == 400
+    assert (await manager.expect_error("POST", f"{STACKS}/shop", invalid))[0] == 400
     await deploy_stack(manager, shop_request())
     (stack,) = manager.store.view().all(Stack)
     await manager.store.commit([DeleteObject(stack)])
-    status, message = await manager.expect_error("POST", f"{PATH}/shop", {**shop_request(), "Only": ["web"]})
+    status, message = await manager.expect_error("POST", f"{STACKS}/shop", {**shop_request(), "Only": ["web"]})
     assert (status, "deploy the whole stack once before deploying individual services" in message) == (409, True)
 
 
@@ -527,7 +501,7 @@ async def test_partial_deploy_adopts_a_docker_stack_and_keeps_other_services(man
         steps = await deploy_stack(manager, {**request, "Only": ["db"], "KeepNetworks": True})
         assert [step["Action"] for step in steps.values()] == ["keep", secret, "update"], steps
     removed = [
-        step for step in (await manager.post(f"{PATH}/shop/rollback", None))["Steps"] if step["Action"] == "remove"
+        step for step in (await manager.post(f"{STACKS}/shop/rollback", None))["Steps"] if step["Action"] == "remove"
     ]
     assert (removed, shop_object_names(manager, Service)) == ([], ["shop_db", "shop_web"])
 

@@ -31,10 +31,8 @@ from manager.api.volume_checks import check_replicas
 from manager.controllers.notifications.alert_rules import service_alerts
 from manager.store.base import PutObject
 from manager.web_dns import HostnameChecker
+from tests.harness.api_requests import STACKS, deploy_request, forwarded_headers, project
 from tests.unit.manager.api.api import NODE, Api
-from tests.unit.manager.api.test_stack_isolation import forwarded_headers
-from tests.unit.manager.api.test_stacks import PATH as STACKS
-from tests.unit.manager.api.test_stacks import deploy_request, project
 
 ROUTE = {"x-shoal": {"web": "shop.internal:80"}}
 

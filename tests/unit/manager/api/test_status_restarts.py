@@ -12,9 +12,8 @@ from manager.api.status import PATH
 from manager.api.summaries import summarize_service
 from manager.state.health import HEALTHY
 from manager.store.base import DeleteObject, PutObject
+from tests.harness.api_requests import STACKS, deploy_request, project
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_stacks import PATH as STACKS
-from tests.unit.manager.api.test_stacks import deploy_request, project
 from tests.unit.manager.api.test_status import assert_verdict, deploy, only_service
 
 CAUSE = "task: non-zero exit (1): no database"

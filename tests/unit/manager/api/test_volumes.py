@@ -27,10 +27,9 @@ from manager.api.events import events_for_store_change
 from manager.api.volumes import PATH
 from manager.state.volumes import desired_placement_spec
 from manager.store.base import ObjectChange, PutObject, StoreView
+from tests.harness.api_requests import forwarded_headers, make_service_spec
 from tests.unit.manager.api.api import NODE, Api
 from tests.unit.manager.api.test_deploy_role import ALICE
-from tests.unit.manager.api.test_services import make_service_spec
-from tests.unit.manager.api.test_stack_isolation import forwarded_headers
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 

@@ -12,9 +12,8 @@ from common.model import ContainerStatus, Node, Task, TaskState, TaskStatus
 from common.model.task import RESTARTING_MESSAGE
 from manager.api import watch
 from manager.store.base import PutObject
+from tests.harness.api_requests import STACKS, deploy_request, project
 from tests.unit.manager.api.api import NODE, Api
-from tests.unit.manager.api.test_stacks import PATH as STACKS
-from tests.unit.manager.api.test_stacks import deploy_request, project
 
 
 class WatchReader:

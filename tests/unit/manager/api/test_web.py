@@ -19,12 +19,10 @@ from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DN
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.state.web_certificates import get_web_config
 from manager.store.base import PutObject
+from tests.harness.api_requests import STACKS, deploy_request, make_service_spec, project
 from tests.harness.certificates import CertificateAuthority
 from tests.harness.root_certificates import make_root_ca
 from tests.unit.manager.api.api import NODE, Api
-from tests.unit.manager.api.test_services import make_service_spec
-from tests.unit.manager.api.test_stacks import PATH as STACKS
-from tests.unit.manager.api.test_stacks import deploy_request, project
 
 SHOP = {"Host": "shop.example.com"}
 NO_TASK = "no task is ready: no suitable node (1 node is unknown)"

@@ -9,8 +9,8 @@ from common.model import EndpointSpec, PortConfig, Service, ServiceSpec, WebRout
 from common.notation.web import normalize_hostname
 from common.protocol.wire import ServiceEndpoint
 from common.web.service_routes import all_web_routes
+from tests.harness.api_requests import make_service_spec
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_services import make_service_spec
 from worker.proxy.local_ca import make_placeholder_certificate
 from worker.proxy.plan import tls_hostnames
 from worker.proxy.sites import build_proxy_sites
