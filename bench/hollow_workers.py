@@ -19,7 +19,7 @@ from bench.bare_session import BareSession
 from bench.static_membership import StaticMembership
 from common.errors import NotFound
 from common.model import Network, Task, WireGuard
-from common.net.tcp_sockets import TcpSocket
+from common.net.tcp_sockets import ConnectionActivity, ConnectionFilter, TcpSocket
 from common.protocol.data_path import DataPathProbe, DataPathReport
 from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import Assignments, Complete, FromManager, LogRequest, Peer, ServiceEndpoint
@@ -70,6 +70,15 @@ class HollowHost:
 
     async def list_tcp_sockets(self, task_id: str, *, listening: bool) -> list[TcpSocket]:
         return []
+
+    async def list_connection_activity(self, task_id: str) -> list[ConnectionActivity]:
+        return []
+
+    async def abort_connections(self, task_id: str, selects: ConnectionFilter) -> None:
+        pass
+
+    def list_resolved_vips(self, task_id: str) -> set[str]:
+        return set()
 
     async def is_busy(self, task_id: str) -> bool:
         return False

@@ -33,6 +33,7 @@ EXTENSION_FIELDS: dict[type[object], tuple[str, ...]] = {
 HOST_IP, IMAGE_MOUNT, MAC_ADDRESS = "port.host_ip", "mount.image", "network.mac_address"
 ON_CHANGE = "on_change"
 ROUTE_PORTS = "route ports"  # an older node would drop `Task.route_ports`, and its assignment digest would differ
+BACKEND_PORTS = "backend ports"  # likewise for `Task.backend_ports`
 DATA_PATH_PROBE = "data path probe"  # an older node would not send or report test packets
 MOVE_REPORTS = "volume move reports"  # an older primary would never report that a final sync can start
 OPTIONAL_FEATURES = (ON_CHANGE, "on_unhealthy")  # nodes without these replace the task instead
@@ -95,6 +96,7 @@ SUPPORTED_FEATURES = [
     IMAGE_MOUNT,
     MAC_ADDRESS,
     ROUTE_PORTS,
+    BACKEND_PORTS,
     DATA_PATH_PROBE,
     USERS,
     RECEIVERS,

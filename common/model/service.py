@@ -491,6 +491,13 @@ class UpdateFallback(Spec, frozen=True, kw_only=True):
     since: datetime | None = None
 
 
+class UpdateGap(Spec, frozen=True, kw_only=True):
+    """Records that an update has left a backend without a running task. Requests wait for it until it `is_overdue`."""
+
+    since: datetime
+    is_overdue: bool = False
+
+
 class JobRun(Spec, frozen=True, kw_only=True):
     """Records one run of a job.
 
@@ -565,6 +572,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `fallback`: set while `previous_spec` is the last version that worked (manager/state/stable_version.py).
     - `policy`: read it through `service_policy` (manager/state/policy.py).
     - `restored_ports`: the fallback's `open_ports`, which the tasks of a rollback must open again.
+    - `update_gap`: written only by manager/loops/update_gaps.py.
     - `slot_hostnames`: the default hostnames that new tasks inherit, by slot key (manager/loops/slot_hostnames.py).
     - `image_copies`: the built-in registry's copy, with its digest, of an imported image that no other registry has, by name.
     - `import_node`: the node on which its tasks must run while its stack is being imported (manager/stacks/compose_import).
@@ -592,6 +600,7 @@ class Service(Object, frozen=True, kw_only=True):
     stop: StopProgress | None = None
     policy: ServicePolicy | None = None
     restored_ports: list[str] = []
+    update_gap: UpdateGap | None = None
     resumes_after_restore: bool = False
     canary_state: CanaryState | None = field(name="Trial", default=None)
     fallback: UpdateFallback | None = None

@@ -21,6 +21,13 @@ class UpdatePolicy(Spec, frozen=True, kw_only=True):
     has_trial: bool = False  # one new task must serve before any other is stopped
 
 
+class BackendRole(Spec, frozen=True, kw_only=True):
+    """Records that the exposed services with the IDs in `frontends` use the service, which listened on `ports` before its update."""
+
+    frontends: tuple[str, ...] = ()
+    ports: tuple[int, ...] = ()
+
+
 class ServicePolicy(Spec, frozen=True, kw_only=True):
     """`resolved_at` is the `Service.respecified_at` of the spec that the policy belongs to."""
 
@@ -29,3 +36,4 @@ class ServicePolicy(Spec, frozen=True, kw_only=True):
     tracks_stable_version: bool = False
     ready_timeout: int = 0
     resolved_at: int = 0
+    backend: BackendRole | None = None

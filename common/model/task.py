@@ -67,6 +67,17 @@ class ClosedPorts(Spec, frozen=True, kw_only=True):
     listening: list[int] = []
 
 
+class NetworkUse(Spec, frozen=True, kw_only=True):
+    """Lists the TCP `ports` on which a task listens, and the IDs of the services whose names it has looked up.
+
+    `listening_since` is when it opened the last of these ports. The record remains after the task has stopped.
+    """
+
+    ports: tuple[int, ...] = ()
+    listening_since: datetime | None = None
+    upstreams: tuple[str, ...] = ()
+
+
 UNKNOWN_EXIT_CODE = 255  # for an exit that was not observed, as after a reboot
 # Managers and clients of version 0.3.0 match these texts. Later ones read `TaskStatus.reason`.
 UNHEALTHY_ERROR = "unhealthy container"  # in `err` of an unhealthy task, whether it was stopped or keeps running
@@ -87,6 +98,7 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     healthy: bool = True  # extension: False until the health check passes, and while it fails
     up_since: datetime | None = None  # extension: when the task became RUNNING
     closed_ports: ClosedPorts | None = None  # extension: see worker/agent/port_watch.py
+    network_use: NetworkUse | None = None  # extension: see worker/agent/network_watch.py
     web_port: int = 0  # extension: the image's only exposed TCP port, or 0 if it has none or several
     # extension: the container has no writable mount; reported only for routed and `shoal up` tasks
     stateless: bool = False
@@ -135,6 +147,7 @@ class Task(Object, frozen=True, kw_only=True):
     - `inherited_hostname`: the slot's entry in `Service.slot_hostnames`.
     - `project_files`: the stack's generation of each project volume that it mounts.
     - `route_ports`: the ports on which the proxy sends it requests. 0 stands for the image's only exposed port.
+    - `backend_ports`: the ports in its service's `BackendRole`.
 
     These fields are the managers' bookkeeping:
     - `restarts`: the slot's restart times that count against the restart policy, adjusted to exclude time when no task ran.
@@ -164,6 +177,7 @@ class Task(Object, frozen=True, kw_only=True):
     fresh: bool = False
     inherited_hostname: str = ""
     route_ports: tuple[int, ...] = ()
+    backend_ports: tuple[int, ...] = ()
     project_files: dict[str, FilesGeneration] | None = None
     job_iteration: Version | None = None
     restarts: tuple[datetime, ...] = ()

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address
+from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
@@ -18,6 +19,18 @@ class TcpSocket(NamedTuple):
     local_port: int
     remote_address: IPv4Address | IPv6Address
     inode: int = 0
+
+
+class ConnectionActivity(NamedTuple):
+    """Describes a server's side of a connection. It `owes_response` if the client sent the last data, or has yet to receive some."""
+
+    local_port: int
+    owes_response: bool
+    idle_time: float  # seconds without data in either direction
+    request_age: float  # seconds without data from the client
+
+
+ConnectionFilter = Callable[[ConnectionActivity], bool]
 
 
 def process_net_dir(pid: int) -> Path:
@@ -45,11 +58,14 @@ def read_own_connections(pid: int) -> list[TcpSocket]:
 
 
 def _read_table(path: Path, listening: bool) -> Iterator[TcpSocket]:
-    for line in path.read_text().splitlines()[1:]:
-        fields = line.split()
-        if ((state := fields[3]) == LISTEN) == listening:
-            (local, port), (remote, _) = fields[1].split(":"), fields[2].split(":")
-            yield TcpSocket(state, _parse_address(local), int(port, 16), _parse_address(remote), int(fields[9]))
+    with path.open() as table:
+        for line in islice(table, 1, None):
+            fields = line.split()
+            if ((state := fields[3]) == LISTEN) == listening:
+                (local, port), (remote, _) = fields[1].split(":"), fields[2].split(":")
+                yield TcpSocket(state, _parse_address(local), int(port, 16), _parse_address(remote), int(fields[9]))
+            elif listening:
+                return  # listeners come first, and a busy server has thousands of connections
 
 
 def _parse_address(text: str) -> IPv4Address | IPv6Address:

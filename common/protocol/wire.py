@@ -74,9 +74,9 @@ class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=T
     """Describes a service on one network: its names, VIP (empty for dnsrr) and backends.
 
     On the ingress network, `ports` are its published ports and `web` its routes. On other networks, `exposed` lists the known ports of
-    its tasks. With `scales_from_zero`, a request to a route starts a task and waits for it. `awaits_replacement` means that no
-    task is ready because one is being replaced, so requests wait as well. Containers of the same `stack` prefer this
-    service if others have the same alias.
+    its tasks. With `scales_from_zero`, a request to a route starts a task and waits for it. `awaits_replacement` means that the
+    last task of the service, or of a backend behind its routes, is being replaced, so requests and connections to the VIP wait as well.
+    Containers of the same `stack` prefer this service if others have the same alias.
     """
 
     service_id: str

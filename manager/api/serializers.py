@@ -10,10 +10,11 @@ from msgspec.structs import replace
 
 from common.auth import caller
 from common.model import EPOCH, ContainerSpec, Network, Node, Service, ServiceSpec, Task, TaskSpec, UpdateStatus
+from common.model.service_policy import ServicePolicy
 from common.notation.rollouts import ROLLOUT_DEFAULTS
 from manager.api.task_messages import task_status_message
 from manager.scheduling.allocator.networks import VNI_OPTION
-from manager.state.policy import resolve_policy
+from manager.state.policy import service_policy
 from manager.state.slots import reported_task_status
 from manager.state.specs import with_spec_and_networks
 from manager.store.base import StoreView
@@ -39,7 +40,7 @@ def service_json(service: Service, *, defaults: bool = False, wait_reason: str =
     raw = to_json(replace(service, **{name: getattr(EMPTY_SERVICE, name) for name in _INTERNAL_SERVICE_FIELDS}))
     if service.update_status:
         raw["UpdateStatus"] = _update_status_json(service.update_status, wait_reason)
-    raw["Spec"] = service_spec_json(service.spec, defaults=defaults)
+    raw["Spec"] = service_spec_json(service.spec, service_policy(service) if defaults else None)
     if service.previous_spec is not None:
         raw["PreviousSpec"] = service_spec_json(service.previous_spec)
     raw["Endpoint"] = _endpoint_json(raw.get("Endpoint", {}), service)
@@ -66,6 +67,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "import_node",
         "unpublished",
         "restored_ports",
+        "update_gap",
         "policy",
         "respecified_at",
         "scaled_at",
@@ -78,14 +80,14 @@ _INTERNAL_SERVICE_FIELDS = (
 )
 
 
-def service_spec_json(spec: ServiceSpec, *, defaults: bool = False) -> Json:
+def service_spec_json(spec: ServiceSpec, policy: ServicePolicy | None = None) -> Json:
+    """Serialize a spec. With its `policy`, the defaults are filled in."""
     raw = to_json(spec)
     raw.setdefault("Labels", {})
-    raw["TaskTemplate"] = task_spec_json(spec.task_template, defaults=defaults)
+    raw["TaskTemplate"] = task_spec_json(spec.task_template, defaults=policy is not None)
     raw.setdefault("Mode", {"Replicated": {"Replicas": 1}})
-    if defaults:
+    if policy is not None:
         update = {**ROLLOUT_DEFAULTS, "MaxFailureRatio": 0}
-        policy = resolve_policy(spec)
         raw.setdefault(
             "UpdateConfig", update | {"Order": policy.update.order, "FailureAction": policy.update.failure_action}
         )
@@ -191,7 +193,7 @@ def _description_json(raw: Json) -> Json:
 
 
 def _task_status_json(view: StoreView, task: Task) -> Json:
-    status = replace(reported_task_status(task), dns_name="", volume_paths=None)
+    status = replace(reported_task_status(task), dns_name="", volume_paths=None, network_use=None)
     raw = to_json(
         replace(status, err=task_status_message(view, task), healthy=True, up_since=None, stateless=False, hostname="")
     )

@@ -17,12 +17,13 @@ from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Backend, ServiceEndpoint
 from common.web.route_support import disable_route, has_gated_access_control
 from common.web.service_routes import all_web_routes, explicit_web_routes, is_localhost_name
+from manager.state.backends.hold import awaits_backend, frontend_ids, is_backend_held
 from manager.state.replacement import is_replacing_task
 from manager.state.scale import wakes_on_request
 from manager.state.slots import is_job, is_on_lost_node
 from manager.state.specs import route_ports, target_port_overrides
 from manager.store.base import StoreView
-from manager.store.indices import qualify_service_name
+from manager.store.indices import networks_of_service, qualify_service_name
 
 
 def endpoint_id(service_id: str, network_id: str) -> str:
@@ -46,7 +47,8 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
     if network.spec.ingress and (service.unpublished or not (ports or web)):
         return None
     backends = list(_backends(view, service, network_id, is_ingress=network.spec.ingress))
-    is_unavailable = bool(web) and not any(backend.ready for backend in backends)
+    holds_routes = bool(web) and _are_routes_held(view, service, backends)
+    holds_vip = not network.spec.ingress and is_backend_held(view, service)
     return ServiceEndpoint(
         service_id=service.id,
         service_name=service.spec.name,
@@ -57,10 +59,25 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
         exposed=[] if network.spec.ingress else list(service.endpoint.ports),
         web=web,
         scales_from_zero=bool(web) and wakes_on_request(service.spec) and not service.stopped,
-        awaits_replacement=is_unavailable and is_replacing_task(view, service),
+        awaits_replacement=holds_routes or holds_vip,
         backends=backends,
         stack="" if network.spec.ingress else service.spec.labels.get(STACK_LABEL, ""),
     )
+
+
+def _are_routes_held(view: StoreView, service: Service, backends: list[Backend]) -> bool:
+    if any(backend.ready for backend in backends):
+        return awaits_backend(view, service)
+    return is_replacing_task(view, service)
+
+
+def endpoints_affected_by_backend(view: StoreView, service: Service) -> Iterable[str]:
+    """Yield the IDs of the endpoints that hold requests while the service is updated, if it is a backend."""
+    if not frontend_ids(service):
+        return
+    for id in (service.id, *frontend_ids(service)):
+        if affected := view.get(Service, id):
+            yield from (endpoint_id(id, network_id) for network_id in networks_of_service(affected))
 
 
 def without_automatic_route(view: StoreView, endpoint: ServiceEndpoint) -> ServiceEndpoint:
@@ -127,7 +144,7 @@ def _backends(view: StoreView, service: Service, network_id: str, *, is_ingress:
     started = {task.id: task for task in tasks if _is_started(task) and not is_on_lost_node(view, task)}
     ready = {id for id, task in started.items() if _is_ready(task)}
     if not ready and keeps_running_unhealthy(service.spec.labels, service.spec.task_template):
-        is_held = is_ingress and _holds_requests(view, service)
+        is_held = _holds_requests(view, service) if is_ingress else is_backend_held(view, service)
         ready = {id for id, task in started.items() if not is_held or _has_error(task)}
     overrides = {version: target_port_overrides(service, version) for version in service.past_ports if is_ingress}
     service_names = {name.lower() for name in (service.spec.name, *_aliases(view, service, network_id))}

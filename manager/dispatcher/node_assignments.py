@@ -31,6 +31,7 @@ from common.model import (
     WebCertificate,
 )
 from common.model.feature_gates import (
+    BACKEND_PORTS,
     FILE_GENERATIONS,
     IMAGE_COPIES,
     PEER_LIVENESS,
@@ -47,6 +48,7 @@ from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
 from manager.dispatcher.standby_tasks import build_standby_tasks
 from manager.dispatcher.subscriptions import SubscriptionIndex
+from manager.state.backends.hold import backend_ports
 from manager.state.foreign_images import find_foreign_images
 from manager.state.path_files import find_task_generations
 from manager.state.slots import is_job
@@ -104,6 +106,7 @@ class NodeAssignments:
         self._on_dirty = on_dirty
         self._supports_route_options = ROUTE_OPTIONS in features
         self._supports_route_ports = ROUTE_PORTS in features
+        self._supports_backend_ports = BACKEND_PORTS in features
         self._supports_file_generations = FILE_GENERATIONS in features
         self._supports_peer_sources = PEER_SOURCES in features
         self._supports_peer_liveness = PEER_LIVENESS in features
@@ -298,6 +301,7 @@ class NodeAssignments:
                 project_files=files,
                 endpoint_ports=() if service.unpublished else task.endpoint_ports,
                 route_ports=self._route_ports(service, task),
+                backend_ports=backend_ports(service) if self._supports_backend_ports else (),
                 has_credentials=registry_auth.has_registry_credentials(view, service),
                 inherited_hostname=self._inherited_hostname(service, task),
                 image_copies=service.image_copies if service.image_copies and self._supports_image_copies else None,

@@ -36,6 +36,7 @@ from manager.loops.slot_volume_moves import SlotVolumeMoveLoop
 from manager.loops.socket_groups import SocketGroupLoop
 from manager.loops.stack_gc import StackGarbageCollector
 from manager.loops.traefik_middlewares import TraefikMiddlewareLoop
+from manager.loops.update_gaps import UpdateGapLoop
 from manager.loops.updater import RollingUpdateLoop
 from manager.loops.upgrade_lease import UpgradeLeaseLoop
 from manager.loops.volume_failover import VolumePlacementLoop
@@ -72,6 +73,7 @@ def create_control_loops(
         RollingUpdateLoop(ids),
         ServiceDependencyLoop(),
         TaskRestartLoop(ids),
+        UpdateGapLoop(),
         NetworkAllocationLoop(),
         TaskRebalancer(usage, ids),
         SocketGroupLoop(usage),

@@ -21,7 +21,7 @@ from manager.loops.restart_backoff import is_task_start_held
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.usage import NO_RESERVATION, task_reservation
 from manager.state.canary import keeps_approved_slot
-from manager.state.policy import is_exposed, service_policy
+from manager.state.policy import serves_requests, service_policy
 from manager.state.slots import (
     EXITED_STATES,
     group_by_slot,
@@ -32,7 +32,7 @@ from manager.state.slots import (
     stable_spec_version,
     timedelta_from_ns,
 )
-from manager.state.specs import is_version_outdated, route_ports
+from manager.state.specs import is_rolling_back, is_version_outdated, route_ports
 from manager.state.stable_version import runs_fallback_version
 from manager.state.task_condition import (
     TaskCondition,
@@ -424,7 +424,7 @@ class Rollout:
         """Return whether the task has done its work. In a trial, a server that exits has failed, whatever its exit code."""
         if task.status.state is not TaskState.COMPLETE or may_restart(self._service, task):
             return False
-        return not (self._has_trial and is_exposed(self._service.spec))
+        return not (self._has_trial and serves_requests(self._service))
 
     def _is_old(self, task: Task) -> bool:
         service = self._service
@@ -434,10 +434,6 @@ class Rollout:
             return True
         node = self._view.get(Node, task.node_id)
         return node is None or not node_satisfies_placement(node, service.spec.task_template)
-
-
-def is_rolling_back(service: Service) -> bool:
-    return service.update_status is not None and service.update_status.state == "rollback_started"
 
 
 def _waits_for_loading(service: Service, config: UpdatePolicy) -> bool:

@@ -26,7 +26,7 @@ from manager.loops.handover import can_prepare_replacement
 from manager.loops.ordered import replaceable_slots, task_became_healthy
 from manager.loops.restart_backoff import delay_before_restart
 from manager.loops.rollback import UpdateFailure, roll_back_service
-from manager.loops.rollout import MAX_OVERLAP_ATTEMPTS, Rollout, SlotUpdateProgress, is_rolling_back
+from manager.loops.rollout import MAX_OVERLAP_ATTEMPTS, Rollout, SlotUpdateProgress
 from manager.state.canary import (
     IN_PROGRESS_MESSAGE,
     awaits_approval,
@@ -45,6 +45,7 @@ from manager.state.slots import (
     shut_down_task,
     timedelta_from_ns,
 )
+from manager.state.specs import is_rolling_back
 from manager.state.stable_version import with_finished_update
 from manager.state.update_order import starts_replacement_first
 from manager.state.volumes import awaits_volume_move

@@ -1,7 +1,8 @@
 """Resolves how a service is updated and rolled back. Admission stores the result, and the loops and plans read it.
 
 An `update_config` or `rollback_config` applies as written. Without one, a service with a route, or a `shoal up` service with a published
-port, starts first if two of its tasks can run next to each other. All other services stop first, as in Swarm.
+port, starts first if two of its tasks can run next to each other. So does a backend of such a service (manager/state/backends). All
+other services stop first, as in Swarm.
 """
 
 from __future__ import annotations
@@ -11,8 +12,8 @@ from msgspec.structs import replace
 from common.compose.runtime_policy import ready_timeout, runtime_policy
 from common.model import SECOND, ContainerSpec, Service, ServiceSpec, TaskSpec, UpdateConfig
 from common.model.service import Reservation
-from common.model.service_policy import START_FIRST, STOP_FIRST, ServicePolicy, UpdatePolicy
-from manager.state.specs import host_mode_ports, route_ports
+from common.model.service_policy import START_FIRST, STOP_FIRST, BackendRole, ServicePolicy, UpdatePolicy
+from manager.state.specs import host_mode_ports, is_rolling_back, route_ports
 
 
 def service_policy(service: Service) -> ServicePolicy:
@@ -23,14 +24,14 @@ def service_policy(service: Service) -> ServicePolicy:
     return resolve_policy(service.spec)
 
 
-def with_policy(service: Service) -> Service:
-    return replace(service, policy=replace(resolve_policy(service.spec), resolved_at=service.respecified_at))
+def with_policy(service: Service, backend: BackendRole | None = None) -> Service:
+    return replace(service, policy=replace(resolve_policy(service.spec, backend), resolved_at=service.respecified_at))
 
 
-def resolve_policy(spec: ServiceSpec) -> ServicePolicy:
+def resolve_policy(spec: ServiceSpec, backend: BackendRole | None = None) -> ServicePolicy:
     is_guarded = runtime_policy(spec.labels).guards_updates
     has_own_route = bool(spec.web and route_ports(spec))  # Docker's clients do not set `web`
-    avoids_downtime = has_own_route or (is_guarded and is_exposed(spec))
+    avoids_downtime = has_own_route or (is_guarded and is_exposed(spec)) or backend is not None
     default_order = START_FIRST if avoids_downtime and _can_overlap_tasks(spec) else STOP_FIRST
 
     if spec.update_config:
@@ -46,13 +47,15 @@ def resolve_policy(spec: ServiceSpec) -> ServicePolicy:
         rollback = UpdatePolicy(order=default_order if update.order == START_FIRST else STOP_FIRST)
 
     timeout = ready_timeout(spec.labels) * SECOND
-    return ServicePolicy(update=update, rollback=rollback, tracks_stable_version=is_guarded, ready_timeout=timeout)
+    return ServicePolicy(
+        update=update, rollback=rollback, tracks_stable_version=is_guarded, ready_timeout=timeout, backend=backend
+    )
 
 
 def active_update_policy(service: Service) -> UpdatePolicy:
     """Return the policy of the service's current update or rollback."""
     policy = service_policy(service)
-    if service.update_status and service.update_status.state == "rollback_started":
+    if is_rolling_back(service):
         return policy.rollback
     if service.fallback is None and not policy.update.is_configured:  # there is no stable version to restore
         return replace(policy.update, failure_action="pause", has_trial=False)
@@ -75,6 +78,10 @@ def _configured_policy(config: UpdateConfig) -> UpdatePolicy:
 def is_exposed(spec: ServiceSpec) -> bool:
     """Return whether clients outside the cluster reach the service's tasks, through a route or a published port."""
     return bool(spec.endpoint_spec and spec.endpoint_spec.ports) or bool(route_ports(spec))
+
+
+def serves_requests(service: Service) -> bool:
+    return is_exposed(service.spec) or service_policy(service).backend is not None
 
 
 def _can_overlap_tasks(spec: ServiceSpec) -> bool:

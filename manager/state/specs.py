@@ -150,8 +150,12 @@ def task_route_ports(service: Service, task: Task) -> tuple[int, ...]:
     return tuple(sorted(awaited))
 
 
+def is_rolling_back(service: Service) -> bool:
+    return service.update_status is not None and service.update_status.state == "rollback_started"
+
+
 def _stable_open_ports(service: Service) -> list[str]:
-    if service.update_status and service.update_status.state == "rollback_started":
+    if is_rolling_back(service):
         return service.restored_ports
     return service.fallback.open_ports if service.fallback else []
 

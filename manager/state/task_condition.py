@@ -7,6 +7,7 @@ Compose, because killing a migration or a data conversion does more harm than wa
     unhealthy, and does not listen      is left alone until the deadline
     unhealthy, but listens              fails, unless it writes to a volume: it may be loading data
     exits                               is retried under its restart policy, and fails at MAX_CONSECUTIVE_EXITS
+    exits after a long attempt          fails if visitors have no other task
     exits while a dependency starts     is retried
 """
 
@@ -21,7 +22,7 @@ from common.compose.names import STACK_LABEL
 from common.model import EPOCH, ContainerSpec, Service, Task, TaskState
 from common.reasons import PORT_WAITS, UNHEALTHY_REASONS, VOLUME_WAITS, Reason
 from manager.state.dependencies import is_replacing_tasks, resolve_dependency
-from manager.state.policy import is_exposed, service_policy
+from manager.state.policy import is_exposed, serves_requests, service_policy
 from manager.state.slots import (
     EXITED_STATES,
     is_job,
@@ -38,6 +39,9 @@ from manager.store.indices import slot_key
 MAX_CONSECUTIVE_EXITS = 3
 # Assumed for a dependency that has no health check and no published port.
 DEPENDENCY_STARTUP_TIME = timedelta(seconds=90)
+# Applies instead during an outage, from when the dependency listens again. A database may reject its first clients.
+DEPENDENCY_WARMUP_TIME = timedelta(seconds=5)
+MAX_RETRIED_OUTAGE = timedelta(seconds=20)  # of one attempt
 
 
 class TaskCondition(Enum):
@@ -117,14 +121,37 @@ def _is_exit_retried(view: StoreView, service: Service, task: Task, started_at: 
         return False
     if task.status.state is TaskState.REJECTED or not may_restart(service, task):
         return False
-    if task.consecutive_restarts + 1 < MAX_CONSECUTIVE_EXITS:
-        return True
 
     started_at = started_at or (service.update_status and service.update_status.started_at) or EPOCH
+    is_outage = _is_update_outage(view, service)
+    is_costly = is_outage and _failed_slowly(view, task, started_at)
+    if task.consecutive_restarts + 1 < MAX_CONSECUTIVE_EXITS and not is_costly:
+        return True
+
     if task.created_at - started_at >= timedelta_from_ns(service_policy(service).ready_timeout):
         return False
     deployed_at = (service.fallback and service.fallback.since) or started_at
-    return any(_was_starting(view, other, task, deployed_at) for other in _find_dependencies(view, service))
+    dependencies = _find_dependencies(view, service)
+    return any(_was_starting(view, other, task, deployed_at, is_outage=is_outage) for other in dependencies)
+
+
+def _is_update_outage(view: StoreView, service: Service) -> bool:
+    """Return whether visitors have no task to go to, and a rollback would give them one."""
+    if service.fallback is None or service_policy(service).update.failure_action != "rollback":
+        return False
+    return serves_requests(service) and not count_service_tasks(view, service).running
+
+
+def _failed_slowly(view: StoreView, task: Task, started_at: datetime) -> bool:
+    """Measure from the predecessor's exit, because a task that never became ready has no start time."""
+    if task.status.reason != Reason.NONZERO_EXIT:
+        return False
+    exits = [earlier.status.timestamp for earlier in _find_earlier_tasks(view, task)]
+    return task.status.timestamp - max(task.created_at, started_at, *exits) >= MAX_RETRIED_OUTAGE
+
+
+def _find_earlier_tasks(view: StoreView, task: Task) -> list[Task]:
+    return [other for other in view.find(Task, "slot", slot_key(task)) if other.created_at < task.created_at]
 
 
 def _find_dependencies(view: StoreView, service: Service) -> Iterator[Service]:
@@ -142,7 +169,7 @@ def _image_without_digest(service: Service) -> str:
     return (service.spec.task_template.container_spec or ContainerSpec()).image.partition("@")[0]
 
 
-def _was_starting(view: StoreView, dependency: Service, task: Task, deployed_at: datetime) -> bool:
+def _was_starting(view: StoreView, dependency: Service, task: Task, deployed_at: datetime, *, is_outage: bool) -> bool:
     """Return whether the dependency may not have accepted connections at some point in the life of `task`."""
     if dependency.stopped or is_job(dependency):
         return False
@@ -159,9 +186,21 @@ def _was_starting(view: StoreView, dependency: Service, task: Task, deployed_at:
     # Only an update records when a slow task became healthy. In an import, that is the task's last change.
     healthy_at = newest.updated_at if dependency.import_node else newest.settled_at
     ready_at = max(newest.status.up_since, healthy_at or EPOCH)
-    if not _reports_readiness(dependency, newest):
-        ready_at += DEPENDENCY_STARTUP_TIME
-    return task.created_at <= ready_at
+    if _reports_readiness(dependency, newest):
+        return task.created_at <= ready_at
+    if is_outage and (reopened_at := _find_reopening_time(view, newest)):
+        return task.created_at <= max(ready_at, reopened_at) + DEPENDENCY_WARMUP_TIME
+    return task.created_at <= ready_at + DEPENDENCY_STARTUP_TIME
+
+
+def _find_reopening_time(view: StoreView, task: Task) -> datetime | None:
+    """Return since when the task has had as many ports open as its predecessors. RabbitMQ opens its first long before its last."""
+    reports = (earlier.status.network_use for earlier in _find_earlier_tasks(view, task))
+    expected = max((len(report.ports) for report in reports if report), default=0)
+    current = task.status.network_use
+    if current is None or not expected or len(current.ports) < expected:
+        return None
+    return current.listening_since
 
 
 def has_health_check(service: Service) -> bool:

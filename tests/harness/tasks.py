@@ -20,7 +20,7 @@ from common.model import (
     TaskState,
     TaskStatus,
 )
-from common.net.tcp_sockets import TcpSocket
+from common.net.tcp_sockets import ConnectionActivity, ConnectionFilter, TcpSocket
 from common.protocol.wire import Assignments
 from common.protocol.wire import MembershipUpdate as MembershipMessage
 from worker.agent.base import ContainerPhase, ObservedContainer
@@ -115,6 +115,15 @@ class FakeHost:
 
     async def forward_ingress_port(self, task_id: str, listener: TcpSocket) -> None:
         await self._record_call("forward", task_id)
+
+    async def list_connection_activity(self, task_id: str) -> list[ConnectionActivity]:
+        return []
+
+    async def abort_connections(self, task_id: str, selects: ConnectionFilter) -> None:
+        pass
+
+    def list_resolved_vips(self, task_id: str) -> set[str]:
+        return set()
 
     async def is_busy(self, task_id: str) -> bool:
         return False

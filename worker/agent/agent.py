@@ -6,7 +6,7 @@ Each event is handled synchronously on the event loop, so the reconciler sees on
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from datetime import UTC, datetime
 from functools import partial
 
@@ -18,6 +18,7 @@ from worker.agent.base import ObservedContainer, TaskContainerHost
 from worker.agent.executor import TaskActionExecutor
 from worker.agent.loading_watch import LoadingWatcher
 from worker.agent.metrics import SessionMetrics
+from worker.agent.network_watch import NetworkUseWatcher
 from worker.agent.outbox import TaskStatusOutbox
 from worker.agent.port_watch import PortWatcher, published_target_ports
 from worker.agent.reconciler import TaskReconciler
@@ -55,6 +56,12 @@ class TaskAgent:
             self._executor.forward_bound_ports,
         )
         self._loading_watcher = LoadingWatcher(self._reconciler.list_loading_tasks, host.is_busy, self._report_activity)
+        self._network_watcher = NetworkUseWatcher(
+            host,
+            self._reconciler.list_networked_tasks,
+            lambda: self._assignments.endpoints.values(),
+            self._report_network_use,
+        )
         self._state_changed = asyncio.Event()
         self._wait_drained = wait_drained
 
@@ -88,6 +95,13 @@ class TaskAgent:
 
     def _report_closed_ports(self, task_id: str, closed: ClosedPorts | None) -> None:
         self._reconciler.record_closed_ports(task_id, closed)
+        self._outbox.put(self._reconciler.take_status_changes())
+
+    async def watch_network_use(self) -> None:
+        await self._network_watcher.run()
+
+    def _report_network_use(self, task_id: str, ports: Collection[int], upstreams: Collection[str]) -> None:
+        self._reconciler.record_network_use(task_id, ports, upstreams, datetime.now(UTC))
         self._outbox.put(self._reconciler.take_status_changes())
 
     async def watch_loading(self) -> None:
@@ -128,5 +142,6 @@ class TaskAgent:
         self._state_changed.set()
         self._port_watcher.wake()
         self._loading_watcher.wake()
+        self._network_watcher.wake()
         for action in actions:
             self._executor.submit(action)

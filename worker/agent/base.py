@@ -14,7 +14,7 @@ import msgspec
 
 from common.model import NodeDescription, PortConfig, Task
 from common.model.node import TLSInfo
-from common.net.tcp_sockets import TcpSocket
+from common.net.tcp_sockets import ConnectionActivity, ConnectionFilter, TcpSocket
 from common.protocol.wire import Assignments, LogRequest, MembershipUpdate
 from worker.runtime.base import LogLine, LogReader
 
@@ -69,6 +69,15 @@ class TaskContainerHost(Protocol):
 
     async def forward_ingress_port(self, task_id: str, listener: TcpSocket) -> None:
         """Deliver routes and published ports to a listener on another network than ingress. Idempotent."""
+
+    async def list_connection_activity(self, task_id: str) -> list[ConnectionActivity]:
+        """Describe the container's connections. Raises OSError if it has no network namespace."""
+
+    async def abort_connections(self, task_id: str, selects: ConnectionFilter) -> None:
+        """Reset the selected connections. `selects` runs in another thread."""
+
+    def list_resolved_vips(self, task_id: str) -> set[str]:
+        """Return the VIPs that the container has looked up in DNS."""
 
     async def is_busy(self, task_id: str) -> bool:
         """Return whether the container is using or waiting for a processor or a disk at this moment."""

@@ -107,6 +107,7 @@ class ManagerSession:
             group.create_task(agent.watch_containers(), name="watch containers")
             group.create_task(run_with_restarts("watch ports", agent.watch_ports), name="watch ports")
             group.create_task(run_with_restarts("watch loading", agent.watch_loading), name="watch loading")
+            group.create_task(run_with_restarts("watch network use", agent.watch_network_use), name="watch network use")
             group.create_task(self.services.run(agent.networks_in_use), name="service networks")
             group.create_task(processor.run(), name="process assignments")
             group.create_task(run_with_restarts("sample usage", self.usage.run), name="sample usage")

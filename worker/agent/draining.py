@@ -17,14 +17,17 @@ from ipaddress import ip_interface
 
 from common.aio.singleflight import Singleflight
 from common.model import SECOND, Task
-from common.net.tcp_sockets import ESTABLISHED, FIN_WAIT1, SYN_RECEIVED, TcpSocket
+from common.net.tcp_sockets import ESTABLISHED, FIN_WAIT1, SYN_RECEIVED, ConnectionActivity, TcpSocket
 from common.protocol import wire
+from worker.agent.base import TaskContainerHost
 from worker.engine.lifecycle.stopping import DEFAULT_STOP_TIMEOUT
 
 DRAIN_TIMEOUT = 6.0  # seconds; longer than managers take to respond
 REQUEST_POLL_INTERVAL = 0.1  # seconds
 # seconds; the proxy holds new requests for a minute, which one open WebSocket must not use up
 MAX_WAIT_WHILE_HELD = 20.0
+MIN_IDLE_TIME = 2.0  # seconds of silence after which a response on a pooled connection counts as complete
+MIN_PAUSE_BETWEEN_REQUESTS = 0.02  # seconds
 _ACTIVE_STATES = (SYN_RECEIVED, ESTABLISHED, FIN_WAIT1)  # in FIN_WAIT1, the end of a response may still be unsent
 
 Send = Callable[[wire.Message], Awaitable[None]]
@@ -57,6 +60,32 @@ async def wait_for_requests(
     with suppress(TimeoutError):
         async with asyncio.timeout(limit):
             while any(map(is_request, await list_connections())):  # noqa: ASYNC110 (there is no event to wait for)
+                await asyncio.sleep(REQUEST_POLL_INTERVAL)
+
+
+async def wait_for_backend_requests(host: TaskContainerHost, task: Task, limit: float) -> None:
+    """Wait until a backend has responded to its clients, for at most `limit` seconds.
+
+    A proxy's pooled connections stay open, so their traffic decides. Under steady traffic they never become idle. After half of the
+    time, they are closed between two requests, which sends the proxy to another task.
+    """
+    clock = asyncio.get_running_loop().time
+    started_at = clock()
+
+    def is_active(connection: ConnectionActivity) -> bool:
+        is_recent = connection.idle_time < MIN_IDLE_TIME
+        return connection.local_port in task.backend_ports and (connection.owes_response or is_recent)
+
+    def is_between_requests(connection: ConnectionActivity) -> bool:
+        was_reused = connection.request_age < MIN_IDLE_TIME
+        has_responded = not connection.owes_response and connection.idle_time >= MIN_PAUSE_BETWEEN_REQUESTS
+        return connection.local_port in task.backend_ports and was_reused and has_responded
+
+    with suppress(TimeoutError, OSError):  # the container may have exited
+        async with asyncio.timeout(limit):
+            while any(map(is_active, await host.list_connection_activity(task.id))):
+                if clock() - started_at >= max(limit / 2, MIN_IDLE_TIME):
+                    await host.abort_connections(task.id, is_between_requests)
                 await asyncio.sleep(REQUEST_POLL_INTERVAL)
 
 

@@ -23,7 +23,7 @@ from common.net.tcp_sockets import TcpSocket
 from common.protocol.wire import Assignments
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ObservedContainer, TaskContainerHost
-from worker.agent.draining import request_wait_limit, wait_for_requests
+from worker.agent.draining import request_wait_limit, wait_for_backend_requests, wait_for_requests
 from worker.agent.metrics import SessionMetrics
 from worker.network.services.bound_ports import find_bound_listeners
 
@@ -97,11 +97,22 @@ class TaskActionExecutor:
         return TaskActionResult(action=action)
 
     async def wait_for_requests(self, task_id: str, ports: Sequence[int], timeout: int | None = None) -> None:
-        """Wait until the task has responded to the requests in progress on `ports`. See `request_wait_limit` for `timeout`."""
+        """Wait until the task has responded to the requests in progress on `ports`, and to those of its frontends.
+
+        See `request_wait_limit` for `timeout`.
+        """
         assignments = self.assignments()
-        if ports and (task := assignments.tasks.get(task_id)):
-            limit = request_wait_limit(task, assignments.endpoints.values(), timeout)
-            await wait_for_requests(task, ports, partial(self._list_sockets, task_id, listening=False), limit)
+        task = assignments.tasks.get(task_id)
+        if task is None or not (ports or task.backend_ports):
+            return
+
+        limit = request_wait_limit(task, assignments.endpoints.values(), timeout)
+        waits = []
+        if ports:
+            waits.append(wait_for_requests(task, ports, partial(self._list_sockets, task_id, listening=False), limit))
+        if task.backend_ports:
+            waits.append(wait_for_backend_requests(self.host, task, limit))
+        await asyncio.gather(*waits)
 
     async def forward_bound_ports(self, task_id: str, ports: Collection[int], listeners: Sequence[TcpSocket]) -> bool:
         """Forward those `ports` that the task has bound to its own name, and return whether there are any."""

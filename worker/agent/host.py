@@ -15,7 +15,7 @@ from common.compose.runtime_policy import runtime_policy
 from common.errors import Conflict, NotFound, ShoalError
 from common.model import PortConfig, Task
 from common.model.container import PortBinding
-from common.net.tcp_sockets import TcpSocket, process_net_dir, read_tcp_sockets
+from common.net.tcp_sockets import ConnectionActivity, ConnectionFilter, TcpSocket, process_net_dir, read_tcp_sockets
 from common.project_paths import CONFIG_FILE, PATH_KIND_LABEL
 from common.protocol.wire import Assignments, LogRequest
 from common.settings import DaemonSettings
@@ -188,6 +188,17 @@ class EngineTaskHost:
         if listener not in forwarded:
             await self.networks.forward_ingress_port(container_id, listener)
             forwarded.add(listener)
+
+    async def list_connection_activity(self, task_id: str) -> list[ConnectionActivity]:
+        container_id = self._container_ids.get(task_id)
+        return await self.networks.task_connections.list_activity(container_id) if container_id else []
+
+    async def abort_connections(self, task_id: str, selects: ConnectionFilter) -> None:
+        if container_id := self._container_ids.get(task_id):
+            await self.networks.task_connections.abort(container_id, selects)
+
+    def list_resolved_vips(self, task_id: str) -> set[str]:
+        return self.networks.list_resolved_vips(self._container_ids.get(task_id, ""))
 
     async def is_busy(self, task_id: str) -> bool:
         try:

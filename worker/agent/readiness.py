@@ -3,6 +3,8 @@
 The task is "starting" until the ports accept connections, and "unhealthy" if that takes longer than its timeout. Once the task is
 ready, its ports are not checked again unless the container restarts.
 
+A backend is expected to open the ports of its previous version. A release may change those, so other ports count after a delay.
+
 For a task with a health check, the ports show whether an unhealthy task is still starting, for example because it runs a migration first.
 """
 
@@ -20,6 +22,7 @@ from common.text.listening_ports import format_ports
 OTHER_PORTS_TIMEOUT = timedelta(
     seconds=10
 )  # after the first port opens, so that one dead route cannot block the others
+FEWER_PORTS_TIMEOUT = timedelta(seconds=40)  # applies instead to a backend, whose metrics port may open first
 MIN_LISTENING_TIME = timedelta(seconds=5)
 MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL = 0.05, 1.0  # seconds
 
@@ -34,6 +37,7 @@ class PortReadiness:
     first_check_at: datetime | None = None
     first_open_at: datetime | None = None
     last_check_at: datetime | None = None
+    any_open_at: datetime | None = None  # like `first_open_at`, including the other ports
 
     def record_check(self, ports: Collection[int], listeners: Sequence[TcpSocket], now: datetime) -> None:
         relevant = [listener for listener in listeners if listener.local_port in ports]
@@ -42,6 +46,7 @@ class PortReadiness:
         self.other_ports = frozenset(s.local_port for s in listeners if not s.local_address.is_loopback) - set(ports)
         self.first_check_at, self.last_check_at = self.first_check_at or now, now
         self.first_open_at = (self.first_open_at or now) if self.open_ports else None
+        self.any_open_at = (self.any_open_at or now) if self.open_ports or self.other_ports else None
 
     def health(self, ports: Collection[int], timeout: timedelta) -> str:
         """Return "healthy", "starting" or "unhealthy"."""
@@ -49,6 +54,23 @@ class PortReadiness:
             return "healthy"
         timed_out = not self.open_ports and self._elapsed(self.first_check_at) >= timeout
         return "unhealthy" if timed_out else "starting"
+
+    def backend_health(self, ports: Collection[int], timeout: timedelta) -> str:
+        if self.any_open_at is None or self.open_ports.issuperset(ports):
+            return self.health(ports, timeout)
+        has_fewer_ports = len(self.open_ports | self.other_ports) < len(ports)
+        delay = FEWER_PORTS_TIMEOUT if has_fewer_ports else OTHER_PORTS_TIMEOUT
+        return "healthy" if self._elapsed(self.any_open_at) >= delay else "starting"
+
+    def describe_backend_wait(self, ports: Collection[int]) -> str:
+        port = min(set(ports) - self.open_ports)
+        return f"{PORT_WAIT_MESSAGE} {port}, on which the previous version accepted connections"
+
+    def describe_backend_timeout(self, ports: Collection[int]) -> str:
+        return (
+            f"timed out {self.describe_backend_wait(ports)}; listen on 0.0.0.0, raise ready_timeout if the application "
+            "needs longer to start, or add a healthcheck if it no longer uses TCP"
+        )
 
     def has_finished_starting(self, unhealthy_at: datetime) -> bool:
         """Return whether a port has been open for as long as the health check took to fail, so that it would have failed again."""

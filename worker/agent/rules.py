@@ -49,12 +49,16 @@ class TrackedTask:
         return tuple(filter(None, (port or self.observed.web_port for port in self.task.route_ports)))
 
     @property
+    def request_ports(self) -> tuple[int, ...]:
+        return self.route_ports or (self.task.backend_ports if self.task else ())
+
+    @property
     def awaited_ports(self) -> tuple[int, ...]:
         """Return the ports that must accept connections before the task is ready. A health check takes their place."""
         observed, is_ready = self.observed, self.status.state is TaskState.RUNNING and self.status.healthy
         if is_ready or observed is None or observed.health or observed.phase is ContainerPhase.CREATED:
             return ()
-        return () if self.has_own_network_stack else self.route_ports
+        return () if self.has_own_network_stack else self.request_ports
 
     @property
     def checked_ports(self) -> tuple[int, ...]:
@@ -82,6 +86,13 @@ class TrackedTask:
         return is_ready and runtime_policy(self.task.service_annotations).guards_updates
 
     @property
+    def reports_network_use(self) -> bool:
+        if self.task is None or self.should_stop or self.status.state is not TaskState.RUNNING:
+            return False
+        has_address = any(attachment.addresses for attachment in self.task.networks_attachments)
+        return has_address and runtime_policy(self.task.service_annotations).guards_updates
+
+    @property
     def has_own_network_stack(self) -> bool:
         """Return whether the task uses a sandboxing runtime such as gVisor, whose sockets the kernel does not list."""
         spec = self.task.spec.container_spec if self.task and self.task.spec else None
@@ -92,14 +103,16 @@ class TrackedTask:
         """Return the result of the health check or of the port check, or "" if the task has neither."""
         if ports := self.awaited_ports:
             seconds = ready_timeout(self.task.service_annotations if self.task else None)
-            return self.readiness.health(ports, timedelta(seconds=seconds))
+            judge = self.readiness.health if self.route_ports else self.readiness.backend_health
+            return judge(ports, timedelta(seconds=seconds))
         return self.observed.health if self.observed else ""
 
     @property
     def failure_details(self) -> str:
         """Return the reason for a port timeout, or else the container's last output."""
         if self.awaited_ports and self.health == "unhealthy":
-            return self.readiness.describe_timeout(self.awaited_ports)
+            describe = self.readiness.describe_timeout if self.route_ports else self.readiness.describe_backend_timeout
+            return describe(self.awaited_ports)
         return self.observed.exit_message if self.observed else ""
 
     @property
@@ -222,9 +235,8 @@ def _advance_running(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
         if tracked.status.state.order < TaskState.STARTING.order:
             return build_task_status(tracked, TaskState.STARTING, "starting", now)
         if tracked.awaited_ports and not healthy:
-            message = tracked.readiness.describe_wait(tracked.awaited_ports)
+            message, reason = _describe_port_wait(tracked)
             if message != tracked.status.message:
-                reason = tracked.readiness.wait_reason(tracked.awaited_ports)
                 return build_task_status(tracked, TaskState.STARTING, message, now).with_reason(reason)
     if (tracked.status.healthy, bool(tracked.status.err)) != (healthy, bool(err)):
         return _changed_health_status(tracked, now, err, reason)
@@ -232,6 +244,14 @@ def _advance_running(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
         status = build_task_status(tracked, TaskState.RUNNING, LISTENING_UNHEALTHY_MESSAGE, now, err)
         return status.with_reason(Reason.LISTENING_UNHEALTHY)
     return None
+
+
+def _describe_port_wait(tracked: TrackedTask) -> tuple[str, str]:
+    """Return the status message and its reason."""
+    ports = tracked.awaited_ports
+    if tracked.route_ports:
+        return tracked.readiness.describe_wait(ports), tracked.readiness.wait_reason(ports)
+    return tracked.readiness.describe_backend_wait(ports), Reason.PORT_WAIT
 
 
 def _changed_health_status(tracked: TrackedTask, now: datetime, err: str, reason: str) -> TaskStatus:
@@ -337,6 +357,7 @@ def build_task_status(tracked: TrackedTask, state: TaskState, message: str, now:
             container_id=observed.container_id, pid=observed.pid, exit_code=observed.exit_code
         ),
         port_status=PortStatus(ports=list(observed.ports)) if observed.ports else None,
+        network_use=tracked.status.network_use,
         web_port=observed.web_port,
         hostname=hostname_to_report(tracked.task, observed.hostname),
         dns_name=observed.dns_name if tracked.task and tracked.task.networks_attachments else "",

@@ -69,8 +69,8 @@ def compute_task_weights(
     endpoints: Iterable[ServiceEndpoint],
     can_reach: Callable[[str], bool] = lambda address: True,
 ) -> TaskWeights:
-    """Return the weight of each ready task for which `can_reach` is true, by site and service."""
-    backends = {endpoint.service_id: endpoint.backends for endpoint in endpoints if endpoint.web}
+    """Return the weight of each ready task for which `can_reach` is true, by site and service. A held route has none."""
+    backends = {each.service_id: [] if each.awaits_replacement else each.backends for each in endpoints if each.web}
     result: TaskWeights = {}
     for site in sites:
         targets = {

@@ -206,6 +206,8 @@ def vips_by_network(endpoints: Iterable[ServiceEndpoint]) -> Mapping[str, Mappin
 
 def _ready_addresses(endpoint: ServiceEndpoint) -> Backends:
     """Return the addresses of the ready tasks, sorted so that an unchanged set compares equal."""
+    if endpoint.awaits_replacement and not endpoint.web:
+        return balance.HELD
     return tuple(sorted(backend.address for backend in endpoint.backends if backend.ready and backend.address))
 
 

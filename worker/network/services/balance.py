@@ -12,6 +12,7 @@ from ipaddress import ip_address
 import msgspec
 
 Backends = tuple[str, ...]  # DNAT targets in nft syntax: "10.0.0.5" or "10.0.0.5 . 80"
+HELD: Backends = ("held",)  # drops the first packet of a connection, which the client repeats until there is a backend
 
 
 class LoadBalancerFrontend(msgspec.Struct, frozen=True, order=True):
@@ -165,7 +166,7 @@ def removed_backend_addresses(
 
 
 def backend_ips(backends: Iterable[str]) -> set[str]:
-    return {backend.split()[0] for backend in backends}
+    return {backend.split()[0] for backend in backends if backend not in HELD}
 
 
 def _write_chain_commands(
@@ -178,6 +179,15 @@ def _write_chain_commands(
     """
     yield f"add chain inet {table} {frontend.chain}"
     yield f"flush chain inet {table} {frontend.chain}"
+    if backends == HELD:
+        yield f"add rule inet {table} {frontend.chain} drop"
+    else:
+        yield from _dnat_rules(table, frontend, backends)
+    if fresh:
+        yield f"add element inet {table} {frontend.map} {{ {frontend.key} : jump {frontend.chain} }}"
+
+
+def _dnat_rules(table: str, frontend: LoadBalancerFrontend, backends: Backends) -> Iterator[str]:
     for version, family in ((4, "ip"), (6, "ip6")):
         targets = [b for b in backends if ip_address(b.split()[0]).version == version]
         rule = f"add rule inet {table} {frontend.chain} {_protocol_match(frontend, version)}dnat {family} to"
@@ -185,8 +195,6 @@ def _write_chain_commands(
             yield f"{rule} {_round_robin_target(targets)}"
         if targets:
             yield f"{rule} {_fixed_target(targets[0])}"
-    if fresh:
-        yield f"add element inet {table} {frontend.map} {{ {frontend.key} : jump {frontend.chain} }}"
 
 
 def _protocol_match(frontend: LoadBalancerFrontend, version: int) -> str:

@@ -75,6 +75,9 @@ class VipBalancer:
 
     async def set_frontends(self, desired: Mapping[str, BackendsByFrontend]) -> None:
         """Apply the full set of frontends, by network. Return once every namespace that uses a changed frontend is updated."""
+        if deleted := _all_frontends(self._desired or {}) - _all_frontends(desired):
+            for client in self._clients.values():
+                client.used -= deleted  # another service may get the address
         self._desired = desired
         self._stale.set()
         await self._sync_all([c for c in list(self._clients.values()) if self._is_urgent(c)])
@@ -85,6 +88,10 @@ class VipBalancer:
             client.used |= {*map(balance.nft_vip_frontend, addresses)}
             if self._is_urgent(client):
                 await self._sync_all([client])
+
+    def list_resolved_vips(self, container_id: str) -> set[str]:
+        client = self._clients.get(container_id)
+        return {frontend.key for frontend in client.used} if client else set()
 
     def sandbox_namespaces(self) -> list[tuple[str, Path]]:
         return [(id, client.path) for id, client in self._clients.items()]
@@ -166,6 +173,10 @@ class VipBalancer:
 
         with suppress(FileNotFoundError):  # the sandbox was closed in the meantime
             await self._threads.run(partial(namespaces.run_in_netns, client.path, update_namespace))
+
+
+def _all_frontends(by_network: Mapping[str, BackendsByFrontend]) -> set[LoadBalancerFrontend]:
+    return {frontend for frontends in by_network.values() for frontend in frontends}
 
 
 def _full_script(frontends: BackendsByFrontend, table: str) -> str:

@@ -1,0 +1,50 @@
+"""Decides when requests wait for a backend whose update has to stop it first.
+
+The routes of its frontends hold new requests, and its VIP delays new connections. The VIP covers published ports, and the requests
+that had already passed the route. It is not enough for a proxy with a short connect timeout.
+"""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+from common.compose.names import STACK_LABEL
+from common.model import Service, Task, TaskState
+from manager.state.dependencies import is_replacing_tasks
+from manager.state.replacement import is_replacing_task
+from manager.state.slots import should_task_run
+from manager.store.base import StoreView
+
+# Shorter than a route's hold and than nginx's connect timeout, so that static files are still served afterward.
+MAX_HOLD_TIME = timedelta(seconds=45)
+
+
+def frontend_ids(service: Service) -> tuple[str, ...]:
+    return service.policy.backend.frontends if service.policy and service.policy.backend else ()
+
+
+def backend_ports(service: Service) -> tuple[int, ...]:
+    """Return the ports that the worker waits for when a task starts and stops. A stopped service does not wait."""
+    if service.stopped or service.policy is None or service.policy.backend is None:
+        return ()
+    return service.policy.backend.ports
+
+
+def is_in_update_gap(view: StoreView, service: Service) -> bool:
+    """Return whether an update has stopped the backend's last task, and the next one is expected to work."""
+    if not frontend_ids(service) or not is_replacing_tasks(service):
+        return False
+    if service.fallback and not service.fallback.healthy:
+        return False
+    live = filter(should_task_run, view.find(Task, "service", service.id))
+    return not any(task.status.state is TaskState.RUNNING for task in live) and is_replacing_task(view, service)
+
+
+def is_backend_held(view: StoreView, service: Service) -> bool:
+    is_overdue = service.update_gap is not None and service.update_gap.is_overdue
+    return not is_overdue and is_in_update_gap(view, service)
+
+
+def awaits_backend(view: StoreView, frontend: Service) -> bool:
+    members = view.find(Service, "stack", frontend.spec.labels.get(STACK_LABEL, ""))
+    return any(frontend.id in frontend_ids(member) and is_backend_held(view, member) for member in members)
