@@ -20,11 +20,9 @@ from common.composefile.contents import SECTIONS, skippable_secrets_or_configs
 from common.composefile.env_files import find_env_files
 from common.composefile.load import MergedComposeFiles
 from common.composefile.project_paths import find_project_paths, list_host_mounts
+from common.fs.git_lfs import MAX_POINTER_SIZE, is_lfs_pointer
 from common.fs.gitsource import is_download_url, parse_git_url
 from common.project_paths import display_path
-
-_LFS_POINTER_START = b"version https://git-lfs"
-_MAX_LFS_POINTER_SIZE = 1024  # bytes
 
 
 def check_inside_checkout(project: ComposeProject, root: Path) -> None:
@@ -107,12 +105,8 @@ def _describe_unfetched(path: str) -> str:
     status = os.lstat(path)
     if stat.S_ISDIR(status.st_mode) and not os.listdir(path):
         return "a submodule"  # git creates no other empty directory
-    return "a Git LFS file" if _is_lfs_pointer(path, status) else ""
-
-
-def _is_lfs_pointer(path: str, status: os.stat_result) -> bool:
-    has_pointer_size = stat.S_ISREG(status.st_mode) and status.st_size <= _MAX_LFS_POINTER_SIZE
-    return has_pointer_size and Path(path).read_bytes().startswith(_LFS_POINTER_START)
+    has_pointer_size = stat.S_ISREG(status.st_mode) and status.st_size <= MAX_POINTER_SIZE
+    return "a Git LFS file" if has_pointer_size and is_lfs_pointer(path) else ""
 
 
 def _is_inside(path: str, root: Path) -> bool:

@@ -10,7 +10,8 @@ import hashlib
 import os
 import re
 import stat
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from enum import StrEnum
 from functools import cached_property
 
@@ -19,6 +20,7 @@ from cli.build.context_tree import ContextTree, scan_contexts
 from cli.build.directory import BuildContextDirectory
 from cli.build.dockerfile_scan import WHOLE_CONTEXT
 from cli.build.named_contexts import IMAGE_CONTEXT_PREFIX
+from cli.build.unfetched import describe_unfetched_files
 from cli.compose.find import ComposeProject
 from cli.stack.build_config import ServiceImageBuild
 from cli.stack.checkout_digest import digest_build_inputs
@@ -58,6 +60,16 @@ class BuildInputs:
             paths = references.paths if is_understood and scope is ContextScope.USED else [WHOLE_CONTEXT]
             self._trees[key] = scan_contexts(directory, sources.contexts, paths)
         return self._trees[key]
+
+    def describe_unfetched(self, names: Iterable[str]) -> list[str]:
+        """Return warnings about the submodules and Git LFS files that these services' builds would lack."""
+        warnings: list[str] = []
+        for name in names:
+            sources = self._builds[name].sources
+            with suppress(CliError):  # the build reports it
+                if tree := self.scan(name, ContextScope.USED):
+                    warnings += describe_unfetched_files(tree, sources.location, sources.contexts)
+        return [*dict.fromkeys(warnings)]
 
     def create_record(self, name: str) -> str:
         return self._compute_record(name, self.uploaded_scopes.get(name))

@@ -21,6 +21,7 @@ from cli.show.status_area import StatusLines
 from cli.stack.build_config import plan_builds
 from cli.stack.build_flags import BuildFlags
 from cli.stack.build_inputs import BuildInputs
+from cli.stack.differences import CheckoutDifference, confirm_differences
 from cli.stack.images import (
     build_project_images,
     find_built_images,
@@ -81,6 +82,9 @@ def prepare_project_images(
         image = project.compose["services"][name]["image"]
         lines.set_status(name, f"using the existing image {image}; pass --build to build it")
     unchanged = {name: selection.predict_image(name) for name in selection.find_services(_ImageState.UNCHANGED)}
+    if unfetched := selection.describe_unfetched():
+        lines.finish()
+        confirm_differences([*map(CheckoutDifference, unfetched)], prompt=not project.is_confirmed)
     built = build_project_images(node, remaining, lines, selection.inputs, unchanged)
     lines.finish()
     return ProjectImages(built, {name: selection.record_inputs(name) for name in selection.builds})
@@ -100,6 +104,8 @@ def plan_without_building(node: DeployTargetNode, project: ComposeProject, flags
             if UNBUILT_DIGEST in field.get("New", ""):
                 field["New"] = field["New"].replace(f"@{UNBUILT_DIGEST}", " (to be built)")
 
+    if unfetched := selection.describe_unfetched():
+        plan["Notes"] = [*(plan.get("Notes") or ()), *unfetched]
     if unknown := selection.find_services(_ImageState.UNKNOWN):
         note = f"Images were not built, so this plan may not include image changes for: {', '.join(unknown)}"
         plan["Notes"] = [*(plan.get("Notes") or ()), note]
@@ -148,6 +154,11 @@ class _ImageSelection:
             if has_rebuilt_base and states[name] is _ImageState.UNCHANGED:
                 states[name] = _ImageState.UNKNOWN
         return states
+
+    def describe_unfetched(self) -> list[str]:
+        return self.inputs.describe_unfetched(
+            name for name, state in self.states.items() if state is not _ImageState.UNCHANGED
+        )
 
     def find_services(self, state: _ImageState) -> list[str]:
         return [name for name in self.states if self.states[name] is state]

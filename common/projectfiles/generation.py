@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from common.compose.errors import ComposeError
+from common.fs.git_lfs import USUAL_POINTER_SIZES, is_lfs_pointer
 from common.fs.local_git import GitError
 from common.project_paths import CONTENT_NAME, DATA, FILES, SEED, display_path, files_repository
 from common.projectfiles.checkout import PathCheckout
@@ -31,7 +32,7 @@ from common.projectfiles.conflicts import (
 from common.projectfiles.contents import PathContent, PathSource
 from common.projectfiles.deployed import DeployedPaths
 from common.projectfiles.gitignore import IgnoreRules
-from common.projectfiles.listing import EMPTY_DIRECTORY, Listing, encode_name, listing_digest, with_mount_points
+from common.projectfiles.listing import EMPTY_DIRECTORY, TEXT, Listing, encode_name, listing_digest, with_mount_points
 from common.projectfiles.manifest import FOLLOWED_CHECKOUT, FilesManifest, FileTracking, read_ignore_files
 
 _MAX_TAG_NAME_LENGTH = 60
@@ -97,6 +98,7 @@ class GenerationPlanner:
         if is_stored and not is_changed:
             return source.deployed.image
 
+        self._check_lfs_pointers(source, listing)
         files = self._describe_checkout(source, content, listing, digest)
         if not (is_changed and self._needs_comparison(source, content)):
             self._check_submodules(source, listing)
@@ -185,6 +187,17 @@ class GenerationPlanner:
             self.blockers.append(text)
         else:
             self.warnings.append(text)
+
+    def _check_lfs_pointers(self, source: PathSource, listing: Listing) -> None:
+        candidates = (
+            name for name, entry in listing.items() if entry.kind == TEXT and entry.size in USUAL_POINTER_SIZES
+        )
+        pointers = [name for name in candidates if is_lfs_pointer(source.location + name.removeprefix(CONTENT_NAME))]
+        if pointers:
+            names = format_names(source.path, sorted(map(encode_name, pointers)))
+            self.warnings.append(
+                f"These files would be deployed as Git LFS pointers: {names}. Run `git lfs pull` first."
+            )
 
     def _is_new_path(self, source: PathSource) -> bool:
         return not source.deployed.image and source.path not in self.deployed.volumes
