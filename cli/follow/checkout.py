@@ -19,7 +19,7 @@ from cli.stack.node import DeployTargetNode
 from cli.stack.plan import format_deploy_plan, print_plan_notes
 from cli.stack.plan_masking import mask_plan_values
 from cli.stack.prepare import build_images_and_deployment
-from cli.stack.request import send_deployment, stack_api_path
+from cli.stack.request import send_deployment
 from cli.stack.target import confirm_project_origin
 from cli.stack.variables import require_stored_variables, warn_about_env_files
 from common.compose.variables import SELECTION_VARIABLES, split_variable_key
@@ -45,17 +45,17 @@ def _deploy(client: DaemonClient, job: CheckoutJob, events: EventWriter) -> None
     stored = require_stored_variables(client, job["stack"])
     events.hide(value for key, value in stored.values.items() if split_variable_key(key)[1] not in SELECTION_VARIABLES)
 
+    node = DeployTargetNode(client)
     root = Path.cwd()
-    project = load_followed_project(job, stored, client.get(stack_api_path(job["stack"]), summary=1))
+    project = load_followed_project(job, stored, node.fetch_stack_summary(job["stack"]))
     project = project._replace(is_followed=True)
     print(f"Stack {project.name} from {', '.join(project.files.names)}")
     warn_about_env_files(project)
     with reporting_compose_errors(file=project.compose):
         check_inside_checkout(project, root)
-    confirm_project_origin(client, project)
+    confirm_project_origin(node, project)
 
     events.send({"KeepsCheckout": _can_keep_checkout(project)})
-    node = DeployTargetNode(client)
     lines = LoggedStatusLines(project.compose["services"], events)
     body = build_images_and_deployment(node, project, lines, BuildFlags())
     # Without a directory, every clone of the repository counts as the same project.

@@ -9,7 +9,7 @@ from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
-from cli.api.urls import object_path, with_query
+from cli.api.urls import CLUSTER_PATH, object_path, with_query
 from common.composefile.bind_mounts import first_relative_bind_source, project_bind_sources
 from common.composefile.load import MergedComposeFiles
 from common.composefile.normalize import LocalNode
@@ -25,6 +25,18 @@ class DeployTargetNode:
         self._visible_paths: dict[str, bool] = {}
         self._stamps_before_request: dict[str, str] = {}
         self._deployed_paths: dict[str, DeployedPaths] = {}
+        self._summaries: dict[str, dict[str, Any]] = {}
+
+    def fetch_stack_summary(self, stack: str) -> dict[str, Any]:
+        """Return the stack as it was before this deployment, or {} if it is new."""
+        if stack not in self._summaries:
+            try:
+                self._summaries[stack] = self.client.get(CLUSTER_PATH + object_path("stacks", stack), summary=1)
+            except ApiError as error:
+                if error.status >= 500:  # the stack may exist
+                    raise
+                self._summaries[stack] = {}  # the command reports any other cause than a new stack
+        return self._summaries[stack]
 
     @cached_property
     def _info(self) -> dict[str, Any]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import getpass
 from collections.abc import Mapping
-from functools import partial
+from functools import cache, partial
 from socket import gethostname
 from typing import Any
 
@@ -40,15 +40,6 @@ DeploymentBody = dict[str, Any]  # JSON form of a Deployment
 
 def stack_api_path(name: str, action: str = "") -> str:
     return "/shoal/v1/cluster" + object_path("stacks", name, action)
-
-
-def fetch_stack_summary(client: DaemonClient, stack: str) -> dict[str, Any]:
-    try:
-        return dict(client.get(stack_api_path(stack), summary=1))
-    except ApiError as error:
-        if error.status >= 500:  # the stack may exist
-            raise
-        return {}  # the command reports any other cause than a new stack
 
 
 def deploying_user() -> str:
@@ -169,26 +160,28 @@ def send_deployment(
         files = ProjectFileSender(node, project, body["Project"])
         body = {**body, "Project": files.project}
         warnings += files.warnings
-    if one_off is None and _may_replace_secrets(node.client, project):
-        warnings += map(CheckoutDifference, describe_replaced_secrets(project, post(body, dry_run=True)))
+
+    preview = cache(partial(post, body, dry_run=True))
+    if one_off is None and _may_replace_secrets(node, project):
+        warnings += map(CheckoutDifference, describe_replaced_secrets(project, preview()))
 
     if dry_run:
         notes += [warning.text for warning in warnings]
+        plan = preview()
     else:
         confirm_differences(warnings, prompt=not project.is_confirmed)
         if files and files.has_uploads:
-            post(body, dry_run=True)  # an upload can take long, so report errors in the file first
+            preview()  # an upload can take long, so report errors in the file first
             files.upload()
-
-    plan = post(body, dry_run=dry_run)
+        plan = post(body, dry_run=False)
     return _with_notes(files.add_to_plan(plan) if files else plan, notes)
 
 
-def _may_replace_secrets(client: DaemonClient, project: ComposeProject) -> bool:
+def _may_replace_secrets(node: DeployTargetNode, project: ComposeProject) -> bool:
     """Return whether the project reads secrets or configs from files, and another checkout deployed it last."""
     if project.is_followed or not list_secret_files(project):
         return False
-    origin = fetch_stack_summary(client, project.name).get("Origin")
+    origin = node.fetch_stack_summary(project.name).get("Origin")
     return bool(origin and origin["Directory"] != project.files.directory)
 
 

@@ -20,8 +20,9 @@ from cli.session import CliSession
 from cli.show.prompt import is_interactive
 from cli.stack.differences import CheckoutDifference, confirm_differences
 from cli.stack.incomplete_checkout import find_setting_differences
+from cli.stack.node import DeployTargetNode
 from cli.stack.repository import describe_missing_commit, find_project_id, has_commit
-from cli.stack.request import deploying_user, fetch_stack_summary
+from cli.stack.request import deploying_user
 from cli.stack.variables import fetch_stored_variables, warn_about_env_files
 
 
@@ -48,11 +49,11 @@ def announce_target(session: CliSession, stack: str, files: ProjectFiles | None)
     echo(f"Stack {stack} on context {session.context_name} ({session.endpoint.url}), {source}", err=True)
 
 
-def confirm_project_origin(client: DaemonClient, project: ComposeProject) -> None:
+def confirm_project_origin(node: DeployTargetNode, project: ComposeProject) -> None:
     """Act like `confirm_origin` before a deploy, but raise CliError in a script if the checkout would strip the stack."""
-    deployed = fetch_stack_summary(client, project.name)
+    deployed = node.fetch_stack_summary(project.name)
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
-        differences = find_setting_differences(client, project, deployed.get("Origin"))
+        differences = find_setting_differences(node.client, project, deployed.get("Origin"))
 
     prompt = not project.is_confirmed
     is_clone = _is_other_clone(project, deployed)
@@ -95,7 +96,7 @@ def confirm_origin(
     A terminal is also prompted if one of the `services`, which the command "replaces" or "removes" (`verb`), came from another
     directory of the same name. Scripts get a note about those from the manager.
     """
-    deployed = fetch_stack_summary(client, stack)
+    deployed = DeployTargetNode(client).fetch_stack_summary(stack)
     confirm_differences(_find_other_files(deployed, stack, files, services, verb, prompt=prompt), prompt=prompt)
 
 

@@ -62,9 +62,9 @@ def create(
     project = project._replace(keep_orphans=project.keep_orphans and not remove_orphans, is_confirmed=yes)
     if pull:
         project = override_pull_policy(project, pull)
-    confirm_project_origin(session.client, project)
-
     node = DeployTargetNode(session.client)
+    confirm_project_origin(node, project)
+
     built = find_or_build_images(node, project, rebuild=build, no_build=no_build)
     if not build and not no_build:
         built = replace_rolled_back_images(node.client, project, built)

@@ -222,5 +222,5 @@ def _resolve_volume_options(
 
 def _deploy_dependencies(node: DeployTargetNode, project: ComposeProject, built: BuiltImages) -> None:
     """Deploy the selected services without waiting. The managers hold the command back until they are ready."""
-    confirm_project_origin(node.client, project)
+    confirm_project_origin(node, project)
     print_plan_notes(send_deployment(node, project, build_deployment(node, project, built)))

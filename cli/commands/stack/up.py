@@ -160,7 +160,7 @@ def up(session: CliSession, /, **given: Any) -> None:
         options = options._replace(names=tuple(project.options.services), exit_code_from=watched_service)
         options.warn_about_ignored()
         project = _apply_options(client, project, options)
-        confirm_project_origin(client, project)
+        confirm_project_origin(node, project)
         if options.dry_run:
             preview = _compute_plan(node, project, options.build_flags)
             _print_plan(preview, project, as_json=options.as_json, show_values=options.show_values)
@@ -369,7 +369,7 @@ def plan(
     with prefetch_deploy_state(node, loader):
         server_env = ServerEnvFiles(session.client, loader) if import_project else None
         project = load_and_announce_project(session, loader, server_env)._replace(import_choice=import_choice)
-        confirm_project_origin(session.client, project._replace(is_confirmed=True))
+        confirm_project_origin(node, project._replace(is_confirmed=True))
         result = _compute_plan(node, project, BuildFlags())
     _print_plan(result, project, as_json=as_json, show_values=show_values)
     if result["Changed"]:

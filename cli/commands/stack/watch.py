@@ -33,7 +33,7 @@ def watch(session: CliSession, /, no_up: bool, prune: bool, quiet: bool, **given
     Ctrl-C leaves the stack running.
     """
     project, client = load_stack_project(session.client, project_options_from(session, given)), session.client
-    confirm_project_origin(client, project)
+    confirm_project_origin(DeployTargetNode(client), project)
     with FileWatchSession(client, project, quiet=quiet, prune=prune) as watcher:
         plan = None
         if not no_up:
