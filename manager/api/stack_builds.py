@@ -18,7 +18,8 @@ from common.reasons import ErrorCode
 from manager.api.base import Endpoints
 from manager.api.stacks import PATH
 from manager.stacks.build_log import BuildLog
-from manager.stacks.gitops import require_followed_stack
+from manager.stacks.deploy_history import deploy_of_build
+from manager.stacks.gitops import has_corrected_inputs, require_followed_stack
 from manager.stacks.revisions import find_stack
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.confinement import check_stack_access
@@ -36,7 +37,7 @@ class StackBuildsApi(Endpoints):
     async def request_sync(self, request: web.Request) -> web.Response:
         """Have the leader poll now. It has done so when the list's `SyncsServed` reaches the returned `Request`.
 
-        With `force`, a commit that is already deployed is deployed again.
+        With `force` or corrected inputs, a commit that is already deployed is deployed again.
         """
         name = request.match_info["name"]
         check_stack_access(name, caller.current_caller())
@@ -45,7 +46,9 @@ class StackBuildsApi(Endpoints):
         def build(view: StoreView) -> tuple[Sequence[Change], int]:
             check_managers_support(view, STACK_BUILDS, "`stack sync`")
             stack = require_followed_stack(view, name)
-            stack = replace(stack, sync_requests=stack.sync_requests + 1, commit="" if force else stack.commit)
+            if force or has_corrected_inputs(view, stack):
+                stack = replace(stack, commit="")
+            stack = replace(stack, sync_requests=stack.sync_requests + 1)
             return [PutObject(stack)], stack.sync_requests
 
         return http.json_response({"Request": await self._context.transact(build)})
@@ -55,7 +58,7 @@ class StackBuildsApi(Endpoints):
         stack = self._require_stack(request)
         return http.json_response(
             {
-                "Builds": [*map(_build_json, stack.builds)],
+                "Builds": [_build_json(stack, build) for build in stack.builds],
                 "Following": stack.follow is not None,
                 "Commit": stack.commit,
                 "PollError": stack.sync_error,
@@ -73,7 +76,7 @@ class StackBuildsApi(Endpoints):
 
         offset = max(http.query_int(request, "offset") or 0, 0)
         log = BuildLog(self._context.vault, stack.id, builds[number])
-        return http.json_response({**_build_json(builds[number]), "Log": log.read(offset)})
+        return http.json_response({**_build_json(stack, builds[number]), "Log": log.read(offset)})
 
     def _require_stack(self, request: web.Request) -> Stack:
         name = request.match_info["name"]
@@ -83,12 +86,15 @@ class StackBuildsApi(Endpoints):
         return stack
 
 
-def _build_json(build: StackBuild) -> dict[str, Any]:
+def _build_json(stack: Stack, build: StackBuild) -> dict[str, Any]:
+    """`Status` stays "deployed" whatever the `Outcome`, because clients wait for that before they watch the revision."""
+    deploy = deploy_of_build(stack, build)
     return {
         "Number": build.number,
         "Source": build.source,
         "Status": build.status,
-        "Error": build.error,
+        "Outcome": deploy.status,
+        "Error": deploy.revision.error if deploy.revision else build.error,
         "Revision": build.revision,
         "Attempts": build.attempts,
         "QueuedAt": build.queued_at,

@@ -10,12 +10,13 @@ from aiohttp import web
 from common.api import http
 from common.auth import caller
 from common.compose.names import check_stack_name
-from common.compose.variables import project_variables
+from common.compose.variables import project_variables, variable_key
 from common.errors import Unavailable
 from common.model.variables import VariablesUpdate
 from manager.api.base import Endpoints
 from manager.api.stacks import PATH as STACKS_PATH
 from manager.api.stacks import revision_author
+from manager.stacks.apply_variables import find_unapplied_variables
 from manager.stacks.deployed_variables import describe_stored_variables
 from manager.stacks.variables import find_stack_variables, read_stored_variables, store_variables, update_variables
 from manager.store.base import Change, StoreView
@@ -33,10 +34,22 @@ class StackVariablesApi(Endpoints):
         ]
 
     async def list_names(self, request: web.Request) -> web.Response:
-        record = find_stack_variables(self._context.view, _accessible_stack(request))
-        variables = record.variables if record else []
+        stack = _accessible_stack(request)
+        record = find_stack_variables(self._context.view, stack)
+        if record is None:
+            return http.json_response([])
+        unapplied = find_unapplied_variables(self._context.view, stack, self._context.vault)
         return http.json_response(
-            [{"Name": each.name, "File": each.file, "By": each.author, "At": each.at} for each in variables]
+            [
+                {
+                    "Name": each.name,
+                    "File": each.file,
+                    "By": each.author,
+                    "At": each.at,
+                    "Unapplied": variable_key(each.file, each.name) in unapplied,
+                }
+                for each in record.variables
+            ]
         )
 
     async def read_values(self, request: web.Request) -> web.Response:

@@ -35,8 +35,14 @@ from manager.stacks.compose_import.planning import (
     plan_import,
     without_imported_ports,
 )
-from manager.stacks.gitops import disable_gitops_sync, enable_gitops_sync, plan_commit_deploy, validate_gitops_settings
-from manager.stacks.history import build_stack_history
+from manager.stacks.gitops import (
+    disable_gitops_sync,
+    enable_gitops_sync,
+    plan_commit_deploy,
+    validate_gitops_settings,
+    with_following_note,
+)
+from manager.stacks.history import build_stack_history, deploys_json
 from manager.stacks.moved_tags import UnconfirmedTags
 from manager.stacks.no_start import without_starting_services
 from manager.stacks.one_off import OneOffOptions
@@ -54,6 +60,7 @@ from manager.stacks.revisions import (
 from manager.stacks.rollback import find_directly_updated_services
 from manager.stacks.rollback_variables import RollbackVariables
 from manager.stacks.services import VolumeMismatch
+from manager.stacks.serving import describe_serving
 from manager.stacks.side_effects import with_side_effects
 from manager.stacks.translate import prepare_deployment
 from manager.stacks.variables import read_stored_variables, update_variables
@@ -109,11 +116,14 @@ class StacksApi(Endpoints):
         if http.query_bool(request, "summary"):
             return http.json_response({**_stack_json(stack, name, services), **origins})
         with_projects = http.query_bool(request, "projects", default=True)
+        serving = describe_serving(view, stack) if stack else []
         revisions = await build_stack_history(view, stack, with_projects=with_projects) if stack else []
         return http.json_response(
             {
                 **_stack_json(stack, name, services),
                 "Revisions": revisions,
+                "History": deploys_json(stack, revisions) if stack else [],
+                "Serving": serving,
                 **origins,
                 **_gitops_json(stack),
             }
@@ -158,6 +168,7 @@ class StacksApi(Endpoints):
                     view, prepared._replace(deployment=deployment), self._context.vault, is_dry_run=previews_import
                 )
             planned = plan_deploy(view, prepared._replace(deployment=deployment), self._context.vault)
+            planned = with_following_note(view, planned, "deploy", "push the same files")
             return without_starting_services(view, planned) if deployment.no_start else planned
 
         if body.build_attempt and body.source:
@@ -206,7 +217,7 @@ class StacksApi(Endpoints):
                 if isinstance(change, PutObject) and isinstance(service := change.object, Service):
                     current = view.get(Service, service.id)
                     check_image_restorable(view, service.spec, current.spec if current else ServiceSpec())
-            return variables.complete(planned)
+            return with_following_note(view, variables.complete(planned), "rollback", "revert the change in Git")
 
         return await self._plan_or_apply(request, build)
 

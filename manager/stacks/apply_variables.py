@@ -25,6 +25,7 @@ from manager.stacks.variable_templates import (
     effective_values,
     find_differences,
     find_stored_values,
+    find_used_values,
     with_stored_values,
 )
 from manager.stacks.variables import read_stored_variables, store_variables
@@ -53,6 +54,25 @@ def check_variables_unchanged(view: StoreView, name: str, deployment: Deployment
                 f"stored variables of stack {name} changed after the project was read ({summarize_names(sorted(stale))}): "
                 "run the command again"
             )
+
+
+def find_unapplied_variables(view: StoreView, name: str, vault: Vault) -> set[str]:
+    """Return the keys of the stored variables that a service uses with another value."""
+    stack = find_stack(view, name)
+    if stack is None or not stack.revisions:
+        return set()
+    try:
+        running = _running_deployment(view, stack, vault, "")
+    except CheckoutRequired:
+        return set()
+
+    stored = read_stored_variables(view, name, vault)
+    differing: set[str] = set()
+    for template in running.templates.values():
+        differing |= find_differences(
+            find_used_values(template), find_used_values(with_stored_values(template, stored))
+        )
+    return {key for key in stored if plain_key(key) in differing}
 
 
 def plan_apply_variables(

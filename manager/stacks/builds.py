@@ -122,4 +122,4 @@ def describe_sync_failure(stack: Stack) -> str:
 
 
 def describe_sync_remedy(stack: str) -> str:
-    return f"push a fix, or retry with `shoal stack sync {stack}`; `shoal stack builds --log {stack}` shows the log"
+    return f"push a fix, or retry with `shoal stack sync {stack}`; `shoal stack history --log {stack}` shows the log"

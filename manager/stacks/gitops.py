@@ -13,12 +13,13 @@ from common.errors import Conflict, InvalidArgument, NotFound
 from common.fs.gitsource import normalize_git_url
 from common.ids import random_object_id
 from common.masking import mask_credentials
-from common.model import SECOND, GitOpsSource, Secret, Stack, StackSpec, StackVariables, User
+from common.model import SECOND, ClusterCredentials, GitOpsSource, Secret, Stack, StackSpec, StackVariables, User
 from common.model.feature_gates import STACK_BUILDS
-from common.model.stack import BUILDING, DEPLOYED
+from common.model.stack import BUILDING, DEPLOYED, FAILED
 from common.protocol.gitops_api import DeployCommitRequest, PollRepositoryRequest
 from common.text.commits import format_commit
-from manager.stacks.builds import cancel_build, find_attempt, with_build
+from manager.stacks.builds import cancel_build, find_attempt, seconds_until_attempt, with_build
+from manager.stacks.deploy_history import deploy_of_build
 from manager.stacks.planner import PlannedDeploy, plan_deploy
 from manager.stacks.revisions import find_stack
 from manager.stacks.translate import PreparedDeployment
@@ -115,6 +116,38 @@ def find_build_caller(view: StoreView, stack: str, source: GitOpsSource) -> Call
 
 def read_variables_version(view: StoreView, stack: Stack) -> int:
     return next((record.version.index for record in view.find(StackVariables, "name", stack.spec.name)), 0)
+
+
+def has_corrected_inputs(view: StoreView, stack: Stack) -> bool:
+    """Return whether a requested sync deploys the last commit again. Polls never do: a stored variable may not be meant to apply yet."""
+    build = stack.latest_build
+    if build is None or build.status != DEPLOYED:
+        return False
+    deploy = deploy_of_build(stack, build)
+    has_new_variables = build.variables_version != read_variables_version(view, stack)
+    if deploy.status == FAILED:
+        has_new_credentials = any(
+            each.updated_at > deploy.at and not each.error for each in view.all(ClusterCredentials)
+        )
+        return has_new_variables or (has_new_credentials and deploy.revision is stack.current_revision)
+    is_replaced = deploy.revision is None or deploy.revision.source != stack.current_revision.source
+    return has_new_variables and not is_replaced  # only --force undoes a rollback
+
+
+def with_following_note(view: StoreView, planned: PlannedDeploy, action: str, remedy: str) -> PlannedDeploy:
+    """Add to the plan of a manual `action` that the next commit replaces it, if the stack follows a repository."""
+    name = planned.plan.name
+    stack = find_stack(view, name)
+    if stack is None or stack.follow is None:
+        return planned
+    replacement = f"The next push to {stack.follow.branch or 'its default branch'}, whatever it changes,"
+    if stack.latest_build and seconds_until_attempt(stack, view.now) is not None:
+        replacement = f"The pending build of commit {format_commit(stack.latest_build.source.commit)}"
+    note = (
+        f"Stack {name} follows the Git repository {stack.follow.url}. {replacement} replaces this {action}. "
+        f"To keep it, {remedy}, or run `shoal stack follow --stop {name}`."
+    )
+    return planned._replace(plan=replace(planned.plan, notes=[*planned.plan.notes, note]))
 
 
 def create_poll_request(view: StoreView, stack: Stack, vault: Vault) -> PollRepositoryRequest:

@@ -1,4 +1,4 @@
-"""Builds the revision history that `shoal stack history` and the dashboard show."""
+"""Serializes the history that `shoal stack history` and the dashboard show."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 
 from common.model import Revision, Stack
+from manager.stacks.deploy_history import list_deploys
 from manager.stacks.revision_changes import describe_revision_changes
 from manager.state.progress import describe_revision
 from manager.store.base import StoreView
@@ -25,6 +26,30 @@ async def build_stack_history(view: StoreView, stack: Stack, *, with_projects: b
         _fields_json(revision, omitted) | {"Status": revision.status, "Message": message, "Changes": lines}
         for revision, message, lines in zip(stack.revisions, messages, changes, strict=True)
     ]
+
+
+def deploys_json(stack: Stack, revisions: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the builds and `revisions` as one list, oldest first. `Number` or `Build` is 0 if an entry has only the other."""
+    by_number = {revision["Number"]: revision for revision in revisions}
+    entries = []
+    for deploy in list_deploys(stack):
+        entry: dict[str, Any] = {
+            "Number": 0,
+            "Build": 0,
+            "At": deploy.at,
+            "Source": deploy.source,
+            "Status": deploy.status,
+        }
+        if deploy.revision:
+            revision = by_number[deploy.revision.number]
+            entry |= {key: revision.get(key, "") for key in ("Number", "By", "Note", "Message", "Changes")}
+        if deploy.build:
+            entry |= {"Build": deploy.build.number, "By": "Git", "Note": ""}
+            entry.setdefault("Message", deploy.build.error)
+        if deploy.is_repeat:
+            entry |= {"Note": "no changes", "Changes": []}
+        entries.append(entry)
+    return entries
 
 
 def _describe_changes(revisions: list[Revision]) -> list[list[str] | None]:

@@ -31,7 +31,9 @@ _ABSENT = object()
 
 class CheckoutRequired(Conflict):
     def __init__(self, reason: str) -> None:
-        super().__init__(f"{reason}: store the variables without --apply, and deploy the project with `shoal up`")
+        super().__init__(
+            f"{reason}: store the variables without --apply, and deploy the project with `shoal up` or `shoal stack sync`"
+        )
 
 
 def find_differences(old: Mapping[str, str | None], new: Mapping[str, str | None]) -> set[str]:

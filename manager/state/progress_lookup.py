@@ -6,6 +6,7 @@ from common.compose.names import STACK_LABEL
 from common.compose.service_names import compose_service_key
 from common.model import Revision, Service, Stack
 from common.model.stack import COMPLETED, REACHED_STATES, ROLLED_BACK, SKIPPED, SUCCEEDED, ServiceProgress
+from manager.state.specs import is_version_outdated
 from manager.store.base import StoreView
 
 
@@ -62,6 +63,17 @@ def find_running_revision(stack: Stack, service: Service) -> Revision:
     if latest.state == ROLLED_BACK:  # a direct update or a stored value has changed the restored version
         return _find_last_reached_revision(stack, service)
     return stack.current_revision
+
+
+def find_version_revision(stack: Stack, service: Service, version: int) -> Revision:
+    """Return the revision of the tasks with this spec version, which an unfinished update may not have replaced yet."""
+    if version == service.spec_version.index or not is_version_outdated(service, version):
+        return find_running_revision(stack, service)
+    for revision in reversed(stack.revisions):
+        progress = progress_in_revision(revision, service)
+        if progress and _describes_version(progress, version):
+            return revision
+    return _find_last_reached_revision(stack, service)
 
 
 def _describes_version(progress: ServiceProgress, version: int) -> bool:

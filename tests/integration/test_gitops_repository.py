@@ -102,7 +102,7 @@ async def test_token_authenticates_to_the_repository(
     repository: HttpRepository, tmp_path: Path, key: bytes, authorization: str
 ) -> None:
     repository.authorization = authorization
-    with pytest.raises(InvalidArgument, match=r"failed to list the refs of http://.*could not read Username"):
+    with pytest.raises(InvalidArgument, match=r"http://.* credentials.*shoal secret create"):
         await repository.fetch(tmp_path)
     assert (await repository.fetch(tmp_path, key=key)).directory.is_dir()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -24,6 +25,11 @@ from worker.builder.gitclone import (
 )
 from worker.images.layout import remove_tree
 
+# git exits with 128 for every error.
+_ACCESS_DENIED = re.compile(
+    r"could not read Username|Authentication failed|returned error: 40[13]|Permission denied \("
+)
+
 
 class Checkout(NamedTuple):
     directory: Path
@@ -33,7 +39,7 @@ class Checkout(NamedTuple):
 async def poll_repository(request: PollRepositoryRequest, directory: Path) -> PollRepositoryResponse:
     source = _branch_source(request.follow)
     hosts = _write_known_hosts(request, directory)
-    with _git_environment(source, request.key, hosts) as environment:
+    with _explaining_denied_access(request), _git_environment(source, request.key, hosts) as environment:
         commit = await resolve_remote_commit(source, directory, environment)
     return PollRepositoryResponse(commit=commit, known_hosts=hosts.read_text())
 
@@ -42,7 +48,10 @@ async def check_out_repository(request: PollRepositoryRequest, directory: Path) 
     """Check out the latest commit in `directory`, which is empty or holds the result of an earlier call."""
     checkout = directory / "checkout"
     source = _branch_source(request.follow)
-    with _git_environment(source, request.key, _write_known_hosts(request, directory)) as environment:
+    with (
+        _explaining_denied_access(request),
+        _git_environment(source, request.key, _write_known_hosts(request, directory)) as environment,
+    ):
         if checkout.exists() and not await update_git_checkout(source, checkout, environment):
             await remove_tree(checkout)
         if not checkout.exists():
@@ -63,6 +72,25 @@ def _write_known_hosts(request: PollRepositoryRequest, directory: Path) -> Path:
     hosts = directory / "hosts"
     hosts.write_text(request.known_hosts)
     return hosts
+
+
+@contextmanager
+def _explaining_denied_access(request: PollRepositoryRequest) -> Iterator[None]:
+    try:
+        yield
+    except InvalidArgument as error:
+        if not _ACCESS_DENIED.search(error.message):
+            raise
+        url = request.follow.url
+        if secret := request.follow.secret:
+            raise InvalidArgument(
+                f"{url} rejected the credentials in secret {secret}, which may have expired: "
+                f"replace them with `shoal secret rm {secret}` and `shoal secret create {secret} FILE`"
+            ) from None
+        raise InvalidArgument(
+            f"{url} requires credentials, or does not exist: store a token with `shoal secret create`, "
+            "and name it with `shoal stack follow --secret`"
+        ) from None
 
 
 @contextmanager
