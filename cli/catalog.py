@@ -263,19 +263,19 @@ REGISTRY = {
 }
 
 STACK = {
-    "builds": CommandEntry(f"{_STACK}.builds:builds", "List the builds of a followed repository, or show a log"),
+    "builds": CommandEntry(f"{_STACK}.history:builds", "List the builds of a followed repository", ""),
     "config": CommandEntry(f"{_STACK}.deploy:config", "Show a compose file after merging and interpolation"),
     "deploy": CommandEntry(f"{_STACK}.deploy:deploy", "Deploy a stack from a compose file, or update it"),
     "diff": CommandEntry(f"{_STACK}.revisions:diff", "Compare two revisions of a stack"),
     "follow": CommandEntry(f"{_STACK}.follow:follow", "Continuously deploy a stack from a git repository (GitOps)"),
-    "history": CommandEntry(f"{_STACK}.revisions:history", "List the revisions of a stack"),
+    "history": CommandEntry(f"{_STACK}.history:history", "List the deploys of a stack, or show a build log"),
     "logs": CommandEntry(f"{_STACK}.logs:logs", "Show the logs of all services of a stack"),
     "ls": CommandEntry(f"{_STACK}.manage:ls", "List stacks"),
     "ps": CommandEntry(f"{_STACK}.manage:ps", "List the tasks of a stack"),
     "rm": CommandEntry(f"{_STACK}.manage:rm", "Remove stacks"),
     "rollback": CommandEntry(f"{_STACK}.revisions:rollback", "Roll back a stack to an earlier revision"),
     "services": CommandEntry(f"{_STACK}.manage:services", "List the services of a stack"),
-    "sync": CommandEntry(f"{_STACK}.builds:sync", "Deploy the latest commit of a followed repository now"),
+    "sync": CommandEntry(f"{_STACK}.sync:sync", "Deploy the latest commit of a followed repository now"),
 }
 
 _COMPOSE = "cli.commands.compose"
@@ -401,7 +401,9 @@ ROOT = {
         _with_aliases(CLUSTER, rm="remove", check="verify"), "Create, extend, back up and restore the cluster", SWARM
     ),
     "config": CommandEntry(_with_aliases(CONFIG, list="ls", remove="rm"), "Manage configs", SWARM),
-    "env": CommandEntry(_with_aliases(ENV, list="ls", rm="unset"), "Manage the stored variables of a stack", SWARM),
+    "env": CommandEntry(
+        _with_aliases(ENV, list="ls", rm="unset"), "Manage the stored variables of a stack", MANAGEMENT
+    ),
     "node": CommandEntry(_with_aliases(NODE, list="ls", remove="rm"), "Manage nodes", SWARM),
     "notify": CommandEntry(
         _with_aliases(NOTIFY, create="add", list="ls", remove="rm"),
@@ -415,7 +417,11 @@ ROOT = {
     ),
     "secret": CommandEntry(_with_aliases(SECRET, list="ls", remove="rm"), "Manage secrets", SWARM),
     "service": CommandEntry(_with_aliases(SERVICE, list="ls", remove="rm"), "Manage services", SWARM),
-    "stack": CommandEntry(_with_aliases(STACK, list="ls", remove="rm", up="deploy", down="rm"), "Manage stacks", SWARM),
+    "stack": CommandEntry(
+        _with_aliases(STACK, list="ls", remove="rm", up="deploy", down="rm"),
+        "Manage stacks, their history and deploys from Git",
+        SWARM,
+    ),
     "swarm": CommandEntry(SWARM_TABLE, "Manage the swarm", SWARM),
     "user": CommandEntry(
         _with_aliases(USER, add="create", list="ls", remove="rm"), "Manage users and remote access", SWARM
@@ -437,7 +443,7 @@ ROOT = {
 
 # The sections of `shoal --help`, in the order in which a new user needs them.
 FIRST_COMMANDS = {
-    "Run a compose project": ("up", "status", "logs", "exec", "plan", "rollback", "down", "compose"),
+    "Run a compose project": ("up", "status", "logs", "exec", "env", "plan", "rollback", "down", "compose"),
     "Move it to servers": ("cluster", "context", "node"),
-    "Keep it running": ("web", "volume", "doctor", "dashboard"),
+    "Keep it running": ("stack", "web", "volume", "doctor", "dashboard"),
 }

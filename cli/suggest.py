@@ -15,8 +15,12 @@ _COMMAND_ALIASES = {"list": "ls", "remove": "rm", "delete": "rm"}
 _ALTERNATIVE_COMMANDS = {
     "shoal compose events": ["shoal events"],
     "shoal compose push": ["shoal compose build"],
+    "shoal config set": ["shoal env set", "shoal config create"],
     "shoal deploy": ["shoal up"],
+    "shoal env get": ["shoal env ls --show-values"],
+    "shoal env show": ["shoal env ls --show-values"],
     "shoal ls": ["shoal ps", "shoal service ls", "shoal images"],
+    "shoal secret set": ["shoal env set", "shoal secret create"],
     "shoal service restart": ["shoal service update --force SERVICE"],
     "shoal service start": ["shoal service scale SERVICE=1"],
     "shoal service stop": ["shoal service scale SERVICE=0"],

@@ -120,14 +120,16 @@ def _describe_connect_error(endpoint: Endpoint, error: OSError) -> str:
         )
     elif sys.platform != "linux":
         hint = (
-            "The daemon runs on Linux: select a server, a Lima VM or WSL with -H ssh://USER@HOST or `shoal context use`"
+            "The daemon runs on Linux: select a server, a Lima VM or WSL with -H ssh://USER@HOST or `shoal context use`. "
+            "To use your team's cluster, run `shoal cluster connect USER@HOST`"
         )
     elif endpoint.hint:  # a variable overrides any context
         hint = f"Is shoald running? {_suggest_daemon_start()}"
     else:
         hint = (
             f"Is shoald running? {_suggest_daemon_start()}. To use servers instead, set them up with "
-            "`shoal cluster create`, or select one with -H or `shoal context use`"
+            "`shoal cluster create`, use your team's with `shoal cluster connect USER@HOST`, "
+            "or select one with -H or `shoal context use`"
         )
     return f"Cannot connect to the Shoal daemon at {endpoint.url}: {error.strerror or error}. {hint}"
 

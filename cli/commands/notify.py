@@ -60,7 +60,7 @@ _TOPICS = (
     type=RenamedChoice(_TOPICS, NOTIFICATION_TOPICS),
     help="Only notify about this topic; repeatable (default: all topics)",
 )
-@click.option("--stack", "stacks", multiple=True, help="Only notify about this stack's services; repeatable")
+@click.option("-p", "--stack", "stacks", multiple=True, help="Only notify about this stack's services; repeatable")
 @click.option("--after", type=DURATION, help="How long a problem must last before a notification is sent (default 1m)")
 @click.option("--from", "sender", default="", metavar="MAILBOX", help="Email sender")
 @click.option("--to", multiple=True, metavar="MAILBOX", help="Email recipient; repeatable")

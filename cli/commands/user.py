@@ -27,7 +27,7 @@ from cli.show.units import format_timestamp_age
 _USERS_PATH = "shoal/v1/cluster/users"
 _ROLE_OPTION = click.option("--role", default="", metavar="ROLE", help="Role: admin, deploy, view or metrics")
 _STACK_OPTION = click.option(
-    "--stack", "stacks", multiple=True, help="Stack that a user with the deploy role can manage; repeatable"
+    "-p", "--stack", "stacks", multiple=True, help="Stack that a user with the deploy role can manage; repeatable"
 )
 _WEB_OPTION = click.option(
     "--web",

@@ -26,6 +26,12 @@ def builds_api_path(stack: str) -> str:
     return _stack_path(stack, "builds")
 
 
+def describe_build_outcome(build: Build) -> str:
+    """Return the status of the build's revision, if it has one. Scripts know a success as "deployed"."""
+    outcome: str = build.get("Outcome", build["Status"]) or "unknown"
+    return "deployed" if outcome == "succeeded" else outcome
+
+
 def request_poll(client: DaemonClient, stack: str, *, force: bool) -> Build | None:
     """Return the build of the latest commit, or None if an earlier release deployed that commit. Raises CliError."""
     request = client.post(_stack_path(stack, "sync"), force=force)["Request"]

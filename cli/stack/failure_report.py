@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
+from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
@@ -88,20 +89,26 @@ def _format_next_steps(client: DaemonClient, failed: DeployFailed) -> Iterator[s
     if _is_superseded(first):
         yield f"Next: see what replaced this deploy with `shoal stack history {failed.stack}`."
         return
+    stack = _fetch_history(client, failed.stack)
+    is_commit = _is_followed_commit(stack)
+    retry = f"run `shoal stack sync --force {failed.stack}`" if is_commit else "run `shoal up` again"
+    logs = f"For all logs, run `{_logs_command(failed.stack, first)}`."
     cause = read_update_reason(first.service or {}) if _was_rolled_back(first) else first.health.cause
     if cause in VOLUME_WAITS:
         yield f"Next: wait for the volume; follow it with `shoal status {failed.stack}`."
     elif cause == Reason.NODE_DOWN:
-        yield "Next: bring the node back (see `shoal node ls`), then run `shoal up` again."
+        yield f"Next: bring the node back (see `shoal node ls`), then {retry}."
     elif cause == Reason.NO_SUITABLE_NODE:
-        yield "Next: lower the service's reservations, relax its constraints or add a node, then run `shoal up` again."
+        yield f"Next: lower the service's reservations, relax its constraints or add a node, then {retry}."
     elif failed.heading:
         yield f"Next: the deploy continues in the background; follow it with `shoal status {failed.stack}`."
+    elif is_commit:
+        yield f"Next: push a fix or correct a variable, then run `shoal stack sync {failed.stack}`. {logs}"
     else:
-        yield f"Next: fix the cause, then run `shoal up` again. For all logs, run `{_logs_command(failed.stack, first)}`."
+        yield f"Next: fix the cause, then {retry}. {logs}"
 
     is_restored = all(map(_was_rolled_back, deployed)) and not failed.updated
-    if not is_restored and _has_good_revision(client, failed.stack):
+    if not is_restored and _has_good_revision(stack):
         yield f"To return the whole stack to its last good revision, run `shoal rollback {failed.stack}`."
 
 
@@ -112,9 +119,17 @@ def _logs_command(stack: str, failure: ServiceFailure) -> str:
     return f"shoal compose -p {stack} logs {failure.key}"  # the derived name would mean nothing to the user
 
 
-def _has_good_revision(client: DaemonClient, stack: str) -> bool:
-    """Return whether the newest revision is not the only one that may have worked. Earlier releases recorded no status."""
+def _fetch_history(client: DaemonClient, stack: str) -> dict[str, Any]:
     with suppress(CliError):
-        *earlier, _ = client.get(stack_api_path(stack), projects=0)["Revisions"] or [None]
-        return any(revision.get("Status", "") in ("succeeded", "") for revision in earlier)
-    return False
+        return dict(client.get(stack_api_path(stack), projects=0))
+    return {}
+
+
+def _is_followed_commit(stack: dict[str, Any]) -> bool:
+    current = [entry for entry in stack.get("History", ()) if entry["Number"] == stack["Revision"]]
+    return "Follow" in stack and any(entry["Build"] for entry in current)
+
+
+def _has_good_revision(stack: dict[str, Any]) -> bool:
+    """Return whether the newest revision is not the only one that may have worked. Earlier releases recorded no status."""
+    return any(revision.get("Status", "") in ("succeeded", "") for revision in stack.get("Revisions", [])[:-1])

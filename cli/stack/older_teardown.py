@@ -6,7 +6,7 @@ from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
-from cli.names.older_managers import stop_one_by_one
+from cli.names.older_managers import is_older_manager_error, stop_one_by_one
 from cli.names.services import Service, compose_service_name
 from cli.stack.plan import Plan
 from cli.stack.request import stack_api_path
@@ -35,7 +35,7 @@ def _remove_services(client: DaemonClient, stack: str, body: dict[str, Any]) -> 
         steps = client.delete(path, service=body["Dependents"])["Steps"] if body["Dependents"] else []
         plan: Plan = client.delete(path, **query)
     except ApiError as error:
-        if error.status not in (403, 404, 405) or stack in error.reason:
+        if not is_older_manager_error(error):
             raise
         raise CliError(
             f"cannot remove single services: {error.reason}. If the cluster runs an older release, upgrade it or use `shoal service rm`"

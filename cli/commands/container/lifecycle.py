@@ -18,6 +18,7 @@ from cli.names.actions import kill_tasks, restart_services_in_order, stop_servic
 from cli.names.arguments import name_argument, names_argument
 from cli.names.containers import run_on_container_or_services, running_tasks, task_container_id
 from cli.names.services import Service, ServiceOrStackMatch
+from cli.names.stack_arguments import project_targets_argument, targets_argument
 from cli.session import CliSession
 from cli.show.objects import for_each_name, remove_each
 from cli.stack.undeployed_files import warn_about_undeployed_files
@@ -58,7 +59,7 @@ def apply_to_current_project(session: CliSession, action: Callable[[list[Service
 )
 @_signal_option
 @stop_timeout_option
-@names_argument("CONTAINER|SERVICE|STACK", required=False)
+@project_targets_argument
 @click.pass_obj
 def stop(session: CliSession, signal: str | None, timeout: int | None, names: tuple[str, ...]) -> None:
     """A stopped service has no tasks until it is started, updated or redeployed.
@@ -95,7 +96,7 @@ def _service_of_task(client: DaemonClient, name: str) -> str:
 )
 @_signal_option
 @stop_timeout_option
-@names_argument("CONTAINER|SERVICE|STACK", required=False)
+@project_targets_argument
 @click.pass_obj
 def restart(session: CliSession, signal: str | None, timeout: int | None, names: tuple[str, ...]) -> None:
     """A service's tasks are restarted one at a time, each after the previous one is healthy. They keep their containers and files.
@@ -122,7 +123,7 @@ def restart(session: CliSession, signal: str | None, timeout: int | None, names:
     cls=ShoalCommand, usage="CONTAINER|SERVICE|STACK...", examples=["shoal kill web", "shoal kill -s HUP web shop_web"]
 )
 @click.option("-s", "--signal", help="Signal to send (default KILL)")
-@names_argument("CONTAINER|SERVICE|STACK")
+@targets_argument()
 @click.pass_obj
 def kill(session: CliSession, signal: str | None, names: tuple[str, ...]) -> None:
     client = session.client
@@ -136,14 +137,14 @@ def kill(session: CliSession, signal: str | None, names: tuple[str, ...]) -> Non
 
 
 @click.command(cls=ShoalCommand, usage="CONTAINER|SERVICE|STACK...")
-@names_argument("CONTAINER|SERVICE|STACK")
+@targets_argument()
 @click.pass_obj
 def pause(session: CliSession, names: tuple[str, ...]) -> None:
     _post_to_containers(session.client, names, "pause")
 
 
 @click.command(cls=ShoalCommand, usage="CONTAINER|SERVICE|STACK...")
-@names_argument("CONTAINER|SERVICE|STACK")
+@targets_argument()
 @click.pass_obj
 def unpause(session: CliSession, names: tuple[str, ...]) -> None:
     _post_to_containers(session.client, names, "unpause")
@@ -165,7 +166,7 @@ def _post_to_containers(client: DaemonClient, names: tuple[str, ...], action: st
 @click.command(
     cls=ShoalCommand, usage="CONTAINER|SERVICE|STACK...", examples=["shoal wait web", "shoal wait shop_migrate"]
 )
-@names_argument("CONTAINER|SERVICE|STACK")
+@targets_argument()
 @click.pass_obj
 def wait(session: CliSession, names: tuple[str, ...]) -> None:
     """For a service, prints one exit code per task, including tasks that have already exited."""

@@ -14,9 +14,9 @@ from cli.api.client import DaemonClient
 from cli.api.urls import object_path
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, list_format_option, no_trunc_option, quiet_option
-from cli.names.arguments import names_argument
 from cli.names.containers import run_on_container_or_services
 from cli.names.services import ServiceOrStackMatch
+from cli.names.stack_arguments import targets_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, format_labels, print_list
 from cli.show.node_scope import print_single_node_hint
@@ -49,7 +49,7 @@ DEFAULT_COLUMNS = ["ID", "Image", "Command", "RunningFor", "Status", "Ports", "N
 @no_trunc_option
 @quiet_option
 @click.option("-s", "--size", "sizes", is_flag=True, help="Show total file sizes")
-@names_argument("CONTAINER|SERVICE|STACK", required=False)
+@targets_argument(required=False)
 @click.pass_obj
 def ls(
     session: CliSession,

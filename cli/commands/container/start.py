@@ -10,9 +10,9 @@ from cli.api.urls import object_path
 from cli.commands.container.lifecycle import apply_to_current_project
 from cli.flags.command import ShoalCommand
 from cli.names.actions import start_services_and_wait
-from cli.names.arguments import names_argument
 from cli.names.containers import run_on_container_or_services
 from cli.names.services import ServiceOrStackMatch, resolve_service_or_stack
+from cli.names.stack_arguments import project_targets_argument
 from cli.run.session import ContainerAttachment
 from cli.run.session import start_container_by_id as start_container
 from cli.session import CliSession
@@ -29,7 +29,7 @@ from cli.terminal.tty import check_stdin_is_tty
 @click.option("-a", "--attach", is_flag=True, help="Attach STDOUT and STDERR, and forward signals")
 @click.option("--detach-keys", default="", help="Key sequence for detaching")
 @click.option("-i", "--interactive", is_flag=True, help="Attach STDIN")
-@names_argument("CONTAINER|SERVICE|STACK", required=False)
+@project_targets_argument
 @click.pass_obj
 def start(session: CliSession, attach: bool, detach_keys: str, interactive: bool, names: tuple[str, ...]) -> None:
     """Without a name, starts the project in the current directory."""

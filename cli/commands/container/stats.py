@@ -15,8 +15,8 @@ from cli.commands.container.ls import list_containers
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option, no_trunc_option
 from cli.flags.types import TIMESTAMP
-from cli.names.arguments import names_argument
 from cli.names.containers import resolve_container_ids, resolve_services
+from cli.names.stack_arguments import targets_argument
 from cli.session import CliSession
 from cli.show import history
 from cli.show.listing import print_list
@@ -47,7 +47,7 @@ _CLEAR_SCREEN = "\033[H\033[2J"
 )
 @click.option("--nodes", is_flag=True, help="With --since, show nodes instead of services")
 @no_trunc_option
-@names_argument("CONTAINER|SERVICE|STACK", required=False)
+@targets_argument(required=False)
 @click.pass_obj
 def stats(
     session: CliSession,

@@ -13,7 +13,7 @@ from cli.compose.find import ComposeProject, ProjectFiles
 from cli.compose.render import render_compose_sections
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import no_progress_option
-from cli.names.arguments import name_argument
+from cli.names.stack_arguments import stack_argument
 from cli.service.pinning import warn_unpinned_image
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
@@ -64,7 +64,7 @@ _FILES_OPTION = click.option(
     help="When to query the registry to resolve image digests (default always)",
 )
 @click.option("--with-registry-auth", is_flag=True, help="Send your registry credentials to the nodes")
-@name_argument("STACK")
+@stack_argument(required=True)
 @click.pass_obj
 def deploy(
     session: CliSession,

@@ -24,7 +24,7 @@ from cli.show.units import format_timestamp_age
 from cli.stack.import_target import find_import_target
 from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
 from cli.stack.plan_masking import MASK, mask_plan_values, show_values_option
-from cli.stack.request import deploying_user, stack_api_path
+from cli.stack.request import STACKS_PATH, deploying_user, stack_api_path
 from cli.stack.selection import select_stack
 from cli.stack.target import announce_target
 from cli.stack.variables import require_stored_variables
@@ -39,6 +39,7 @@ from common.compose.variables import (
     variables_of_file,
 )
 from common.composefile.reader import ProjectFileReader
+from common.text.suggest import did_you_mean
 
 _COLUMNS: Columns = {
     "Name": ("NAME", lambda variable: variable["Name"]),
@@ -77,6 +78,9 @@ def ls(session: CliSession, stack: str | None, form: str, quiet: bool, show_valu
         trunc=False,
         raw=lambda variable: {"At": variable["At"]},
     )
+    unapplied = [variable["Name"] for variable in variables if variable.get("Unapplied")]
+    if unapplied and not (form or quiet):
+        echo(f"Not applied yet: {', '.join(unapplied)}", err=True)
 
 
 @click.command(
@@ -202,7 +206,17 @@ def _update(session: CliSession, stack: str, update: Mapping[str, Any], *, appli
             keys = [key for _, key in find_variable_keys(stored, keys)]
     session.client.post(stack_api_path(stack, "variables"), {**update, "By": deploying_user()})
     echo(f"{verb} {', '.join(keys)} for stack {stack} on context {session.context_name}")
-    echo("The change takes effect with the next deploy, or with `shoal env apply`.", err=True)
+    echo(_describe_effect(session, stack), err=True)
+
+
+def _describe_effect(session: CliSession, stack: str) -> str:
+    """Variables can precede the first deploy, so an unknown stack is not an error."""
+    deployed = [each["Name"] for each in session.client.get(STACKS_PATH)]
+    if stack in deployed:
+        return "The change takes effect with the next deploy, or with `shoal env apply`."
+    if suggestion := did_you_mean(stack, deployed):
+        return f"WARNING: stack {stack} is not deployed{suggestion}"
+    return f"Stack {stack} is not deployed yet. The change takes effect with its first deploy."
 
 
 def _send_apply(

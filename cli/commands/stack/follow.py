@@ -58,7 +58,13 @@ from common.reasons import ErrorCode
 @click.option(
     "--secret", default="", metavar="NAME", help="Secret that holds [USER:]TOKEN or an SSH key for the repository"
 )
-@click.option("--stop", default="", metavar="STACK", help="Stop following the repository; the stack keeps running")
+@click.option(
+    "--stop",
+    is_flag=False,
+    flag_value="",
+    metavar="[STACK]",
+    help="Stop following the repository; the stack keeps running",
+)
 @click.option("--timeout", type=DURATION, help="Time limit for fetching and building a commit (default 30m)")
 @click.option("--user", metavar="NAME", help="Build and deploy with the restrictions of this deploy user")
 @click.argument("repository", required=False, default="", metavar="REPOSITORY")
@@ -71,7 +77,7 @@ def follow(
     path: str | None,
     project: str,
     secret: str,
-    stop: str,
+    stop: str | None,
     timeout: int | None,
     user: str | None,
     repository: str,
@@ -80,12 +86,19 @@ def follow(
 
     Repeating the command changes only the settings that you pass. To clear one, use --stop first.
     """
-    if bool(stop) == bool(repository):
+    if stop == "":
+        stop = project
+    if stop == "" or bool(stop) == bool(repository):
         raise click.UsageError("specify either a repository or --stop STACK")
     if user == "":
         raise click.UsageError("--user is empty: name a deploy user")
     if stop:
-        ignored = {"--registry-auth": registries, "--branch": branch, "--project-name": project, "--secret": secret}
+        ignored = {
+            "--registry-auth": registries,
+            "--branch": branch,
+            "--project-name": project not in ("", stop),
+            "--secret": secret,
+        }
         warn_ignored({**ignored, "--path": path, "--timeout": timeout, "--user": user}, "with --stop")
         session.client.delete(stack_api_path(stop, "follow"))
         print(f"Stack {stop} no longer follows a repository")

@@ -14,11 +14,10 @@ from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.flags.command import ShoalCommand
 from cli.flags.logs import log_options
-from cli.names.arguments import name_argument
 from cli.names.services import Service, ServiceOrStackMatch, has_tty
+from cli.names.stack_arguments import stack_argument
 from cli.session import CliSession
 from cli.show.logs import stream_logs
-from cli.stack.current import require_current_project
 from cli.stack.logs import ComposeLogPrefixer
 from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL
@@ -30,11 +29,10 @@ _SEARCH_UNSUPPORTED_STATUSES = (403, 404, 409)  # how managers of an earlier rel
 
 @click.command(cls=ShoalCommand, usage="[STACK]", examples=["shoal stack logs -f --tail 20 shop"])
 @log_options
-@name_argument("STACK", required=False)
+@stack_argument()
 @click.pass_obj
-def logs(session: CliSession, /, name: str | None, **query: Any) -> None:
+def logs(session: CliSession, /, name: str, **query: Any) -> None:
     """Lines from all services are merged in chronological order."""
-    name = require_current_project(session, "STACK") if name is None else name
     services = session.client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
     query = {"stdout": True, "stderr": True, **query}
     if services:

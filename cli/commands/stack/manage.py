@@ -13,11 +13,11 @@ from cli.api.urls import object_path
 from cli.commands.service.ls import print_services
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, list_format_option, quiet_option, task_list_options
-from cli.names.arguments import name_argument, names_argument
+from cli.names.arguments import names_argument
+from cli.names.stack_arguments import stack_argument, stack_name_option
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list, raw_fields
 from cli.show.tasks import print_tasks
-from cli.stack.current import require_current_project
 from cli.stack.plan import Step
 from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL
@@ -73,10 +73,9 @@ def _with_stack_filter(filters: dict[str, list[str]], stack: str) -> dict[str, l
 @filter_option("name=shop_web, mode=replicated")
 @list_format_option
 @quiet_option
-@name_argument("STACK", required=False)
+@stack_argument()
 @click.pass_obj
-def services(session: CliSession, filters: dict[str, list[str]], form: str, quiet: bool, name: str | None) -> None:
-    name = require_current_project(session, "STACK") if name is None else name
+def services(session: CliSession, filters: dict[str, list[str]], form: str, quiet: bool, name: str) -> None:
     matches = session.client.get("/services", filters=_with_stack_filter(filters, name), status=True)
     if not matches:
         raise CliError(f"nothing found in stack: {name}")
@@ -86,10 +85,9 @@ def services(session: CliSession, filters: dict[str, list[str]], form: str, quie
 @click.command(cls=ShoalCommand, usage="[STACK]")
 @filter_option("name=shop_web.1, desired-state=running")
 @task_list_options
-@name_argument("STACK", required=False)
+@stack_argument()
 @click.pass_obj
-def ps(session: CliSession, /, filters: dict[str, list[str]], name: str | None, **shown: Any) -> None:
-    name = require_current_project(session, "STACK") if name is None else name
+def ps(session: CliSession, /, filters: dict[str, list[str]], name: str, **shown: Any) -> None:
     tasks = session.client.get("/tasks", filters=_with_stack_filter(filters, name))
     if not tasks:
         raise CliError(f"nothing found in stack: {name}")
@@ -97,9 +95,17 @@ def ps(session: CliSession, /, filters: dict[str, list[str]], name: str | None, 
 
 
 @click.command(cls=ShoalCommand, usage="STACK [STACK...]")
-@names_argument("STACK")
+@stack_name_option
+@names_argument("STACK", required=False)
 @click.pass_obj
-def rm(session: CliSession, names: tuple[str, ...]) -> None:
+def rm(session: CliSession, project: str | None, names: tuple[str, ...]) -> None:
+    if project and names:
+        raise click.UsageError("STACK cannot be combined with -p: pass only one of them")
+    if project:
+        names = (project,)
+    if not names:
+        raise click.UsageError("Missing argument 'STACK [STACK...]'.")
+
     missing = []
     for stack in names:
         # A failed `docker stack deploy` can leave behind a node-local network from the compose file.

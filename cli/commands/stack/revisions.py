@@ -1,4 +1,4 @@
-"""Implements `shoal stack history`, `rollback` and `diff`."""
+"""Implements `shoal stack rollback` and `diff`."""
 
 from __future__ import annotations
 
@@ -11,17 +11,14 @@ import yaml
 from cli.api.errors import CliError
 from cli.api.urls import with_query
 from cli.commands.stack.up import wait_for_stack
-from cli.escape import echo, escape_control_chars, escape_controls_keep_newlines
+from cli.escape import escape_control_chars
 from cli.flags.command import ShoalCommand
-from cli.flags.shared import list_format_option, no_trunc_option
 from cli.names.arguments import name_argument, names_argument
+from cli.names.stack_arguments import stack_name_option
 from cli.session import CliSession
-from cli.show.listing import Columns, print_list
 from cli.show.prompt import confirm, is_interactive
-from cli.show.revision_source import abbreviate_source
 from cli.show.status_area import StatusLines
 from cli.show.style import colorize, should_use_color
-from cli.show.units import format_timestamp_age
 from cli.stack.current import require_current_project
 from cli.stack.options import project_options
 from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
@@ -33,54 +30,7 @@ from common.compose.names import STACK_LABEL
 from common.compose.spelling import with_current_key_names
 
 Revision = dict[str, Any]
-_COLUMNS: Columns = {
-    "Number": ("REVISION", lambda r: str(r["Number"])),
-    "At": ("DEPLOYED", lambda r: format_timestamp_age(r["At"])),
-    "By": ("BY", lambda r: r.get("By", "")),
-    "Services": ("SERVICES", lambda r: str(len(r["Project"]["services"]))),
-    "Note": ("NOTE", lambda r: r.get("Note", "")),
-    "Commit": ("COMMIT", abbreviate_source),
-    "Subject": ("SUBJECT", lambda r: r.get("Source", {}).get("Subject", "")),
-    "Status": ("STATUS", lambda r: r.get("Status") or "unknown"),
-    "Changes": ("CHANGES", lambda r: "; ".join(r.get("Changes") or ())),
-    "Message": ("MESSAGE", lambda r: r.get("Message", "")),
-}
-_DEFAULT_COLUMNS = ["Number", "At", "By", "Services", "Status", "Note", "Changes"]
-_COLUMNS_WITH_SOURCE = ["Number", "At", "By", "Services", "Status", "Commit", "Subject", "Note", "Changes"]
 _DIFF_COLORS = {"+": "green", "-": "red", "@": "cyan"}
-
-
-@click.command(cls=ShoalCommand, usage="[STACK]", examples=["shoal stack history shop"])
-@list_format_option
-@no_trunc_option
-@name_argument("STACK", required=False, default=None)
-@click.pass_obj
-def history(session: CliSession, form: str, no_trunc: bool, name: str | None) -> None:
-    """Shows the last 10 revisions, newest first, with their status, their commit and what they changed.
-
-    For a stack that follows a git repository, also shows why a commit failed to deploy.
-    """
-    stack = session.client.get(stack_api_path(require_current_project(session, "STACK") if name is None else name))
-    revisions = stack["Revisions"] if "Follow" in stack else _require_revisions(stack)
-    print_list(
-        [*reversed(revisions)],
-        _COLUMNS,
-        _COLUMNS_WITH_SOURCE if any("Source" in revision for revision in revisions) else _DEFAULT_COLUMNS,
-        form=form,
-        trunc=not no_trunc,
-        minor=("Services", "By", "Note", "Subject"),
-        raw=_raw_revision,
-    )
-    for revision in reversed(revisions):
-        if not form and (message := revision.get("Message")):
-            line = f"Revision {revision['Number']} ({revision['Status']}): {message}"
-            echo(escape_control_chars(line), err=True)
-    if follow := stack.get("Follow"):
-        is_named = follow.get("ExplicitPath") or "Path" in follow  # the default is omitted
-        project = follow.get("Path", "compose.yaml") if is_named else "the project"
-        echo(escape_control_chars(f"Following {project} in {follow['URL']}"), err=True)
-    if error := stack.get("Trouble"):
-        echo(escape_controls_keep_newlines(f"Deployment failed: {error}"), err=True)
 
 
 @click.command(
@@ -140,13 +90,14 @@ def _confirm_restored_variables(session: CliSession, stack: str) -> None:
     usage="[STACK] REVISION [REVISION]",
     examples=["shoal stack diff shop 4 5", "shoal stack diff 4"],
 )
+@stack_name_option
 @names_argument("STACK", required=False)
 @click.pass_obj
-def diff(session: CliSession, names: tuple[str, ...]) -> None:
+def diff(session: CliSession, project: str | None, names: tuple[str, ...]) -> None:
     """If the second revision is omitted, compares with the current one."""
-    name, old, new = _parse_diff_arguments(session, names)
+    name, old, new = _parse_diff_arguments(session, project, names)
     revisions = {
-        revision["Number"]: revision for revision in _require_revisions(session.client.get(stack_api_path(name)))
+        revision["Number"]: revision for revision in require_revisions(session.client.get(stack_api_path(name)))
     }
     new = max(revisions) if new is None else new
     for number in (old, new):
@@ -158,9 +109,13 @@ def diff(session: CliSession, names: tuple[str, ...]) -> None:
         print(colorize(escape_control_chars(line), color))
 
 
-def _parse_diff_arguments(session: CliSession, words: tuple[str, ...]) -> tuple[str, int, int | None]:
+def _parse_diff_arguments(
+    session: CliSession, project: str | None, words: tuple[str, ...]
+) -> tuple[str, int, int | None]:
     """Return the stack and the two revisions. Raises UsageError."""
-    if _omits_stack(session, words):
+    if project:
+        words = (project, *words)
+    elif _omits_stack(session, words):
         words = (require_current_project(session, "STACK"), *words)
     if len(words) not in (2, 3) or not all(word.isdecimal() for word in words[1:]):
         raise click.UsageError("expected one or two revision numbers, as listed by `shoal stack history`")
@@ -177,7 +132,7 @@ def _omits_stack(session: CliSession, words: tuple[str, ...]) -> bool:
     return not session.client.get("/services", filters={"label": [f"{STACK_LABEL}={words[0]}"]})
 
 
-def _require_revisions(stack: dict[str, Any]) -> list[Revision]:
+def require_revisions(stack: dict[str, Any]) -> list[Revision]:
     revisions: list[Revision] = stack["Revisions"]
     if not revisions:
         raise CliError(f"stack {stack['Name']} has no revisions: `docker stack deploy` does not record them")
@@ -196,7 +151,3 @@ def _revision_lines(revision: Revision) -> list[str]:
         section, _, key = path.partition(".")
         project[section][key] = {**project[section][key], "content": f"<{digest[:12]}>"}
     return str(yaml.safe_dump(project, allow_unicode=True)).splitlines()
-
-
-def _raw_revision(revision: Revision) -> dict[str, object]:
-    return {"Number": revision["Number"], "At": revision["At"], "Services": len(revision["Project"]["services"])}
