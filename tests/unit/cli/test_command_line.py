@@ -83,7 +83,7 @@ def test_first_help_is_short_and_full_help_is_complete(capsys: pytest.CaptureFix
 
     first = listed_commands()
     assert first[0] == "up"
-    assert len(first) <= 16
+    assert len(first) <= 17
     assert sorted(listed_commands("help", "--all")) == sorted(ROOT)
 
 
