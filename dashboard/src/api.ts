@@ -1,11 +1,13 @@
 /** The API client for the server that served the page. Every failure is an `ApiError` with a user-facing message. */
 import { signal } from "@preact/signals";
+import { inferErrorCode } from "./older-messages";
 import { authorizationHeader } from "./token";
 
 export class ApiError extends Error {
   constructor(
     message: string,
     readonly status: number, // 0 if there was no response
+    readonly code = inferErrorCode(message), // an ErrorCode of common/reasons.py
   ) {
     super(message);
   }
@@ -38,7 +40,8 @@ export async function request(path: string, options: RequestInit = {}): Promise<
   }
   if (response.ok) return response;
   if (response.status === 401) unauthorizedCount.value++;
-  throw new ApiError(await readErrorMessage(response), response.status);
+  const code = response.headers.get("Shoal-Error-Code") ?? undefined;
+  throw new ApiError(await readErrorMessage(response), response.status, code);
 }
 
 export async function getJson<T>(path: string, signal?: AbortSignal): Promise<T> {

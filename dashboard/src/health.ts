@@ -1,4 +1,5 @@
 /** Pure functions that compute a status label, tone and reason for tasks, services and nodes. */
+import { inferRetrying } from "./older-messages";
 import type { Node, Service, Task } from "./state";
 import type { Tone } from "./ui/status";
 
@@ -41,7 +42,7 @@ export function taskHealth(task: Task, node?: Node): Health {
     case "remove":
       return { tone: "off", label: task.state === "shutdown" ? "stopped" : task.state, reason };
     case "ready": // created, but held back by a restart delay or a dependency
-      if (reason.includes("; retrying at ")) return { tone: "warn", label: "restarting", reason };
+      if (task.retrying ?? inferRetrying(reason)) return { tone: "warn", label: "restarting", reason };
       return { tone: reason ? "warn" : "busy", label: "waiting", reason };
     default:
       return { tone: reason ? "warn" : "busy", label: task.state, reason };

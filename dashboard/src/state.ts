@@ -56,6 +56,7 @@ export interface Task {
   error: string; // also holds warnings about a running or pending task
   container: string;
   healthy: boolean | null;
+  retrying?: boolean; // it waits to replace a task that failed
   version?: number;
 }
 

@@ -14,6 +14,7 @@ from common.model import Node, PortConfig, Revision, Service, Stack, Task, TaskS
 from common.reasons import Reason
 from common.text.addresses import bracket_ipv6
 from manager.api.web import service_urls
+from manager.loops.restart_backoff import is_task_start_held
 from manager.state.canary import awaits_approval
 from manager.state.health import ServiceHealth, assess_health
 from manager.state.lookup import node_name
@@ -103,6 +104,7 @@ class TaskSummary(ObjectSummary, frozen=True, gc=False):
     container: str
     healthy: bool | None
     version: int
+    retrying: bool | msgspec.UnsetType = msgspec.UNSET  # set only while its start is held
 
 
 class StackSummary(ObjectSummary, frozen=True, gc=False):
@@ -188,6 +190,7 @@ def summarize_task(task: Task, note: str = "") -> TaskSummary:
         container=status.container_status.container_id if status.container_status else "",
         healthy=status.healthy if status.state is TaskState.RUNNING and status.reason != Reason.RESTARTING else None,
         version=task.spec_version.index,
+        retrying=bool(task.consecutive_restarts and note) if is_task_start_held(task) else msgspec.UNSET,
     )
 
 

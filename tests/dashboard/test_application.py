@@ -32,7 +32,7 @@ volumes:
 """
 TAB_CONTENTS = {
     "Status": "8080",
-    "Deploys": "Build 1",
+    "Deploys": "Revision 1",
     "Variables": "PASSWORD",
     "Logs": "serving in",
     "Storage": "Restore",
@@ -92,9 +92,12 @@ def test_every_tab_fits_and_shows_only_this_application(page: Page, viewport) ->
 
 
 def test_deploys_show_their_commit_and_build_log(page: Page) -> None:
-    open_tab(page, "Deploys")
-    expect(page.get_by_role("list", name="Revisions")).to_contain_text(XSS_PAYLOAD)
-    button(page, "Log of build 1").click()
+    button(page, "Deploy from Git").click()
+    first = page.get_by_role("list", name="Deploys").get_by_role("listitem").last
+    expect(first).to_contain_text(XSS_PAYLOAD)
+    expect(first).to_contain_text("succeeded")
+    expect(first).not_to_contain_text("http://")
+    button(first, "Log of build 1").click()
     expect(page.get_by_role("dialog")).to_contain_text("compiled 42 assets")
 
 
@@ -107,9 +110,12 @@ def test_variable_is_revealed_changed_and_applied(page: Page) -> None:
     button(page, "Change MODE").click()
     dialog.get_by_label("New value").fill("live")
     button(dialog, "Save").click()
+    mode = page.get_by_role("listitem").filter(has_text="MODE").first
+    expect(mode).to_contain_text(re.compile("not applied.* by "))
     button(page, "Apply").click()
     expect(dialog).to_contain_text("environment.MODE")
     button(dialog, "Apply").click()
+    expect(mode).not_to_contain_text("not applied")
 
     open_tab(page, "Logs")
     expect(page.locator("main")).to_contain_text("serving in live mode")

@@ -134,7 +134,7 @@ def test_overview_and_stack_show_which_revision_failed(page: Page, shoald: Daemo
         expect(newest).to_contain_text(f"orders_web: exit 1: {cause}" if text == crashing else "orders #2succeeded")
     expect(page.get_by_role("table", name="Stacks")).to_contain_text("127.0.0.1:5432:5432/tcp")
     open_route(page, "stacks/orders/deploys")
-    revisions = page.get_by_role("list", name="Revisions").get_by_role("listitem")
+    revisions = page.get_by_role("list", name="Deploys").get_by_role("listitem")
     expect(revisions.first).to_contain_text("web: command, ports")
     expect(revisions.last).to_contain_text("failed")
     expect(revisions.last.get_by_role("button")).to_have_text("Retry")

@@ -42,7 +42,9 @@ async function requestAction(services: readonly Service[], action: "stop" | "sta
 }
 
 function isOlderManagerError(error: unknown): boolean {
-  return error instanceof ApiError && (error.status === 403 || /page not found|older release/.test(error.message));
+  return (
+    error instanceof ApiError && (error.status === 403 || ["unknown_endpoint", "outdated_manager"].includes(error.code))
+  );
 }
 
 async function waitUntilStopped(ids: readonly string[], report: ReportProgress): Promise<void> {

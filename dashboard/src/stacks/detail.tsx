@@ -20,11 +20,10 @@ import { RelativeTime } from "../ui/time";
 import { runWithToast } from "../ui/toast";
 import { formatCount } from "../ui/units";
 import { StackVariables } from "../variables/list";
-import { Builds } from "./builds";
 import { Commit } from "./commit";
-import { type StackDetails, stackPath, useStackDetails } from "./history";
+import { Deploys } from "./deploys";
+import { type ServingRevision, type StackDetails, stackPath, useStackDetails } from "./history";
 import { summarizeStack } from "./list";
-import { Revisions } from "./revisions";
 import { StackStorage } from "./storage";
 
 const TABS = { status: "Status", deploys: "Deploys", variables: "Variables", logs: "Logs", storage: "Storage" };
@@ -35,8 +34,27 @@ async function remove(name: string, serviceCount: number): Promise<void> {
   if (await runWithToast(() => sendJson("DELETE", stackPath(name)), `Removed ${name}.`)) navigate(pageUrl("stacks"));
 }
 
+async function sync(name: string): Promise<void> {
+  if (await runWithToast(() => sendJson("POST", `${stackPath(name)}/sync`), "Checking the repository."))
+    navigate(pageUrl("stacks", name, "deploys"));
+}
+
+function Serving({ revisions }: { revisions: ServingRevision[] }) {
+  return (
+    <>
+      {revisions.map(({ Revision, Source, Services }) => (
+        <div key={Revision}>
+          {Source ? <Commit source={Source} /> : `Revision ${Revision}`}
+          {revisions.length > 1 && <span class="hint"> ({Services.join(", ")})</span>}
+        </div>
+      ))}
+    </>
+  );
+}
+
 function Summary({ stack, details, members }: { stack: Stack; details: StackDetails | undefined; members: Service[] }) {
   const current = details?.Revisions.at(-1);
+  const serving = details?.Serving ?? [];
   const hasAddresses = members.some(({ urls, ports }) => urls?.length || ports.length);
   return (
     <>
@@ -49,26 +67,14 @@ function Summary({ stack, details, members }: { stack: Stack; details: StackDeta
       <PropertyList
         items={[
           ["Addresses", hasAddresses && <ServiceEndpoints services={members} />],
-          ["Revision", stack.revision || "none"],
-          ["Commit", current?.Source && <Commit source={current.Source} />],
+          ["Serving", serving.length > 0 && <Serving revisions={serving} />],
+          ["Revision", stack.revision ? [stack.revision, stack.status].filter(Boolean).join(", ") : "none"],
           ["Deployed", stack.at > 0 && <RelativeTime at={stack.at} />],
-          ["Deployed by", stack.by],
+          ["Deployed by", stack.by !== details?.Follow?.URL && stack.by],
           ["Git repository", details?.Follow && [details.Follow.URL, details.Follow.Branch].filter(Boolean).join(" ")],
         ]}
       />
       {members.length ? <ServiceTable services={members} /> : <EmptyState title="No services" />}
-    </>
-  );
-}
-
-function Deploys({ stack, details }: { stack: Stack; details: StackDetails | undefined }) {
-  if (!details) return <Loading />;
-  if (!details.Follow && !details.Revisions.length)
-    return <EmptyState title="No revisions">docker stack deploy does not record them.</EmptyState>;
-  return (
-    <>
-      <Builds stack={stack.name} isFollowing={Boolean(details.Follow)} />
-      {details.Revisions.length > 0 && <Revisions stack={stack} details={details} />}
     </>
   );
 }
@@ -98,11 +104,18 @@ export function StackDetail({ stack, tab }: { stack: Stack; tab: string }) {
       >
         {canManage(stack.name) && (
           <>
-            <a class="button" href={pageUrl("deploy", { stack: stack.name })}>
-              Deploy
-            </a>
+            {details?.Follow && (
+              <button class="primary" onClick={() => void sync(stack.name)}>
+                Deploy from Git
+              </button>
+            )}
+            {details && !details.Follow && (
+              <a class="button" href={pageUrl("deploy", { stack: stack.name })}>
+                Deploy
+              </a>
+            )}
             <StopStartButtons name={stack.name} services={members} />
-            <button class="destructive" onClick={() => void remove(stack.name, members.length)}>
+            <button class="quiet destructive" onClick={() => void remove(stack.name, members.length)}>
               Remove
             </button>
           </>
@@ -117,7 +130,7 @@ export function StackDetail({ stack, tab }: { stack: Stack; tab: string }) {
       </nav>
       {error && <p class="error-text">{error}</p>}
       {tab === "status" && <Summary stack={stack} details={details} members={members} />}
-      {tab === "deploys" && <Deploys stack={stack} details={details} />}
+      {tab === "deploys" && (details ? <Deploys stack={stack} details={details} /> : <Loading />)}
       {tab === "variables" && <StackVariables stack={stack} />}
       {tab === "logs" && <StackLogs stack={stack.name} />}
       {tab === "storage" && <StackStorage stack={stack.name} members={members} />}

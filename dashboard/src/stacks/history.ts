@@ -1,7 +1,10 @@
 /** API types of a stack's revision history, and a hook that keeps it current. */
-import { useEffect, useState } from "preact/hooks";
+import { useCallback, useEffect, useState } from "preact/hooks";
 import { getJson } from "../api";
 import { healthByService, services, stacks } from "../live";
+import { usePolling } from "../ui/data-hooks";
+
+export const BUILD_POLL_INTERVAL_MS = 2000;
 
 export interface RevisionSource {
   Commit: string;
@@ -22,12 +25,34 @@ export interface Revision {
   Contents?: Record<string, string>; // fingerprints, keyed by secrets.NAME or configs.NAME
 }
 
+/** An entry of the history. `Number` is 0 if its build has produced no revision. */
+export interface Deploy extends Omit<Revision, "Status"> {
+  Build?: number;
+  Status?: Revision["Status"] | "queued" | "building" | "canceled";
+}
+
+export interface ServingRevision {
+  Revision: number;
+  Source: RevisionSource | null;
+  Services: string[];
+}
+
+/** Managers of version 0.3.0 omit `History` and `Serving`. */
 export interface StackDetails {
   Name: string;
   Revisions: Revision[];
+  History?: Deploy[];
+  Serving?: ServingRevision[];
   Follow?: { URL: string; Branch?: string };
   Trouble?: string;
 }
+
+export const listDeploys = (details: StackDetails): Deploy[] => details.History ?? details.Revisions;
+
+export const deployKey = ({ Build, Number }: Deploy): string => (Build ? `build ${Build}` : `revision ${Number}`);
+
+/** The author of changes through `shoal dashboard`. For a logged-in user, the managers record the name instead. */
+export const LOCAL_AUTHOR = "dashboard";
 
 export const stackPath = (name: string): string => `/shoal/v1/cluster/stacks/${encodeURIComponent(name)}`;
 
@@ -40,6 +65,12 @@ export function useStackDetails(names: readonly string[]): [details: StackDetail
   const states = [...services.value.values()]
     .filter(({ stack }) => names.includes(stack))
     .map(({ id, health }) => `${health?.state} ${healthByService.value.get(id)?.label} ${health?.why}`);
+
+  // Builds are not part of the live state. The interval starts again with each result, so slow requests finish.
+  const [polled, setPolled] = useState<typeof result | null>(null);
+  const poll = useCallback(() => setPolled(result), [result]);
+  usePolling(poll, BUILD_POLL_INTERVAL_MS, result[0]?.some(({ Follow }) => Follow) ?? false);
+
   useEffect(() => {
     let isCurrent = true;
     Promise.all(names.map(fetchStackDetails)).then(
@@ -47,6 +78,6 @@ export function useStackDetails(names: readonly string[]): [details: StackDetail
       (error: Error) => isCurrent && setResult(([details]) => [details, error.message]),
     );
     return () => void (isCurrent = false);
-  }, [revisions.join(), states.join()]);
+  }, [revisions.join(), states.join(), polled]);
   return result;
 }

@@ -2,14 +2,21 @@ import type { ComponentChildren } from "preact";
 import { summarizeError } from "../ui/errors";
 import { Status, type Tone } from "../ui/status";
 import { RelativeTime } from "../ui/time";
-import type { Revision } from "./history";
+import type { Deploy } from "./history";
 import { Commit } from "./commit";
 import "./stacks.css";
 
-const STATUS_TONES: Record<string, Tone> = { deploying: "busy", succeeded: "good", failed: "bad" };
+const STATUS_TONES: Record<string, Tone> = {
+  queued: "busy",
+  building: "busy",
+  deploying: "busy",
+  succeeded: "good",
+  failed: "bad",
+};
+const DIGEST_CHANGE = /image \S*[0-9a-f]{12} → \S*[0-9a-f]{12}/g;
 
 interface Props {
-  revision: Revision;
+  revision: Deploy;
   title: ComponentChildren;
   /** An action or label, aligned right. */
   children?: ComponentChildren;
@@ -36,7 +43,7 @@ export function RevisionItem({ revision, title, children }: Props) {
             {summarizeError(Message)}
           </p>
         )}
-        {Changes && <p>{Changes.join("; ")}</p>}
+        {Changes && <p title={Changes.join("; ")}>{Changes.join("; ").replace(DIGEST_CHANGE, "new image")}</p>}
       </div>
       {children}
     </li>

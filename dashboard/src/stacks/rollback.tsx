@@ -1,12 +1,12 @@
 import { sendJson } from "../api";
 import { summarizeError } from "../ui/errors";
 import { Notice } from "../ui/notice";
-import { type Revision, stackPath } from "./history";
+import { type Deploy, LOCAL_AUTHOR, stackPath } from "./history";
 import { PlanDialog } from "./plan-dialog";
 
 interface Props {
   name: string;
-  target: Revision;
+  target: Deploy;
   onClose: () => void;
 }
 
@@ -17,7 +17,9 @@ export function RollbackDialog({ name, target, onClose }: Props) {
       title={`Roll back ${name} to revision ${target.Number}`}
       action="Roll back"
       successMessage={`Rolling back ${name} to revision ${target.Number}.`}
-      send={(isDryRun) => sendJson("POST", `${stackPath(name)}/rollback?to=${target.Number}&dry-run=${isDryRun}`)}
+      send={(isDryRun) =>
+        sendJson("POST", `${stackPath(name)}/rollback?to=${target.Number}&by=${LOCAL_AUTHOR}&dry-run=${isDryRun}`)
+      }
       onClose={onClose}
     >
       {target.Status === "failed" && (

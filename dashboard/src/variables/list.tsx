@@ -1,12 +1,14 @@
 import { useEffect, useState } from "preact/hooks";
 import { sendJson } from "../api";
 import { canManage } from "../session";
+import { LOCAL_AUTHOR } from "../stacks/history";
 import { PlanDialog } from "../stacks/plan-dialog";
 import type { Stack } from "../state";
 import { useFetch } from "../ui/data-hooks";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
 import { Loading } from "../ui/loading";
+import { Status } from "../ui/status";
 import { RelativeTime } from "../ui/time";
 import { runWithToast, toast } from "../ui/toast";
 import { MASK } from "./masking";
@@ -44,6 +46,7 @@ function VariableItem({ stack, variable, keyToUnset, onEdit, onRemoved }: ItemPr
       <div>
         <p class="stacks-item-heading">
           <strong class="mono">{label}</strong>
+          {variable.Unapplied && <Status tone="warn">not applied</Status>}
           <span class="hint">
             <RelativeTime at={Date.parse(At) / 1000} />
             {By && ` by ${By}`}
@@ -69,11 +72,11 @@ function VariableItem({ stack, variable, keyToUnset, onEdit, onRemoved }: ItemPr
 }
 
 /** Lists and edits a stack's stored variables. */
-export function StackVariables({ stack: { name, revision } }: { stack: Stack }) {
+export function StackVariables({ stack: { name, revision, status } }: { stack: Stack }) {
   const [variables, error, reload] = useFetch<Variable[]>(variablesPath(name));
   const [edited, setEdited] = useState<string | null>(null);
   const [isApplying, setIsApplying] = useState(false);
-  useEffect(() => void (variables && reload()), [revision]); // a rollback restores values
+  useEffect(() => void (variables && reload()), [revision, status]); // a rollback restores values
 
   if (error) return <EmptyState title="Failed to load variables">{error}</EmptyState>;
   if (!variables) return <Loading />;
@@ -122,7 +125,9 @@ export function StackVariables({ stack: { name, revision } }: { stack: Stack }) 
           title={`Apply the variables of ${name}`}
           action="Apply"
           successMessage={`Updating ${name}.`}
-          send={(isDryRun) => sendJson("POST", `${variablesPath(name)}/apply?dry-run=${isDryRun}`, {})}
+          send={(isDryRun) =>
+            sendJson("POST", `${variablesPath(name)}/apply?dry-run=${isDryRun}`, { By: LOCAL_AUTHOR })
+          }
           onClose={() => setIsApplying(false)}
         />
       )}

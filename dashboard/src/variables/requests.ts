@@ -2,7 +2,7 @@ import { useEffect, useState } from "preact/hooks";
 import { getJson, sendJson } from "../api";
 import { stacks } from "../live";
 import { canManage } from "../session";
-import { stackPath } from "../stacks/history";
+import { LOCAL_AUTHOR, stackPath } from "../stacks/history";
 
 export interface Variable {
   Name: string;
@@ -10,6 +10,7 @@ export interface Variable {
   File?: string;
   By: string;
   At: string;
+  Unapplied?: boolean;
 }
 
 export const variablesPath = (stack: string): string => `${stackPath(stack)}/variables`;
@@ -29,7 +30,7 @@ export async function fetchValues(stack: string): Promise<Record<string, string>
 }
 
 export const updateVariables = (stack: string, update: { Set?: Record<string, string>; Unset?: string[] }) =>
-  sendJson("POST", variablesPath(stack), update);
+  sendJson("POST", variablesPath(stack), { ...update, By: LOCAL_AUTHOR });
 
 /** Returns the stored values that a page has to mask, or null until they are loaded. */
 export function useStoredValues(stack: string): string[] | null {
