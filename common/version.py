@@ -4,3 +4,9 @@
 VERSION = "0.4.0.dev0"
 ENGINE_VERSION = "29.7.0"  # the Docker Engine version whose API is implemented; clients check it
 NODE_VERSION = f"{ENGINE_VERSION}+shoal.{VERSION}"  # reported by nodes to managers
+OLDEST_SUPPORTED_VERSION = "0.2.0"  # of a running node; the stored data of every release stays readable
+
+
+def describe_unsupported_release(subject: str) -> str:
+    oldest = OLDEST_SUPPORTED_VERSION
+    return f"{subject} is older than Shoal {oldest}: upgrade it to {oldest} first, then one minor version at a time"

@@ -19,7 +19,6 @@ from common.identity.csr import generate_key_and_csr, make_csr
 from common.identity.identity import NodeIdentity
 from common.identity.tls import NodeTlsContexts, pinned_roots_tls_context
 from common.identity.token import JoinToken
-from common.model.feature_gates import LEGACY_FEATURES
 
 ROOTS_PATH, JOIN_PATH, RENEW_PATH, RENEW_EXPIRED_PATH, LOCKED_CERTIFICATE_PATH = (
     f"/shoal/v1/ca/{name}" for name in ("roots", "join", "renew", "revive", "stand-in")
@@ -33,7 +32,7 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
     csr: str  # PEM; only its public key is used
     hostname: str = ""
     availability: str = "active"
-    features: tuple[str, ...] = msgspec.field(name="knows", default=LEGACY_FEATURES)
+    features: tuple[str, ...] = msgspec.field(name="knows", default=("domainname", "users"))
 
 
 class RenewCertificateRequest(msgspec.Struct, frozen=True, kw_only=True):

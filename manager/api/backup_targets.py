@@ -11,7 +11,6 @@ from common.api import http
 from common.errors import Conflict, NotFound
 from common.masking import mask_credentials
 from common.model import BackupTarget, Cluster, Node, Target, VolumePlacement
-from common.model.feature_gates import BACKUP_TARGETS as FIELD
 from common.model.feature_gates import REPOSITORY_REPORTS
 from common.net.tunnel_api import NodeLocation
 from common.protocol.backup_api import (
@@ -74,7 +73,6 @@ class BackupTargetsApi(Endpoints):
                 )
             if view.count(BackupTarget) >= MAX_BACKUP_TARGETS:
                 raise Conflict(f"the limit of {MAX_BACKUP_TARGETS} backup targets has been reached: remove one first")
-            check_managers_support(view, FIELD, "backup targets")
             return [PutObject(stored)], None
 
         return await self._commit_and_respond(build, 201)

@@ -10,14 +10,12 @@ from msgspec.structs import replace
 from common.api import http
 from common.model import Cluster, Node
 from common.model.base import Spec
-from common.model.feature_gates import REBALANCING
 from manager.api import serializers
 from manager.api.base import Endpoints
 from manager.scheduling.scheduler.balance import TaskMove, plan_rebalance_moves
 from manager.scheduling.scheduler.usage import NodeLoadCache
 from manager.state.lookup import node_name
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/balance"
 MAX_LISTED_MOVES = 100
@@ -58,9 +56,6 @@ class RebalanceApi(Endpoints):
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             cluster = next(iter(view.all(Cluster)))
-            if body.now or body.always:
-                check_managers_support(view, REBALANCING, "rebalancing")
-
             changed = cluster
             if body.always is not None:
                 changed = replace(changed, auto_rebalance=body.always, auto_rebalance_stateless=False)

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from common.api import http
 from common.auth import caller
 from common.auth.caller import Caller
-from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, Unavailable
+from common.errors import Forbidden, InvalidArgument, NotFound, Unavailable
 from common.identity.certificate import Certificate
 from common.identity.requests import (
     JOIN_PATH,
@@ -32,7 +32,6 @@ from common.identity.requests import (
 from common.identity.tls import LOCKED_ROLE, PeerIdentity
 from common.ids import random_object_id
 from common.model import Cluster, Node, NodeDescription, NodeSpec
-from common.model.feature_gates import BACKUP_IDS
 from manager.api.base import Endpoints
 from manager.auth.ca.authority import issue_certificate, issuing_root_ca
 from manager.auth.ca.authorizer import PEER_KEY
@@ -42,7 +41,7 @@ from manager.context import Context
 from manager.state import audit
 from manager.state.lookup import manager_addresses
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.version_skew import check_new_manager_features
+from manager.validation.version_skew import check_new_manager_features, check_release_supported
 
 RENEWAL_GRACE_PERIOD = timedelta(days=30)  # after this, an expired certificate is renewed only for a disconnected node
 RENEWAL_COMMIT_TIMEOUT = 3.0  # seconds a renewal waits for its commit
@@ -74,11 +73,7 @@ class NodeCertificateApi(Endpoints):
             )
         if body.availability not in ("active", "pause", "drain"):
             raise InvalidArgument(f"invalid Availability: {body.availability!r}: use active, pause or drain")
-        if cluster.backup_id and BACKUP_IDS not in body.features:
-            raise Conflict(
-                f"node {body.hostname} runs an older release, which would mix the backups of this recovered cluster with "
-                "those of the original: upgrade the node, then join again"
-            )
+        check_release_supported(body.hostname, body.features)
         if role == "manager":
             check_new_manager_features(self._context.store.view(), f"node {body.hostname}", body.features)
         spec = NodeSpec(role=role, availability=body.availability)

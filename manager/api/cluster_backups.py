@@ -11,14 +11,12 @@ from common.api import http
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.model import BackupSchedule, Cluster, ClusterBackupPlan, ClusterBackupStatus
 from common.model.cluster_backups import CLUSTER_BACKUP_PASSPHRASE_CONTEXT, REHEARSAL_IS_READ_ONLY
-from common.model.feature_gates import CLUSTER_BACKUPS
 from common.model.target import NODES_PREFIX
 from common.notation.backups import format_backup_label
 from common.protocol.cluster_recovery import BACKUP_SCHEDULE_PATH, BackupScheduleResponse, SetBackupScheduleRequest
 from manager.api.base import Endpoints
 from manager.state.backup_targets import find_backup_target
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support
 
 MAX_PASSPHRASE_SIZE = 4096  # bytes
 
@@ -44,7 +42,6 @@ class ClusterBackupScheduleApi(Endpoints):
         def edit(view: StoreView, cluster: Cluster) -> Cluster:
             if cluster.is_rehearsal:
                 raise Conflict(REHEARSAL_IS_READ_ONLY)
-            check_managers_support(view, CLUSTER_BACKUPS, "scheduled cluster backups")
             _check_target(view, cluster, body.schedule)
             old = cluster.backup_plan or ClusterBackupPlan(schedule=body.schedule)
             passphrase = old.passphrase if sealed is None else sealed

@@ -3,25 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 from aiohttp import web
 
 from common.api import http
 from common.model import SlotPin, Stack, VolumePlacement
-from common.model.feature_gates import (
-    CONTAINER_EXTENSIONS,
-    RECEIVERS,
-    SLOT_PINS,
-    STACK_VARIABLES,
-    USERS,
-    VOLUME_PLACEMENTS,
-    WEB,
-)
 from manager.api.base import Endpoints
 from manager.store.base import Change, DeleteObject, StoreView
-from manager.validation.version_skew import describe_unreadable_objects
+from manager.validation.version_skew import GATED_KINDS, describe_objects
 
 PATH = "/shoal/v1/cluster/forget"
+_NONESSENTIAL_KINDS: tuple[type[Any], ...] = (Stack, VolumePlacement, SlotPin)
 
 
 class DowngradeApi(Endpoints):
@@ -37,13 +30,6 @@ class DowngradeApi(Endpoints):
 
 
 def _downgrade_changes(view: StoreView) -> tuple[Sequence[Change], dict[str, str]]:
-    response = {
-        "Forgotten": describe_unreadable_objects(view, (USERS, RECEIVERS, WEB, STACK_VARIABLES)),
-        "Left": describe_unreadable_objects(view, (CONTAINER_EXTENSIONS[0], VOLUME_PLACEMENTS, SLOT_PINS)),
-    }
-    records: list[Stack | VolumePlacement | SlotPin] = [
-        *view.all(Stack),
-        *view.all(VolumePlacement),
-        *view.all(SlotPin),
-    ]
-    return [*map(DeleteObject, records)], response
+    other_kinds = [gated.kind for gated in GATED_KINDS if gated.kind not in _NONESSENTIAL_KINDS]
+    response = {"Forgotten": describe_objects(view, _NONESSENTIAL_KINDS), "Left": describe_objects(view, other_kinds)}
+    return [DeleteObject(record) for kind in _NONESSENTIAL_KINDS for record in view.all(kind)], response

@@ -9,14 +9,12 @@ from aiohttp import web
 from common.api import http
 from common.errors import Conflict, InvalidArgument
 from common.model import Service, Spec
-from common.model.feature_gates import SCHEDULES
 from manager.api.base import Endpoints
 from manager.state.lookup import require_object
 from manager.state.runs import run_blocked_reason
 from manager.state.slots import is_job
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.admission import admit_job_run
-from manager.validation.version_skew import check_managers_support
 
 
 class RunJobRequest(Spec, frozen=True, kw_only=True):
@@ -34,7 +32,6 @@ class JobRunsApi(Endpoints):
         body = await http.read_json(request, RunJobRequest)
 
         def build(view: StoreView) -> tuple[Sequence[Change], int]:
-            check_managers_support(view, SCHEDULES, "on-demand job runs")
             service = require_object(view, Service, request.match_info["id"])
             _check_runnable(service)
             after = admit_job_run(view, service, body.args)

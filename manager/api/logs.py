@@ -14,7 +14,6 @@ from common.api.timestamps import parse_datetime
 from common.auth.caller import DEPLOY, current_caller
 from common.errors import InvalidArgument, NotFound
 from common.model import Node, Service, Task
-from common.model.feature_gates import LOG_SEARCH
 from common.protocol import wire
 from common.reasons import ErrorCode
 from manager.api.base import Endpoints
@@ -23,7 +22,6 @@ from manager.api.summaries import stack_name_of
 from manager.context import Context
 from manager.state.lookup import require_object
 from manager.state.specs import task_spec
-from manager.validation.version_skew import check_managers_support
 
 
 class LogsApi(Endpoints):
@@ -61,7 +59,6 @@ class LogsApi(Endpoints):
     async def search_logs(self, request: web.Request) -> web.StreamResponse:
         """Stream the logs of the named stacks and services, which need not exist anymore, including those of removed tasks."""
         view, caller = self._context.view, current_caller()
-        check_managers_support(view, LOG_SEARCH, "log search")
         selector = wire.ArchiveSelector(
             stacks=request.query.getall("stack", []),
             services=request.query.getall("service", []),
@@ -75,8 +72,7 @@ class LogsApi(Endpoints):
             return is_selected(self._context.store.view().get(Service, task.service_id))
 
         services = [*filter(is_selected, view.all(Service))]
-        nodes = (node for node in view.all(Node) if LOG_SEARCH in node.description.features)
-        archives = [replace(selector, node_id=node.id) for node in nodes]
+        archives = [replace(selector, node_id=node.id) for node in view.all(Node)]
         return await self._stream_service_logs(request, services, belongs, framed=True, archives=archives)
 
     async def task_logs(self, request: web.Request) -> web.StreamResponse:
@@ -115,8 +111,6 @@ class LogsApi(Endpoints):
         archives: Sequence[wire.ArchiveSelector] = (),
     ) -> web.StreamResponse:
         options = _parse_log_options(request)
-        if options.pattern:
-            check_managers_support(self._context.view, LOG_SEARCH, "log search")
         tty = not framed and any(_has_tty(self._context, task) for task in tasks)
         content_type = "application/vnd.docker.raw-stream" if tty else "application/vnd.docker.multiplexed-stream"
         timestamps = http.query_bool(request, "timestamps")

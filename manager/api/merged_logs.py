@@ -10,9 +10,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from common.errors import ShoalError, Unsupported
-from common.model import Node, Task, TaskState
-from common.model.feature_gates import LOG_SEARCH
+from common.errors import ShoalError
+from common.model import Task, TaskState
 from common.protocol.log_details import format_task_details
 from common.protocol.wire import ArchiveSelector, LogRequest
 from manager.api.log_merge import IDLE_LOG_TIMEOUT, LogMerger
@@ -82,8 +81,6 @@ class MergedTaskLogs:
         ids = () if options.archive else (task.service_id, task.id)
         details = format_task_details(task.node_id, *ids).encode()
         try:
-            if options.pattern:
-                self._check_node_can_search(task.node_id)
             async for time, stream, data in TaskLogReader(
                 partial(self._context.dispatcher.logs, task), options
             ).lines():
@@ -93,13 +90,6 @@ class MergedTaskLogs:
             now, text = datetime.now(UTC), f"error from daemon in stream: {error.message}\n".encode()
             await self._merger.add(task.id, now, TaskLogLine(details, now, STDERR, text))
         self._merger.mark_log_ended(task.id)
-
-    def _check_node_can_search(self, node_id: str) -> None:
-        node = self._context.store.view().get(Node, node_id)
-        if node is not None and LOG_SEARCH not in node.description.features:
-            raise Unsupported(
-                f"node {node.description.hostname} runs an older release that cannot search logs: upgrade it"
-            )
 
     async def _watch_new_tasks(
         self, group: asyncio.TaskGroup, events: AsyncIterator[CommitEvent], accepts: Callable[[Task], bool]

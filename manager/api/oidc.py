@@ -19,7 +19,6 @@ from common.identity.certificate import parse_pem_bundle
 from common.identity.tls import PeerIdentity
 from common.ids import random_object_id
 from common.model import Token, User, UserSpec
-from common.model.feature_gates import TOKENS
 from common.model.user import DASHBOARD, LOGIN
 from common.protocol import users_api
 from common.settings import DaemonSettings
@@ -29,7 +28,6 @@ from manager.auth.oidc.provider import OidcIdentity, OidcProvider
 from manager.context import Context
 from manager.state import user_credentials
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support
 
 MAX_CONCURRENT_REQUESTS = 8  # concurrent requests to the provider
 CERTIFICATE_LIFETIME = timedelta(days=30)  # upper limit for a session that is in regular use
@@ -61,7 +59,6 @@ class OidcApi:
         body = await http.read_json(request, users_api.SignInRequest)
         if self._provider is None:
             raise Unavailable("single sign-on is not configured on this manager: start shoald with --oidc-issuer")
-        check_managers_support(self._context.store.view(), TOKENS, "single sign-on")
         async with self._request_slots:
             identity = await self._provider.redeem_code(body.code, body.verifier, body.redirect, body.nonce)
         user = self._resolve_user(self._context.store.view(), identity, random_object_id())

@@ -143,7 +143,7 @@ def _runs_elsewhere(view: StoreView, service: Service, node: Node) -> bool:
 
 def _service_finding(view: StoreView, service: Service, task: Task, node: Node, loads: list[NodeLoad]) -> DoctorFinding:
     name, off_peak = service.spec.name, "stop the node during a maintenance window"
-    filters = (*node_filters_for_task(task, service.spec.task_template, service), DiskPressureFilter())
+    filters = (*node_filters_for_task(task, service.spec.task_template), DiskPressureFilter())
     pipeline = NodeFilterPipeline(filters, filterfalse(is_schedulable, loads))
     text = (
         f"service {name} runs only on this node"

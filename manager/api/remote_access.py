@@ -8,12 +8,10 @@ import msgspec
 
 from common.errors import Conflict, InvalidArgument
 from common.model import Cluster, ClusterSpec, Node
-from common.model.feature_gates import CLUSTER_API
 from common.protocol.node_access import API_PORT_LABEL, find_api_host, parse_api_port
 from common.protocol.users_api import ApiListenerConfig
 from manager.scheduling.allocator.services import all_published_ports
 from manager.store.base import Store, StoreView
-from manager.validation.version_skew import check_managers_support
 
 _RESERVED_PORTS = (22, 80, 443, 2377, 5000, 7946)  # the API could take one of these first after a reboot
 
@@ -56,4 +54,3 @@ def check_api_port_change(view: StoreView, cluster: Cluster, spec: ClusterSpec) 
             raise Conflict(f"service {service.spec.name} publishes port {port}: choose another port for the TCP API")
     if cluster.implicit:
         raise InvalidArgument("the TCP API needs the cluster's CA: run `shoal swarm init` first")
-    check_managers_support(view, CLUSTER_API, "`shoal cluster api enable`")

@@ -11,7 +11,6 @@ from common.api import http
 from common.auth import caller
 from common.errors import Conflict, InvalidArgument
 from common.model import Cluster, Node, Service, SlotPin
-from common.model.feature_gates import SLOT_PINS
 from common.protocol.slot_pins import PINS_PATH, PinListing, PinSummary, RepinRequest, RepinResult, SharedPathsRequest
 from common.specs.bind_mounts import normalize_host_path
 from manager.api.base import Endpoints
@@ -22,7 +21,6 @@ from manager.state.repin import plan_repin
 from manager.state.scoped_view import view_for_caller
 from manager.state.slot_pins import current_slot_pins, describe_pin_reasons
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support
 
 MAX_SHARED_PATHS_LENGTH = 4096  # characters
 
@@ -56,7 +54,6 @@ class SlotPinsApi(Endpoints):
         paths = _parse_shared_paths((await http.read_json(request, SharedPathsRequest)).paths)
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
-            check_managers_support(view, SLOT_PINS, "shared paths")
             cluster = next(iter(view.all(Cluster)))
             return [PutObject(replace(cluster, shared_paths=paths))] if cluster.shared_paths != paths else [], None
 
@@ -66,7 +63,6 @@ class SlotPinsApi(Endpoints):
         body = await http.read_json(request, RepinRequest)
 
         def build(view: StoreView) -> tuple[Sequence[Change], RepinResult]:
-            check_managers_support(view, SLOT_PINS, "pinning services")
             target = require_object(view, Node, body.node)
             plan = plan_repin(view, request.match_info["name"], target, body.source)
             if plan.changes:

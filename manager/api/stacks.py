@@ -17,7 +17,6 @@ from common.compose.names import check_stack_name
 from common.errors import InvalidArgument, NotFound, Unavailable
 from common.ids import random_object_id
 from common.model import Deployment, GitOpsSource, Node, Revision, Service, ServiceSpec, Stack
-from common.model.feature_gates import CONTAINER_EXTENSIONS
 from common.model.variables import VariablesUpdate
 from common.net.tunnel_api import NodeLocation
 from common.protocol.project_files_api import VOLUME_PRIMARY_PATH
@@ -69,7 +68,6 @@ from manager.state.volumes import find_volume_placement
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation import confinement
 from manager.validation.references import check_image_restorable
-from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/stacks"
 MAX_VOLUME_RETRIES = 4  # one per node heartbeat
@@ -243,7 +241,6 @@ class StacksApi(Endpoints):
         credentials = request.headers.get("X-Registry-Config", "")
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
-            check_managers_support(view, CONTAINER_EXTENSIONS[0], "stacks")
             return enable_gitops_sync(view, name, source, self._context.vault, credentials), None
 
         return await self._commit_and_respond(build)

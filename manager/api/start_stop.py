@@ -11,7 +11,7 @@ from common.api import http
 from common.ids import random_object_id
 from common.model import Service
 from common.model.base import EngineSpec
-from common.model.feature_gates import OPERATIONS, STOPPED
+from common.model.feature_gates import OPERATIONS
 from common.one_off import ONE_OFF_LABEL
 from manager.api.base import Endpoints
 from manager.stacks.rerun import start_service
@@ -77,7 +77,6 @@ class ServiceStartStopApi(Endpoints):
 
     async def stop(self, request: web.Request) -> web.Response:
         def mark_stopped(view: StoreView, service: Service) -> Sequence[Change]:
-            check_managers_support(view, STOPPED, "stopped services")
             stopped = replace(service, stopped=True, resumes_after_restore=False)
             return () if stopped == service else (PutObject(stopped),)
 

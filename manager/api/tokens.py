@@ -14,7 +14,6 @@ from common.auth import caller
 from common.errors import Conflict, InvalidArgument, NotFound, Unauthorized
 from common.model import EPOCH, Credential, Token, User
 from common.model.base import Spec
-from common.model.feature_gates import TOKENS
 from common.model.user import TOKEN
 from common.protocol import users_api
 from manager.api import serializers
@@ -29,7 +28,6 @@ from manager.api.users import (
 from manager.state import user_credentials
 from manager.state.lookup import require_object
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support, find_outdated_manager
 
 _TOKEN_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_. -]{0,62}")
 
@@ -85,7 +83,6 @@ class UserTokensApi(Endpoints):
                 raise Conflict(
                     f"user {user.spec.name} has reached the limit of {user_credentials.MAX_TOKENS} tokens: revoke one first"
                 )
-            check_managers_support(view, TOKENS, "additional user tokens")
             return [PutObject(replace(user, tokens=[*user.tokens, record]))], user
 
         user = await self._context.transact(build)
@@ -114,7 +111,7 @@ class UserTokensApi(Endpoints):
 
         def build(view: StoreView) -> tuple[Sequence[Change], users_api.DashboardToken]:
             user, source = _authenticate(view, body)
-            if find_outdated_manager(view, TOKENS) or (isinstance(source, Token) and source.kind != TOKEN):
+            if isinstance(source, Token) and source.kind != TOKEN:
                 return [], users_api.DashboardToken()
             session = user_credentials.new_dashboard_token(
                 source, users_api.credential_digest(token.encode()), datetime.now(UTC)

@@ -22,7 +22,6 @@ from common.identity.tls import PeerIdentity
 from common.ids import random_object_id
 from common.model import Cluster, Credential, User, UserSpec
 from common.model.base import Spec
-from common.model.feature_gates import USERS
 from common.notation.web import parse_web_route
 from common.protocol import users_api
 from manager.api import serializers
@@ -33,7 +32,6 @@ from manager.state import user_credentials
 from manager.state.lookup import require_object
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 from manager.validation.hostname_grants import check_revoked_hostnames_unused
-from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/users"
 DEFAULT_CREDENTIAL_LIFETIME = 365 * 24 * 3600  # seconds
@@ -254,7 +252,6 @@ def _parse_host(text: str) -> str:
 def _check_can_create(view: StoreView, spec: UserSpec) -> None:
     if view.find(User, "name", spec.name):
         raise Conflict(f"name conflicts with an existing object: user {spec.name} already exists", ("user", spec.name))
-    check_managers_support(view, USERS, "users")
 
 
 def _user_json(user: User) -> serializers.Json:

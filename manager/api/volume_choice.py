@@ -10,7 +10,6 @@ from common.api import http
 from common.errors import Conflict, NotFound
 from common.model import EPOCH, Node, Task, TaskState, VolumePlacement, VolumeState
 from common.model.base import EngineSpec
-from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.model.volume_copy import DELETED, VOLUME, select_primary_copy
 from manager.api.base import Endpoints
 from manager.api.volumes import PATH
@@ -27,7 +26,6 @@ from manager.state.volumes import (
     task_mounts_volume,
 )
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support
 
 
 class ChooseVolumeRequest(EngineSpec, frozen=True, kw_only=True):
@@ -48,7 +46,6 @@ class VolumeChoiceApi(Endpoints):
 
 def choose_volume(view: StoreView, name: str, request: ChooseVolumeRequest) -> Sequence[Change]:
     """Return the changes that make a node the volume's primary without copying any data. Raises NotFound, Conflict."""
-    check_managers_support(view, VOLUME_PLACEMENTS, "volume placements")
     node, placement = require_object(view, Node, request.node), find_volume_placement(view, name)
     if placement is None and not find_reported_copies(view, name):
         raise NotFound(f"no such volume: {name}", ("volume", name))

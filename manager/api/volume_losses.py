@@ -10,7 +10,6 @@ from common.api import http
 from common.errors import Conflict, NotFound
 from common.model import Node, VolumePlacement
 from common.model.base import EngineSpec
-from common.model.feature_gates import VOLUME_REVERT
 from manager.api.base import Endpoints
 from manager.api.volumes import PATH, check_can_move, require_volume_placement
 from manager.loops.volume_moves import request_volume_move
@@ -25,7 +24,6 @@ from manager.state.volume_losses import (
 )
 from manager.state.volumes import is_primary_available
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support
 
 
 class RevertVolumeRequest(EngineSpec, frozen=True, kw_only=True):
@@ -56,7 +54,6 @@ def revert_volume(view: StoreView, name: str, request: RevertVolumeRequest) -> S
 
     Colocated volumes that lost data on the same node are reverted too, so that they stay consistent. The others move there.
     """
-    check_managers_support(view, VOLUME_REVERT, "reverting volumes")
     placement = require_volume_placement(view, name)
     chosen = _select_set_aside_volume(view, placement, request)
     node, is_latest_loss = require_object(view, Node, chosen.node_id), chosen == _latest_abandoned_data(view, placement)
@@ -66,8 +63,6 @@ def revert_volume(view: StoreView, name: str, request: RevertVolumeRequest) -> S
         revert_to = aside.name if aside and aside.node_id == node.id else ""
         if revert_to or (member.primary != node.id and is_primary_available(view, member)):
             check_can_move(view, member, node, needs_space=not revert_to)
-            if revert_to:
-                _check_nodes_support_revert(view, member, node)
             changes.append(PutObject(request_volume_move(view, member, node.id, revert_to)))
     return changes
 
@@ -98,12 +93,3 @@ def _select_set_aside_volume(
     if matches:
         raise Conflict(f"volume {name} has several set-aside volumes: choose one of {choices}", ("volume", name))
     raise NotFound(f"volume {name} has no such set-aside volume: choose one of {choices}", ("volume", name))
-
-
-def _check_nodes_support_revert(view: StoreView, placement: VolumePlacement, target: Node) -> None:
-    for node in (target, require_object(view, Node, placement.primary)):
-        if VOLUME_REVERT not in node.description.features:
-            raise Conflict(
-                f"node {node_name(node)} runs an older release that cannot revert volumes: upgrade it first",
-                ("volume", placement.spec.name),
-            )

@@ -16,7 +16,6 @@ from common.errors import Conflict, NotFound
 from common.ids import random_object_id
 from common.model import EPOCH, Cluster, Node, Volume, VolumeLoss, VolumePlacement, VolumeSpec, VolumeState
 from common.model.base import EngineSpec
-from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.text.sizes import format_size
 from manager.api.base import Endpoints
 from manager.loops.volume_moves import is_reinstating, request_volume_move
@@ -44,7 +43,6 @@ from manager.state.volumes import (
 )
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.in_use import check_volume_unused
-from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/volumes"
 
@@ -86,7 +84,6 @@ class VolumesApi(Endpoints):
         body = await http.read_json(request, VolumeSettingsRequest)
 
         def change(view: StoreView) -> tuple[Sequence[Change], None]:
-            check_managers_support(view, VOLUME_PLACEMENTS, "volume placements")
             cluster = next(iter(view.all(Cluster)))
             return [
                 PutObject(replace(cluster, places_all_volumes=body.places_all_volumes))

@@ -45,6 +45,7 @@ from manager.dispatcher.usage.points import UsagePoint, resample_points
 from manager.dispatcher.usage.recorder import UsageRecorder
 from manager.dispatcher.volume_states import VolumeStateWriter
 from manager.store.base import ObjectChange, Store
+from manager.validation.version_skew import check_release_supported
 
 SESSION_PATH = "/shoal/v1/session"
 HELLO_TIMEOUT = 10.0  # seconds
@@ -353,6 +354,8 @@ class Dispatcher:
         if peer is not None and peer.node_id != hello.node_id:
             raise Forbidden(f"certificate belongs to node {peer.node_id}, not {hello.node_id}")
         check_node_description_size(hello.description)
+        if hello.description.engine.engine_version:
+            check_release_supported(hello.description.hostname, hello.description.features)
         await self._check_can_serve(hello.node_id)
         return hello
 

@@ -15,7 +15,6 @@ from common.model.list_index import BY_NETWORK_ID, BY_TARGET, find_entries
 from common.model.service import NetworkAttachmentConfig
 from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Backend, ServiceEndpoint
-from common.web.route_support import disable_route, has_gated_access_control
 from common.web.service_routes import all_web_routes, explicit_web_routes, is_localhost_name
 from manager.state.backends.hold import awaits_backend, frontend_ids, is_backend_held
 from manager.state.replacement import is_replacing_task
@@ -86,13 +85,6 @@ def without_automatic_route(view: StoreView, endpoint: ServiceEndpoint) -> Servi
     explicit = {route.host_path for route in explicit_web_routes(service.spec)} if service else set()
     routes = [route for route in endpoint.web if route.host_path in explicit or not is_localhost_name(route.host)]
     return replace(endpoint, web=routes)
-
-
-def without_gated_routes(endpoint: ServiceEndpoint) -> ServiceEndpoint:
-    """Return the endpoint for a node without ROUTE_OPTIONS, with the routes disabled that it would serve unprotected."""
-    return replace(
-        endpoint, web=[disable_route(route) if has_gated_access_control(route) else route for route in endpoint.web]
-    )
 
 
 def build_task_backend(task: Task | None, network_id: str) -> Backend | None:

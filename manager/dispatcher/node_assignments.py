@@ -35,10 +35,7 @@ from common.model.feature_gates import (
     FILE_GENERATIONS,
     IMAGE_COPIES,
     PEER_LIVENESS,
-    PEER_SOURCES,
     RETAINED_DATA,
-    ROUTE_OPTIONS,
-    ROUTE_PORTS,
     SLOT_HOSTNAMES,
     STANDBY_IMAGES,
     SUPPORTED_FEATURES,
@@ -104,11 +101,8 @@ class NodeAssignments:
         self.close = on_close
         self._subscriptions = subscriptions
         self._on_dirty = on_dirty
-        self._supports_route_options = ROUTE_OPTIONS in features
-        self._supports_route_ports = ROUTE_PORTS in features
         self._supports_backend_ports = BACKEND_PORTS in features
         self._supports_file_generations = FILE_GENERATIONS in features
-        self._supports_peer_sources = PEER_SOURCES in features
         self._supports_peer_liveness = PEER_LIVENESS in features
         self._supports_retained_data = RETAINED_DATA in features
         self._supports_slot_hostnames = SLOT_HOSTNAMES in features
@@ -254,15 +248,13 @@ class NodeAssignments:
         endpoint = self._subscriptions.endpoint(view, id) if on_network else None
         if endpoint and endpoint.web and self._is_server:
             endpoint = endpoints.without_automatic_route(view, endpoint)
-        return endpoints.without_gated_routes(endpoint) if endpoint and not self._supports_route_options else endpoint
+        return endpoint
 
     def _desired_peer(self, view: StoreView, id: str) -> Peer | None:
         """Return the peer, or None for the node's own containers, which it already knows. The node itself is still a peer."""
         if peers.peer_network_id(id) not in self._sent["networks"]:
             return None
         peer = self._subscriptions.peer(view, id)
-        if peer is not None and not self._supports_peer_sources:
-            peer = replace(peer, sources=None)
         if peer is not None and not self._supports_peer_liveness:
             peer = replace(peer, is_down=False, is_abandoned=False)
         is_own_container = peer is not None and peer.node_id == self.node_id and not id.endswith(f"/{self.node_id}")
@@ -322,7 +314,7 @@ class NodeAssignments:
 
     def _route_ports(self, service: Service, task: Task) -> tuple[int, ...]:
         """Return the ports that the worker waits for when the task starts and stops. A stopped service does not wait."""
-        waits = self._supports_route_ports and not (is_job(service) or service.stopped)
+        waits = not (is_job(service) or service.stopped)
         return self._subscriptions.route_ports(service, task) if waits else ()
 
     def _mark_standby_groups(self, view: StoreView, id: str, placement: VolumePlacement | None) -> None:

@@ -8,14 +8,12 @@ from msgspec.structs import replace
 
 from common.auth import caller
 from common.model import Node, Service, Task, TaskState, WebCertificate, WebRoute
-from common.model.feature_gates import ROUTE_OPTIONS
 from common.protocol.checkup import ERROR, WARNING
 from common.web.idn import display_hostname
-from common.web.route_support import has_gated_access_control
 from common.web.service_routes import acme_hostnames, closed_traefik_paths
 from manager.findings.web_details import PORT_CONFLICT_HINT
 from manager.state.health import ServiceHealth
-from manager.state.lookup import node_name, redact_if_hidden, summarize_names
+from manager.state.lookup import node_name, redact_if_hidden
 from manager.state.problems import (
     CERTIFICATE,
     PORT,
@@ -71,9 +69,6 @@ def find_config_problems(view: StoreView, service: Service, route: WebRoute) -> 
     """Yield the route's settings that the proxies cannot apply."""
     if error := describe_unreachable_forward_auth(view, route):
         yield ServiceProblem(ROUTE, ERROR, error)
-    if has_gated_access_control(route) and (outdated := _nodes_without_route_options(view)):
-        text = f"the route is disabled on {summarize_names(outdated)}, whose release cannot enforce its access control: upgrade Shoal there"
-        yield ServiceProblem(ROUTE, WARNING, text)
 
     proxy_errors = _proxy_errors(view, route)
     if proxy_errors and caller.current_caller().role == caller.VIEW:  # HAProxy quotes the settings that it rejects
@@ -114,11 +109,6 @@ def find_acme_problems(view: StoreView, route: WebRoute) -> Iterator[ServiceProb
         else:
             remedy = f"fix the cause, then retry with `shoal web renew {route.host}`"
         yield ServiceProblem(CERTIFICATE, ERROR if has_failed else WARNING, error, remedy, is_pending=is_pending)
-
-
-def _nodes_without_route_options(view: StoreView) -> list[str]:
-    nodes = (node for node in view.all(Node) if node.status.state == "ready")
-    return [node_name(node) for node in nodes if ROUTE_OPTIONS not in node.description.features]
 
 
 def _proxy_errors(view: StoreView, route: WebRoute) -> list[str]:

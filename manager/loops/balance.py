@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from common.clock import pending_deadline
 from common.ids import random_object_id
 from common.model import Cluster, Node, Service, Task, TaskState
-from common.model.feature_gates import PLANNED_SHUTDOWNS, REBALANCING
+from common.model.feature_gates import PLANNED_SHUTDOWNS
 from manager.loops.base import Requeue, TaskCreatingLoop
 from manager.scheduling.scheduler.balance import plan_rebalance_moves
 from manager.scheduling.scheduler.filters import is_schedulable
@@ -120,7 +120,7 @@ def _schedule_automatic_rebalance(view: StoreView, cluster: Cluster) -> Iterator
     if cluster.rebalancing_since is not None or not (cluster.auto_rebalance or cluster.auto_rebalance_stateless):
         return
     stateless_only = not cluster.auto_rebalance
-    if not find_outdated_manager(view, PLANNED_SHUTDOWNS if stateless_only else REBALANCING):
+    if cluster.auto_rebalance or not find_outdated_manager(view, PLANNED_SHUTDOWNS):
         start = view.now + AUTO_REBALANCE_DELAY
         yield PutObject(replace(cluster, rebalancing_since=start, rebalancing_stateless_only=stateless_only))
 

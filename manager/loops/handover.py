@@ -12,14 +12,12 @@ from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_interface
 
 from common.model import Node, Service, Task, TaskState
-from common.model.feature_gates import PREPARED_UPDATES
 from manager.loops.restart_backoff import is_task_start_held
 from manager.scheduling.scheduler.usage import NO_RESERVATION, holds_resources, port_keys, task_reservation
 from manager.state.slots import can_keep_tasks, should_task_run
 from manager.state.specs import host_mode_ports, is_version_outdated, task_spec, task_template_at_version
 from manager.store.base import StoreView
 from manager.store.indices import slot_key
-from manager.validation.version_skew import find_outdated_manager
 
 
 def is_prepared(task: Task) -> bool:
@@ -31,8 +29,6 @@ def can_prepare_replacement(view: StoreView, service: Service, task: Task) -> bo
     """Return whether `task` keeps running while its replacement is prepared."""
     node = view.get(Node, task.node_id)
     if task.status.state is not TaskState.RUNNING or node is None or not can_keep_tasks(node):
-        return False
-    if PREPARED_UPDATES not in node.description.features or find_outdated_manager(view, PREPARED_UPDATES):
         return False
 
     ports = set(port_keys(host_mode_ports(service.spec)))

@@ -6,16 +6,15 @@ All pending tasks are scheduled in one pass, grouped by service and spec version
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import timedelta
-from functools import cache, partial
+from functools import partial
 from itertools import chain, islice
 from operator import attrgetter
 
 from msgspec.structs import replace
 
 from common.model import EPOCH, Cluster, Node, Service, SlotPin, Task, TaskSpec, TaskState, VolumePlacement
-from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.reasons import Reason
 from manager.loops.base import Requeue, TaskEvent
 from manager.scheduling.scheduler.chooser import NodeChooser
@@ -36,7 +35,6 @@ from manager.state.volumes import (
     pinned_volume_names,
 )
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
-from manager.validation.version_skew import find_outdated_manager
 
 BATCH_SIZE = 5000  # tasks per commit
 ERROR_REFRESH_INTERVAL = timedelta(minutes=1)
@@ -89,12 +87,10 @@ class Scheduler:
         loads, ready = self._node_loads(view) if self._pending else ([], [])
         primaries: dict[str, str] = {}  # volume name → primary node chosen in this pass
         assigned: dict[str, str] = {}  # service ID → first node chosen in this pass
-        # Whether all managers support volume placements. If not, node reports locate the data.
-        can_record = cache(lambda: not find_outdated_manager(view, VOLUME_PLACEMENTS))
         for tasks in _split_by_slot(view, self._pending.groups(view)):
             ready.sort(key=attrgetter("tasks"))  # nearly sorted: only the previous group changed it
             for outcome in islice(
-                _schedule_group(view, loads, ready, tasks, self._failures, primaries, assigned, can_record),
+                _schedule_group(view, loads, ready, tasks, self._failures, primaries, assigned),
                 BATCH_SIZE - len(result),
             ):
                 if isinstance(outcome, Task) and outcome.status.state is TaskState.ASSIGNED:
@@ -136,7 +132,6 @@ def _schedule_group(
     failures: RecentTaskFailures,
     primaries: dict[str, str],
     chosen_nodes: Mapping[str, str],
-    can_record: Callable[[], bool],
 ) -> Iterator[Task | VolumePlacement | Requeue]:
     """Schedule a group of identical tasks, and yield each task that gets a node or a new error.
 
@@ -168,7 +163,7 @@ def _schedule_group(
             yield assigned
             for name in locality.volume_nodes.keys() - primaries.keys():
                 primaries[name] = load.node.id
-                if (placement := assign_volume_primary(view, name, load.node.id)) and can_record():
+                if placement := assign_volume_primary(view, name, load.node.id):
                     yield placement
             locality.pin_to_node(load.node.id)
         elif _is_error_fresh(view, task, chooser.rejection_reason):

@@ -7,10 +7,8 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from common.model import Cluster, Node, Service, SlotPin, Task
-from common.model.feature_gates import SLOT_PINS
 from common.one_off import ONE_OFF_LABEL
 from manager.loops.base import Requeue, TaskEvent
-from manager.loops.volume_failover import UPGRADE_POLL_INTERVAL
 from manager.state.slot_pins import (
     current_slot_pin,
     find_path_pins,
@@ -23,7 +21,6 @@ from manager.state.slot_pins import (
 )
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 from manager.validation.admission import restore_data_retention
-from manager.validation.version_skew import find_outdated_manager
 
 
 class SlotPinLoop:
@@ -42,8 +39,6 @@ class SlotPinLoop:
                 return (f"slot:{task.service_id}.{task.slot}",)
             case Service() as service:
                 return self._track_service(service, change)
-            case Node() if _is_upgraded_manager(change.after) and not _is_upgraded_manager(change.before):
-                return [f"service:{id}" for id in sorted(self._service_ids)]  # it may have been the last outdated one
             case Node():
                 changed = _reported_volume_slots(change.before) ^ _reported_volume_slots(change.after)
                 return sorted({f"slot:{service_id}.{slot}" for service_id, slot, _ in changed})
@@ -88,8 +83,6 @@ class SlotPinLoop:
         slots = [int(slot)] if slot else known_slots(view, service)
         # Several slots may record the same path.
         changes = {change.object.id: change for each in slots for change in _store_pin(view, service, each)}
-        if changes and find_outdated_manager(view, SLOT_PINS):
-            return [Requeue(f"service:{service.id}", view.now + UPGRADE_POLL_INTERVAL)]
         return [*changes.values()]
 
 
@@ -142,10 +135,6 @@ def _has_progressed(before: Task | None, after: Task | None) -> bool:
     if after is None or not has_task_started(after):
         return False
     return before is None or not has_task_started(before) or before.status.up_since != after.status.up_since
-
-
-def _is_upgraded_manager(node: object) -> bool:
-    return isinstance(node, Node) and node.spec.role == "manager" and SLOT_PINS in node.description.features
 
 
 def _reported_volume_slots(node: object) -> set[tuple[str, int, str]]:

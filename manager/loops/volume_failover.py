@@ -25,7 +25,6 @@ from common.model import (
     VolumePlacementSpec,
     VolumeState,
 )
-from common.model.feature_gates import VOLUME_PLACEMENTS
 from common.model.list_index import find_entries
 from common.model.shared import Mount
 from common.project_paths import stack_of_project_volume
@@ -69,9 +68,7 @@ from manager.state.volumes import (
     task_mounts_volume,
 )
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
-from manager.validation.version_skew import find_outdated_manager
 
-UPGRADE_POLL_INTERVAL = timedelta(minutes=1)  # while some manager is too old to support placements
 _STATE_WITH_DATA = VolumeState(epoch=1)
 OUTAGE_TIMEOUT_FACTOR = 5  # multiplies the failover timeout after a cluster-wide outage
 REQUEUE_MARGIN = 0.05  # seconds added to a timeout, so that it has expired on requeue
@@ -349,7 +346,7 @@ def _placements_for_key(view: StoreView, kind: str, id: str) -> Iterable[VolumeP
     return [*placements.values()]
 
 
-def _backfill_placements(view: StoreView, service_id: str) -> Iterator[Change | Requeue]:
+def _backfill_placements(view: StoreView, service_id: str) -> Iterator[Change]:
     """Create placements for volumes whose tasks predate placement records."""
     service = view.get(Service, service_id)
     if service is None or all(find_volume_placement(view, name) for name in mounted_volume_names(view, service)):
@@ -364,10 +361,7 @@ def _backfill_placements(view: StoreView, service_id: str) -> Iterator[Change | 
                 node_id = task.node_id if task.node_id in holders else next(iter(holders), task.node_id)
                 if holders != NO_ELIGIBLE_NODE and (placement := assign_volume_primary(view, name, node_id)):
                     created[name] = placement
-    if created and find_outdated_manager(view, VOLUME_PLACEMENTS):
-        yield Requeue(f"service:{service_id}", view.now + UPGRADE_POLL_INTERVAL)
-    elif created:
-        yield from map(PutObject, created.values())
+    yield from map(PutObject, created.values())
 
 
 def _fail_over(view: StoreView, placement: VolumePlacement, node_id: str) -> VolumePlacement:

@@ -25,7 +25,6 @@ from itertools import islice
 from msgspec.structs import replace
 
 from common.model import Node, Service, Task, VolumePlacement, VolumeState
-from common.model.feature_gates import MOVE_REPORTS, VOLUME_PLACEMENTS
 from common.model.volume_placement import MOVE_BLOCKED, MOVE_NEEDS_STOP, MOVE_READY, MOVE_SENDING
 from manager.scheduling.scheduler.evacuation import is_evacuating, select_evacuation_target
 from manager.scheduling.scheduler.replicas import (
@@ -44,6 +43,7 @@ from manager.state.volume_losses import SetAsideVolume, find_abandoned_data
 from manager.state.volume_restores import active_restores
 from manager.state.volumes import (
     find_stable_version_volumes,
+    is_node_ready,
     is_primary_available,
     services_pinned_to_volume,
     task_mounts_volume,
@@ -74,7 +74,7 @@ def choose_volume_move_target(view: StoreView, group: Sequence[VolumePlacement])
 
 def _select_required_target(view: StoreView, group: Sequence[VolumePlacement], failed: set[str]) -> str:
     """Return a target if the volumes are on different nodes or have to leave theirs."""
-    movable = [p for p in group if _primary_supports_moves(view, p)]
+    movable = [p for p in group if is_node_ready(view, p.primary)]
     is_split = len({p.primary for p in movable if is_primary_available(view, p)}) > 1
     must_move = is_split or any(must_evacuate_volume(view, p) for p in movable)
     return select_next_primary(view, movable, failed) if must_move else ""
@@ -161,7 +161,7 @@ def _should_start_move(view: StoreView, placement: VolumePlacement, target_id: s
     return (
         target_id != placement.primary
         and can_host_volumes(view.get(Node, target_id))
-        and _primary_supports_moves(view, placement)
+        and is_node_ready(view, placement.primary)
         and (is_primary_available(view, placement) or must_evacuate_volume(view, placement))
     )
 
@@ -294,7 +294,7 @@ def next_volume_move_check(view: StoreView, placement: VolumePlacement) -> datet
 def must_evacuate_volume(view: StoreView, placement: VolumePlacement) -> bool:
     """Return whether the volume must move because its services cannot run on the primary. False if the primary is down."""
     node = view.get(Node, placement.primary)
-    if node is None or not _primary_supports_moves(view, placement):
+    if node is None or not is_node_ready(view, placement.primary):
         return False
     if not any(services_pinned_to_volume(view, placement.spec.name)):
         return node.spec.availability == "drain" and bool(find_stable_version_volumes(view, placement))
@@ -304,12 +304,6 @@ def must_evacuate_volume(view: StoreView, placement: VolumePlacement) -> bool:
         for task in view.find(Task, "node", node.id)
     )
     return is_idle or node.spec.availability == "drain" or not can_be_primary(view, placement, node)
-
-
-def _primary_supports_moves(view: StoreView, placement: VolumePlacement) -> bool:
-    """Return whether the primary is ready and its release supports moving volumes."""
-    node = view.get(Node, placement.primary)
-    return node is not None and node.status.state == "ready" and VOLUME_PLACEMENTS in node.description.features
 
 
 def _target_has_data(placement: VolumePlacement) -> bool:
@@ -340,7 +334,7 @@ def _can_start_final_sync(view: StoreView, placement: VolumePlacement) -> bool:
 
 def _expects_move_report(view: StoreView, placement: VolumePlacement) -> bool:
     node = view.get(Node, placement.primary)
-    return node is not None and MOVE_REPORTS in node.description.features and _primary_state(placement).epoch > 0
+    return node is not None and _primary_state(placement).epoch > 0
 
 
 def _reported_phase(placement: VolumePlacement) -> str:

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from common.errors import Forbidden
 from common.model import Node, RegistryBlob, RegistryContent, RegistryManifest, RegistryTag
-from common.model.feature_gates import IMAGE_COLLECTION
 from common.model.image_collection import ImageCollectionState
 from common.model.registry import repository_object_id, tag_id
 from common.project_paths import is_files_repository
@@ -172,7 +171,7 @@ def _put_manifest(view: StoreView, request: PutManifest) -> Iterator[Change]:
         children=request.children,
         subject=request.subject,
         artifact_type=manifest.artifact_type,
-        collection=ImageCollectionState() if _is_collectible(view, request, existing) else None,
+        collection=ImageCollectionState() if _is_collectible(request, existing) else None,
     )
     if existing is None:
         yield PutObject(record)
@@ -182,12 +181,9 @@ def _put_manifest(view: StoreView, request: PutManifest) -> Iterator[Change]:
         )
 
 
-def _is_collectible(view: StoreView, request: PutManifest, existing: RegistryManifest | None) -> bool:
-    """Return whether only deploys have pushed the manifest. An older manager would not record a later push by a user."""
-    if existing is not None:
-        return request.collectible and existing.collection is not None
-    managers = view.find(Node, "role", "manager")
-    return request.collectible and all(IMAGE_COLLECTION in node.description.features for node in managers)
+def _is_collectible(request: PutManifest, existing: RegistryManifest | None) -> bool:
+    """Return whether only deploys have pushed the manifest."""
+    return request.collectible and (existing is None or existing.collection is not None)
 
 
 def _missing_references(view: StoreView, request: PutManifest) -> Iterator[str]:

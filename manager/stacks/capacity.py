@@ -64,7 +64,7 @@ def _simulate_placement(
     ready.sort(key=attrgetter("tasks"))
     reservation, pipeline = (
         task_reservation(spec),
-        NodeFilterPipeline(node_filters_for_task(first, spec, service), filterfalse(is_schedulable, loads)),
+        NodeFilterPipeline(node_filters_for_task(first, spec), filterfalse(is_schedulable, loads)),
     )
     nodes = build_spread_tree(service.id, ready, spread_labels(spec), frozenset())
     for task in (first, *tasks):

@@ -18,7 +18,7 @@ from manager.stacks.spec_diff import diff_structs
 from manager.state.network_defaults import INHERITED, cluster_settings, with_network_defaults
 from manager.store.base import PutObject, StoreView
 from manager.validation.confinement import check_stack_prefix
-from manager.validation.network import check_network, check_nodes_can_switch_encryption, check_subnets_usable
+from manager.validation.network import check_network, check_subnets_usable
 
 
 def plan_network(
@@ -50,7 +50,7 @@ def plan_network(
     desired = replace(existing.spec, labels=spec.labels)
     if not keep:
         _check_same_settings(cluster_settings(view), f"networks.{key}", existing.spec, spec)
-        desired = _with_requested_encryption(view, desired, spec)
+        desired = _with_requested_encryption(desired, spec)
     if desired == existing.spec and not existing.pending_delete:
         return ObjectDeployPlan(step)
     updated = replace(existing, spec=desired, pending_delete=False)
@@ -80,13 +80,12 @@ def _check_same_settings(cluster: Cluster, path: str, existing: NetworkSpec, req
         )
 
 
-def _with_requested_encryption(view: StoreView, existing: NetworkSpec, requested: NetworkSpec) -> NetworkSpec:
+def _with_requested_encryption(existing: NetworkSpec, requested: NetworkSpec) -> NetworkSpec:
     """Record whether the file requests encryption, which decides if the network keeps it when the cluster's is turned off."""
     is_inherited = existing.options.get(ENCRYPTED) == INHERITED
     value = requested.options.get(ENCRYPTED, INHERITED)
     if ENCRYPTED not in existing.options or is_inherited == (value == INHERITED):
         return existing
-    check_nodes_can_switch_encryption(view)
     return existing.with_encryption(value)
 
 

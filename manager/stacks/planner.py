@@ -13,7 +13,6 @@ from common.compose.runtime_policy import runtime_policy
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.ids import random_object_id
 from common.model import Config, Network, PinnedImage, Revision, Secret, Service, ServiceSpec, Stack, StackSpec
-from common.model.feature_gates import CONTAINER_EXTENSIONS, ONE_OFF
 from common.model.kinds import kind_noun
 from common.one_off import ONE_OFF_LABEL
 from common.web.service_routes import acme_hostnames, explicit_web_routes
@@ -54,7 +53,6 @@ from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement import PolicyViolation
 from manager.validation.spec_warnings import spec_warnings
 from manager.validation.traefik import collect_planned_middlewares
-from manager.validation.version_skew import check_managers_support, find_outdated_manager
 
 
 class PlannedDeploy(NamedTuple):
@@ -109,12 +107,6 @@ def plan_deploy(
     notes += volume_warnings.foreign_volume_warnings(view, name, prepared.services)
     notes += planner.warnings
     notes += update_config_warnings(prepared)
-    if outdated := find_outdated_manager(view, CONTAINER_EXTENSIONS[0]):
-        notes = [
-            *notes,
-            f"manager {outdated} runs an older release that does not support revisions: no revision is recorded",
-        ]
-        revised = stack
     if revised != stack:
         planner.changes.append(PutObject(revised))
         planner.changes += release_redeployed_files(view, name, revised.current_revision.project)
@@ -141,7 +133,6 @@ def plan_one_off(view: StoreView, prepared: PreparedDeployment, vault: Vault, op
 
     The service itself and existing networks stay unchanged, and no revision is recorded, so a rollback never repeats the command.
     """
-    check_managers_support(view, ONE_OFF, "one-off commands")
     if prepared.translated.errors:
         raise DeployRejected(prepared.translated.errors)
     if len(prepared.deployment.only) != 1 or (key := prepared.deployment.only[0]) not in prepared.services:

@@ -8,7 +8,6 @@ from common.compose.errors import ComposeError
 from common.compose.names import Sections
 from common.compose.service_names import cluster_service_name
 from common.model import Node, RegistryContent, RegistryManifest, RegistryTag, Service, SlotPin, Stack, VolumePlacement
-from common.model.feature_gates import PROJECT_PATHS
 from common.model.registry import repository_object_id
 from common.project_paths import (
     DATA_PATH,
@@ -37,7 +36,6 @@ from manager.state.progress_lookup import find_running_revision
 from manager.state.references import is_tag_needed
 from manager.store.base import StoreView
 from manager.store.resource_keys import UNPINNED_TAG_PREFIX
-from manager.validation.version_skew import find_outdated_manager
 
 
 def describe_deployed_paths(view: StoreView, name: str) -> DeployedPaths:
@@ -57,7 +55,6 @@ def describe_deployed_paths(view: StoreView, name: str) -> DeployedPaths:
         former_contents=find_former_files(view, name),
         tags=[tag.tag for tag in tags if _is_retained(view, tag)],
         host_paths={path for pin in view.find(SlotPin, "stack", name) for path in pin.host_paths},
-        outdated_manager=find_outdated_manager(view, PROJECT_PATHS) or "",
         commit=source.commit if source else "",
         clean_directory=_find_clean_directory(stack) if stack and source else None,
     )

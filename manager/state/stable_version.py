@@ -15,8 +15,7 @@ from datetime import timedelta
 from msgspec.structs import replace
 
 from common.compose.runtime_policy import runtime_policy
-from common.model import EPOCH, Node, Service, ServiceSpec, Task, TaskState, UpdateStatus
-from common.model.feature_gates import PREPARED_UPDATES
+from common.model import EPOCH, Service, ServiceSpec, Task, TaskState, UpdateStatus
 from common.model.service import UpdateFallback
 from common.text.listening_ports import MAX_LISTED_PORTS
 from manager.state.canary import IN_PROGRESS_MESSAGE, is_update_paused, with_canary_state
@@ -187,9 +186,6 @@ def _describe_tasks(view: StoreView, service: Service, live: list[Task], *, is_p
 
 def _open_ports(view: StoreView, service: Service, task: Task) -> list[str]:
     """Return the ingress ports on which the task is known to accept connections."""
-    node = view.get(Node, task.node_id)
-    if node is None or PREPARED_UPDATES not in node.description.features:
-        return []  # an older node reports no closed ports
     if view.now - (task.status.up_since or view.now) < PORT_REPORT_DELAY:
         return []
 

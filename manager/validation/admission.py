@@ -14,8 +14,7 @@ from common.auth import caller
 from common.auth.caller import DAEMON, DEPLOY, Caller
 from common.compose.runtime_policy import runtime_policy
 from common.errors import Conflict, InvalidArgument, ShoalError, Unsupported
-from common.model import ContainerSpec, Node, Service, ServiceSpec, Task, UpdateStatus, User, Version
-from common.model.feature_gates import ON_CHANGE
+from common.model import ContainerSpec, Service, ServiceSpec, UpdateStatus, User, Version
 from common.model.service import JobStatus
 from manager.state.backends.detection import find_backend_role
 from manager.state.canary import (
@@ -33,7 +32,6 @@ from manager.state.slots import (
     current_job_iteration,
     desired_replicas,
     is_job,
-    should_task_run,
     without_dependency_wait,
 )
 from manager.state.specs import apply_service_spec, force_new_version, is_same_task_template, uses_ingress
@@ -65,7 +63,6 @@ from manager.validation.service import check_service_spec, is_same_service_mode
 from manager.validation.service_limits import check_service_limits, check_service_size
 from manager.validation.slot_pins import check_data_placement
 from manager.validation.traefik import PlannedMiddlewares, with_imported_middlewares
-from manager.validation.version_skew import check_service_features
 from manager.validation.volume_hooks import check_hooks_can_run
 from manager.validation.web import check_web_routes_unclaimed
 
@@ -89,7 +86,6 @@ def _admit_spec(
 
     # 2. Validate.
     check_service_spec(spec)
-    check_service_features(view, spec, old)
 
     # 3. Resolve references.
     spec = resolve_references(visible, spec)
@@ -135,7 +131,7 @@ def admit_service_update(
 ) -> Service:
     identity = caller.current_caller()
     spec = _admit_spec(view, requested, service, identity, planned)
-    in_place = _supports_in_place_update(view, service)
+    in_place = not is_job(service)
     updated = apply_service_spec(service, spec, in_place=in_place)
     if updated.spec_version == service.spec_version and needs_new_tasks_to_verify(view, service, spec):
         updated = apply_service_spec(force_new_version(service), spec, in_place=in_place)
@@ -245,17 +241,6 @@ def _readmit_spec(view: StoreView, stored: ServiceSpec, service: Service, identi
     spec = _admit_spec(view, stored, service, identity)
     check_added_hostnames_granted(view, stored, spec)
     return spec
-
-
-def _supports_in_place_update(view: StoreView, service: Service) -> bool:
-    """Return whether every manager, and every node running the service, can update secrets and configs in running tasks."""
-    if is_job(service):
-        return False
-    node_ids = {
-        task.node_id for task in view.find(Task, "service", service.id) if should_task_run(task) and task.node_id
-    }
-    nodes = [node for node in view.all(Node) if node.id in node_ids or node.spec.role == "manager"]
-    return all(ON_CHANGE in node.description.features for node in nodes)
 
 
 def advance_job_iteration(view: StoreView, before: Service, after: Service) -> Service:

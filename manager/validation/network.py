@@ -8,12 +8,11 @@ from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from common.errors import Conflict, Forbidden, InvalidArgument, Unsupported
 from common.ids import check_name
 from common.model import IPAMPool, Network, NetworkSpec, Node
-from common.model.feature_gates import DATA_PATH_ENCRYPTION
 from common.model.network import ENCRYPTED
 from common.net.mtu import MTU_OPTION, MTU_OPTION_ALIAS, configured_mtu
 from manager.scheduling.allocator.networks import VNI_OPTION, subnets_with_networks
 from manager.scheduling.allocator.services import all_published_ports
-from manager.state.lookup import node_name, redact_if_hidden, summarize_names
+from manager.state.lookup import redact_if_hidden
 from manager.store.base import StoreView
 from manager.validation.names import check_labels
 from manager.validation.references import reserved_ports
@@ -93,16 +92,6 @@ def _check_vni(view: StoreView, options: dict[str, str]) -> None:
         raise Conflict(
             f"VXLAN ID {vni} is already in use by {redact_if_hidden(view, other, f'network {other.spec.name}')}: "
             "choose another ID or omit it"
-        )
-
-
-def check_nodes_can_switch_encryption(view: StoreView) -> None:
-    """Raise Conflict if a node's release would reject a change to the option `encrypted` of a network that is in use."""
-    known = (node for node in view.all(Node) if node.description.engine.engine_version)
-    if older := [node_name(node) for node in known if DATA_PATH_ENCRYPTION not in node.description.features]:
-        raise Conflict(
-            f"cannot change the encryption of networks while nodes run an older release ({summarize_names(older)}): "
-            "run `shoal cluster upgrade` first"
         )
 
 

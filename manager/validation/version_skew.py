@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
-from operator import attrgetter
+from collections.abc import Collection
 from typing import Any, NamedTuple
 
 from common.compose.variables import DOTENV
 from common.errors import Conflict
 from common.model import (
     BackupTarget,
-    Cluster,
     ClusterCredentials,
     Node,
     Receiver,
-    Service,
-    ServiceSpec,
     SlotPin,
     Stack,
     StackVariables,
@@ -24,33 +20,14 @@ from common.model import (
     WebCertificate,
 )
 from common.model.feature_gates import (
-    AUTOSCALE,
-    BACKUP_TARGETS,
-    CANARY,
-    CLUSTER_BACKUPS,
-    CONTAINER_EXTENSIONS,
-    DATA_PATH_ENCRYPTION,
+    BASELINE_FEATURES,
     ENV_FILES,
-    INTERVAL_SCHEDULES,
-    MANUAL_FAILOVER,
     OPERATIONS,
-    REBALANCING,
-    RECEIVERS,
-    REGISTRY_CREDENTIALS,
-    ROUTE_OPTIONS,
-    SCHEDULES,
-    SLOT_PINS,
     STACK_BUILDS,
     STACK_VARIABLES,
-    USERS,
-    VOLUME_PLACEMENTS,
-    WEB,
 )
 from common.reasons import ErrorCode
-from common.specs.volume_labels import uses_manual_failover
-from common.version import NODE_VERSION
-from common.web.route_support import uses_gated_route_options
-from manager.state.cron import is_interval_schedule
+from common.version import NODE_VERSION, describe_unsupported_release
 from manager.state.lookup import summarize_names
 from manager.state.volume_restores import active_restores
 from manager.store.base import CommitEvent, StoreView
@@ -60,29 +37,27 @@ class FeatureGatedKind(NamedTuple):
     """An object kind that older releases lack. Managers advertise `feature` (common/model/feature_gates.py) if they have it."""
 
     kind: type[Any]
-    feature: str
+    feature: str | None  # None if every supported release has the kind, which `cluster forget` still reports
     label: str
 
 
 GATED_KINDS = (
-    FeatureGatedKind(Stack, CONTAINER_EXTENSIONS[0], "stack revisions"),
-    FeatureGatedKind(VolumePlacement, VOLUME_PLACEMENTS, "volume placements"),
-    FeatureGatedKind(SlotPin, SLOT_PINS, "pinned tasks"),
+    FeatureGatedKind(Stack, None, "stack revisions"),
+    FeatureGatedKind(VolumePlacement, None, "volume placements"),
+    FeatureGatedKind(SlotPin, None, "pinned tasks"),
     FeatureGatedKind(StackVariables, STACK_VARIABLES, "stored variables"),
-    FeatureGatedKind(User, USERS, "users"),
-    FeatureGatedKind(Receiver, RECEIVERS, "notification receivers"),
-    FeatureGatedKind(BackupTarget, BACKUP_TARGETS, "backup targets"),
-    FeatureGatedKind(ClusterCredentials, REGISTRY_CREDENTIALS, "registry credentials"),
-    FeatureGatedKind(WebCertificate, WEB, "web certificates"),
+    FeatureGatedKind(User, None, "users"),
+    FeatureGatedKind(Receiver, None, "notification receivers"),
+    FeatureGatedKind(BackupTarget, None, "backup targets"),
+    FeatureGatedKind(ClusterCredentials, None, "registry credentials"),
+    FeatureGatedKind(WebCertificate, None, "web certificates"),
 )
-_GATED_SERVICE_FEATURES: tuple[tuple[str, str, Callable[[ServiceSpec], object]], ...] = (
-    (SCHEDULES, "schedules", attrgetter("schedule")),
-    (INTERVAL_SCHEDULES, "@every schedules", lambda spec: spec.schedule and is_interval_schedule(spec.schedule)),
-    (AUTOSCALE, "autoscaling", attrgetter("autoscale")),
-    (CANARY, "canary updates", attrgetter("canary")),
-    (ROUTE_OPTIONS, "newer route options", uses_gated_route_options),
-    (MANUAL_FAILOVER, "manual failover", uses_manual_failover),
-)
+
+
+def check_release_supported(hostname: str, features: Collection[str]) -> None:
+    """Raise Conflict if a node with these features is too old to be in the cluster."""
+    if not {*BASELINE_FEATURES} <= {*features}:
+        raise Conflict(describe_unsupported_release(f"node {hostname}"))
 
 
 def find_outdated_manager(view: StoreView, field: str) -> str:
@@ -105,38 +80,27 @@ def check_managers_support(view: StoreView, field: str, label: str) -> None:
         )
 
 
-def check_service_features(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> None:
-    """Raise Conflict if `spec`, which replaces `old`, uses a feature that a manager would ignore."""
-    for field, label, uses in _GATED_SERVICE_FEATURES:
-        if uses(spec) and not (field == CANARY and uses(old)):
-            check_managers_support(view, field, label)
-
-
 def describe_unreadable_objects(view: StoreView, features: Collection[str]) -> str:
-    """Describe the objects that a manager with only these features cannot read, such as "users (anna, bert)", or return ""."""
+    """Describe the objects that a manager with only these features cannot read, such as "stored variables (shop)", or return ""."""
+    return describe_objects(view, [kind for kind, feature, _ in GATED_KINDS if feature and feature not in features])
+
+
+def describe_objects(view: StoreView, kinds: Collection[type[Any]]) -> str:
+    """Describe the stored objects of some gated kinds, or return "" if there are none."""
     parts = []
-    for kind, field, label in GATED_KINDS:
-        if field not in features and (names := [item.spec.name for item in view.all(kind)]):
+    for kind, _, label in GATED_KINDS:
+        if kind in kinds and (names := [item.spec.name for item in view.all(kind)]):
             parts.append(f"{label} ({summarize_names(names)})")
     return " and ".join(parts)
 
 
 def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str:
-    """Describe the settings that a manager with only these features would silently ignore, such as "schedules (backup)"."""
+    """Describe the settings that a manager with only these features would silently ignore, such as "in-place restores (data)"."""
     parts = []
-    for field, label, uses in _GATED_SERVICE_FEATURES:
-        if field not in features and (names := [item.spec.name for item in view.all(Service) if uses(item.spec)]):
-            parts.append(f"{label} ({summarize_names(names)})")
     if OPERATIONS not in features and (names := [restore.volume for restore in active_restores(view)]):
         parts.append(f"in-place restores ({summarize_names(names)})")
     parts += _describe_ignored_follow_users(view, features)
     parts += _describe_ignored_env_files(view, features)
-    if REBALANCING not in features and any(item.auto_rebalance or item.rebalancing_since for item in view.all(Cluster)):
-        parts.append("rebalancing (swarm update --rebalance)")
-    if DATA_PATH_ENCRYPTION not in features and any(item.data_path_encryption for item in view.all(Cluster)):
-        parts.append("encryption of all networks (swarm update --data-path-encryption)")
-    if CLUSTER_BACKUPS not in features and any(item.backup_plan for item in view.all(Cluster)):
-        parts.append("scheduled cluster backups (cluster backup-schedule)")
     return " and ".join(parts)
 
 

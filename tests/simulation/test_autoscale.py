@@ -15,7 +15,6 @@ from common.model import (
     ContainerSpec,
     Network,
     NetworkSpec,
-    Node,
     ServiceMode,
     ServiceSpec,
     TaskState,
@@ -222,18 +221,6 @@ def test_missing_load_reports_and_lost_node_do_not_scale_down() -> None:
     assert (service := world.cluster.service("web")).scaling
     assert service.scaling.error == ""
     assert replicas - 1 <= world.replicas <= replicas + 1
-
-
-def test_nodes_without_autoscale_support_are_reported() -> None:
-    world = AutoscaleWorld(lambda time: 3.0)
-    for node in [*world.cluster.view.all(Node)]:
-        features = [name for name in node.description.features if name != "autoscale"]
-        world.cluster.commit(PutObject(replace(node, description=replace(node.description, features=features))))
-    world.advance(MINUTE)
-    scaling = world.cluster.service("web").scaling
-    assert scaling
-    assert "older release that does not report task metrics" in scaling.error
-    assert world.replicas == 2
 
 
 def test_metric_url_scales_to_and_from_zero() -> None:

@@ -10,8 +10,7 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import NotFound
-from common.model import Deployment, Node, PinnedImage, Service, Stack, Task, TaskState, TaskStatus
-from common.model.feature_gates import PREPARED_UPDATES
+from common.model import Deployment, PinnedImage, Service, Stack, Task, TaskState, TaskStatus
 from common.model.shared import Platform
 from common.model.stack import MAX_REVISIONS
 from common.model.task import PORT_TIMEOUT_ERROR, UNHEALTHY_ERROR, ClosedPorts
@@ -358,15 +357,6 @@ def test_stack_without_compose_semantics_pauses_but_keeps_a_task_whose_replaceme
     assert (site.serving(), site.update_state()) == (["good"], "paused")
     site.deploy("import-error", PORT, labels={})
     assert (site.serving(), site.update_state()) == ([], "paused")
-
-
-def test_older_node_stops_first_and_restores_the_old_version() -> None:
-    site = start_site(SHAPES["port-volume"], nodes=1)
-    (node,) = site.view.all(Node)
-    features = [feature for feature in node.description.features if feature != PREPARED_UPDATES]
-    site.commit(PutObject(replace(node, description=replace(node.description, features=features))))
-    site.deploy("pull-limit", SHAPES["port-volume"])
-    assert ([] in site.history, site.serving()) == (True, ["good"])
 
 
 def test_dependents_of_a_failed_service_keep_their_version_and_other_services_do_not() -> None:

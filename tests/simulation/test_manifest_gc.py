@@ -6,8 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import (
-    Node,
-    NodeSpec,
     PinnedImage,
     RegistryContent,
     RegistryManifest,
@@ -144,14 +142,6 @@ def test_image_that_a_user_ever_pushed_is_kept(cluster: Simulation, pushes: tupl
     deploy(cluster, push(cluster, "v2"), push(cluster, "v3"))
     cluster.advance(30 * DAY)
     assert "own" in stored_images(cluster)
-
-
-def test_image_pushed_while_an_older_manager_exists_is_kept(cluster: Simulation) -> None:
-    cluster.commit(PutObject(Node(id="older", spec=NodeSpec(role="manager"))))
-    cluster.create("web", spec(push(cluster, "v1")))
-    cluster.remove("web")
-    cluster.advance(30 * DAY)
-    assert stored_images(cluster) == {"v1"}
 
 
 @pytest.mark.parametrize("holder", [{"children": [digest("v1")]}, {"subject": digest("v1")}])

@@ -24,8 +24,6 @@ from common.model import (
     UpdateStatus,
     Version,
 )
-from common.model.feature_gates import SLOT_PINS
-from common.model.node import EngineDescription
 from common.model.service import NetworkAttachmentConfig, Placement, Replicated
 from common.model.shared import EXTERNAL_LABEL, Driver, Mount, VolumeOptions
 from common.model.slot_pin import AnonymousVolume
@@ -427,13 +425,6 @@ def test_rollback_returns_to_the_node_with_the_earlier_path(cluster: Simulation)
 
 
 def test_upgrade_pins_each_replica_where_it_runs(cluster: Simulation) -> None:
-    """No record is stored while a manager could not read it, but the task history already pins the slots."""
-    manager = cluster.view.get(Node, "node0")
-    assert manager is not None
-    cluster.commit(PutObject(replace(manager, spec=replace(manager.spec, role="manager"))))
-    features = manager.description.features
-    older = [feature for feature in features if feature != SLOT_PINS]
-    describe_node(cluster, "node0", features=older, engine=EngineDescription(engine_version="1"))
     spec = service(bind("/srv/db"), count=3)
     deploy(cluster, replace(spec, labels={}))
     cluster.update("db", spec)
@@ -441,10 +432,6 @@ def test_upgrade_pins_each_replica_where_it_runs(cluster: Simulation) -> None:
     crash_loop(cluster)
     cluster.advance(600)
     assert {task.slot: task.node_id for task in cluster.running("db")} == before
-    assert not cluster.view.count(SlotPin)
-
-    describe_node(cluster, "node0", features=features)
-    cluster.advance(120)
     assert {pin.slot: pin.node_id for pin in cluster.view.all(SlotPin)} == before
 
 

@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Cluster, ContainerSpec, Node, Service, ServiceMode, ServiceSpec, TaskSpec, VolumePlacement
-from common.model.node import EngineDescription
 from common.model.service import Global, Placement, Replicated, UpdateConfig
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Driver, Mount, VolumeOptions
 from manager.state.slots import is_waiting_for_node
@@ -143,32 +142,6 @@ def test_removing_primary_node_places_volume_on_another_node(cluster: Simulation
     (placement,) = cluster.view.all(VolumePlacement)
     assert (placement.primary, placement.epoch) == (other, 2)
     assert cluster.view.get(Service, "db") is not None
-
-
-def test_no_placement_is_recorded_while_an_older_manager_exists(cluster: Simulation) -> None:
-    """An older manager could not apply a log that contains placement records."""
-    old = cluster.view.get(Node, "node0")
-    assert old is not None
-    engine = EngineDescription(engine_version="1")
-    description = replace(old.description, features=[], engine=engine)
-    cluster.commit(PutObject(replace(old, spec=replace(old.spec, role="manager"), description=description)))
-    cluster.create("db", spec())
-    cluster.work()
-    assert len(running_nodes(cluster)) == 1
-    assert cluster.view.count(VolumePlacement) == 0
-
-
-def test_tasks_follow_reported_volumes_while_an_older_manager_exists(cluster: Simulation) -> None:
-    """Until all managers are upgraded, scheduling relies on the volumes that nodes report."""
-    node = cluster.view.get(Node, "node0")
-    assert node is not None
-    old = replace(node.description, engine=EngineDescription(engine_version="29.7.0"), features=[])
-    cluster.commit(PutObject(replace(node, spec=replace(node.spec, role="manager"), description=old)))
-    report_volumes(cluster, node1=["shop_data"])
-    cluster.create("db", spec())
-    cluster.work()
-    assert [*cluster.view.all(VolumePlacement)] == []
-    assert running_nodes(cluster) == {"node1"}
 
 
 def test_swarm_service_tasks_prefer_node_with_their_volume(cluster: Simulation) -> None:

@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from common.errors import Conflict
 from common.model import Node, ServiceMode, Task, VolumeState
-from common.model.feature_gates import MOVE_REPORTS
 from common.model.service import Global
 from common.model.shared import EXTERNAL_LABEL, VolumeOptions
 from common.model.volume_placement import MOVE_BLOCKED, MOVE_NEEDS_STOP, MOVE_SENDING
@@ -204,17 +203,6 @@ def test_volume_whose_live_sync_never_completes_is_drained_by_a_long_final_sync(
     volume.run_round()
     volume.run_round()
     assert volume.writers() == {target}
-
-
-def test_move_does_not_wait_for_a_report_from_an_earlier_release() -> None:
-    volume = start_database(copies="1")
-    node = volume.cluster.view.get(Node, volume.placement.primary)
-    assert node is not None
-    features = [feature for feature in node.description.features if feature != MOVE_REPORTS]
-    volume.cluster.commit(PutObject(replace(node, description=replace(node.description, features=features))))
-    volume.cluster.commit(*move_volume(volume.cluster.view, "data", volume.placement.replicas[0]))
-    volume.run_until_idle()
-    assert volume.placement.closed
 
 
 def test_volume_leaves_a_drained_node_as_soon_as_a_node_joins() -> None:

@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING, Any
 from common.compose.runtime_policy import runtime_policy
 from common.errors import InvalidArgument
 from common.model import NodeDescription, Task
-from common.specs.compose_features import SWARM_FIELD, TEMPLATE_ACTION
 
 if TYPE_CHECKING:
     from common.template import TemplateRules
 
+TEMPLATE_ACTION = re.compile(r"\{\{(?!\{)(?:(?!\{\{|\}\}).)*\}\}", re.DOTALL)
+SWARM_FIELD = re.compile(r"(?<![\w.)])\.(?:Service|Node|Task)\.")
 TEMPLATE_COST_LIMIT = 10_000_000  # for all of a task's templates; about 0.1 seconds
 # Earlier releases accepted shell-style arguments, which stored services may still use: {{env HOME}}, {{secret 'key'}}.
 _LEGACY_ARGUMENT = re.compile(

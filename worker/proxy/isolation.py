@@ -17,8 +17,8 @@ from msgspec.structs import replace
 
 from common.aio.supervise import describe_failure
 from common.limits import MAX_ERROR_PAGE_SIZE
+from common.model.web import TLS_OFF, TLS_PASSTHROUGH, WebRoute
 from common.protocol.wire import ServiceEndpoint
-from common.web.route_support import disable_route
 from worker.proxy import quoting
 from worker.proxy.configuration import render_haproxy_files
 from worker.proxy.layout import CONFIG_FILE
@@ -147,6 +147,19 @@ def find_rejected_site(plan: ProxyConfigPlan, config: bytes, error: str) -> Prox
 
 def drop_raw_lines(site: ProxySite) -> ProxySite:
     return ProxySite(site.name, (replace(site.pools[0], route=replace(site.route, haproxy_config=[])), *site.pools[1:]))
+
+
+def disable_route(route: WebRoute) -> WebRoute:
+    """Return a route that matches the same requests and rejects all of them."""
+    return WebRoute(
+        host=route.host,
+        path=route.path,
+        exact=route.exact,
+        string_prefix=route.string_prefix,
+        redirect_from=route.redirect_from,
+        tls=TLS_OFF if route.tls == TLS_PASSTHROUGH else route.tls,
+        maintenance=True,
+    )
 
 
 def disable_site(site: ProxySite) -> ProxySite:

@@ -10,7 +10,6 @@ from cli.flags.field import request_field_option
 from cli.flags.shared import detach_option, no_progress_option
 from cli.names.arguments import complete_argument
 from cli.service import collections, scalars
-from cli.service.compat import check_daemon_features
 from cli.service.pinning import pin_image_digest, service_registry_auth_headers
 from cli.service.references import resolve_spec_references
 from cli.service.spec import MODES, build_service_spec
@@ -47,7 +46,6 @@ def create(
     session: CliSession, /, detach: bool, quiet: bool, no_resolve_image: bool, with_registry_auth: bool, **_: object
 ) -> None:
     spec = build_service_spec(click.get_current_context())
-    check_daemon_features(session.client, spec)
     resolve_spec_references(session.client, spec)
     if not no_resolve_image:
         pin_image_digest(session.client, spec)

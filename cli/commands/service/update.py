@@ -17,7 +17,6 @@ from cli.names.arguments import name_argument
 from cli.names.project_services import fetch_service
 from cli.service import collections, scalars
 from cli.service.collections import get_dotted_path
-from cli.service.compat import check_daemon_features
 from cli.service.pinning import pin_image_digest, service_registry_auth_headers
 from cli.service.references import resolve_network_id, resolve_spec_references
 from cli.service.scalars import CONTAINER_SPEC, split_shell_command
@@ -71,7 +70,6 @@ def _build_updated_spec(client: DaemonClient, old: dict[str, Any]) -> dict[str, 
         for network in added:
             network["Target"] = resolve_network_id(client, network["Target"])
     spec = apply_update_options(old, ctx)
-    check_daemon_features(client, spec, old)
     resolve_spec_references(client, spec)
     flags = read_options(ServiceFlags, ctx.params)
     if flags.image and not flags.no_resolve_image:

@@ -34,7 +34,7 @@ from manager.dispatcher.peers import data_path_address
 from manager.state.lookup import node_name, summarize_names
 from manager.state.network_defaults import cluster_settings, switch_networks
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.network import check_nodes_can_switch_encryption, check_wireguard_ports
+from manager.validation.network import check_wireguard_ports
 
 PATH = "/shoal/v1/cluster/encryption"
 MAX_NETWORKS_PER_TRANSACTION = 50
@@ -133,7 +133,6 @@ def _check_cluster(view: StoreView, *, enabled: bool) -> None:
         raise Conflict("this node is not in a cluster yet: run `shoal swarm init --data-path-encryption=on`")
     if lease := find_active_lease(cluster_settings(view).spec.labels, view.now):
         raise Conflict(f"an upgrade is running from {lease.holder}: try again when it has finished")
-    check_nodes_can_switch_encryption(view)
     if enabled:
         check_wireguard_ports(view)
         if absent := [node_name(node) for node in view.all(Node) if node.status.state != "ready"]:

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from common.errors import ShoalError
 from common.model import Network, Node
-from common.model.feature_gates import DATA_PATH_PROBE
 from common.protocol import wire
 from common.protocol.checkup import UNKNOWN, DoctorFinding
 from common.protocol.data_path import DataPathProbe, DataPathReport
@@ -109,8 +108,6 @@ def _skip_reason(node: Node) -> tuple[str, str] | None:
     """Return why the node cannot take part and the next step, or None if it can."""
     if node.status.state != "ready":
         return "the node is not ready", "check `shoal node ls`"
-    if DATA_PATH_PROBE not in node.description.features:
-        return "this node runs an older version of Shoal", "upgrade the node: see docs/guides/upgrade.md"
     if not node.description.data_path:
         return "this node has not reported its address yet", "run `shoal doctor` again"
     return None

@@ -8,7 +8,6 @@ from itertools import chain, islice
 
 from common.masking import mask_url_query
 from common.model import EPOCH, Node, Service, Task, TaskState
-from common.model.feature_gates import AUTOSCALE
 from common.protocol.wire import LoadReport, MetricRequest
 from manager.state.lookup import node_name
 from manager.state.scale import is_per_task_metric
@@ -48,14 +47,9 @@ def has_finished_starting(view: StoreView, service: Service, task: Task) -> bool
     return test[:1] not in ([], ["NONE"]) or view.now - (task.status.up_since or EPOCH) >= STARTUP_GRACE_PERIOD
 
 
-def supports_load_reports(view: StoreView, node_id: str) -> bool:
-    node = view.get(Node, node_id)
-    return node is not None and AUTOSCALE in node.description.features
-
-
 def proxy_node_ids(view: StoreView) -> list[str]:
     """Return the IDs of the nodes whose proxies can report requests to routes."""
-    return [node.id for node in view.all(Node) if node.status.state == "ready" and supports_load_reports(view, node.id)]
+    return [node.id for node in view.all(Node) if node.status.state == "ready"]
 
 
 def has_recent_requests(service: Service, nodes: Iterable[str], reports: Mapping[str, LoadReport]) -> bool | None:
@@ -83,11 +77,7 @@ def custom_metric_requests(
         return
     networks = [attachment.target for attachment in service.spec.task_template.networks]
     peers = (task for network in networks for task in view.find(Task, "network", network))
-    candidates = (
-        task
-        for task in peers
-        if should_task_run(task) and is_task_serving(view, task) and supports_load_reports(view, task.node_id)
-    )
+    candidates = (task for task in peers if should_task_run(task) and is_task_serving(view, task))
     for task in islice(chain(tasks, candidates), 1):
         request = MetricRequest(task=task.id, url=rule.url, metric=rule.metric, networks=networks)
         yield task.node_id, service.id, request
@@ -103,8 +93,6 @@ def load_measurement_error(
     """Return why the service's load cannot be fully measured, or "" if it can."""
     unreported = {task.node_id for task in tasks if is_task_serving(view, task) and task.node_id not in reports}
     nodes = sorted(filter(None, (view.get(Node, id) for id in unreported)), key=node_name)
-    if outdated := [node_name(node) for node in nodes if not supports_load_reports(view, node.id)]:
-        return f"{', '.join(outdated)}: older release that does not report task metrics; upgrade required"
     if nodes:
         return f"{', '.join(map(node_name, nodes))}: no task metrics received"
     rule = service.spec.autoscale

@@ -20,7 +20,6 @@ from manager.controllers.autoscale.metrics import (
     is_task_serving,
     load_measurement_error,
     proxy_node_ids,
-    supports_load_reports,
 )
 from manager.controllers.autoscale.policy import (
     CPU,
@@ -70,11 +69,7 @@ class AutoscaleLoadTracker:
         tasks: defaultdict[str, list[str]] = defaultdict(list)
         metrics: defaultdict[str, dict[str, MetricRequest]] = defaultdict(dict)
         for service in autoscaled_services(view):
-            serving = [
-                task
-                for task in current_tasks(view, service)
-                if is_task_serving(view, task) and supports_load_reports(view, task.node_id)
-            ]
+            serving = [task for task in current_tasks(view, service) if is_task_serving(view, task)]
             for task in serving:
                 tasks[task.node_id].append(task.id)
             for node_id, key, request in custom_metric_requests(view, service, serving):

@@ -43,7 +43,7 @@ class CertificatePlanner(Controller):
         return (ONLY_KEY,)
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
-        return (ONLY_KEY,) if any(affected_proxy_object_ids(change)) or _has_node_support_changed(change) else ()
+        return (ONLY_KEY,) if any(affected_proxy_object_ids(change)) else ()
 
     async def sync(self, key: str) -> float | None:
         if any(desired.reconcile_certificates(self._store.view())):
@@ -151,11 +151,3 @@ class CertificateIssuer(Controller):
             log.warning("failed to obtain certificate", names=certificate.spec.names, reason=error.message)
             if not desired.have_order_settings_changed(config, get_web_config(self._store.view())):
                 await self._record_order_failure(certificate.id, error)
-
-
-def _has_node_support_changed(change: ObjectChange) -> bool:
-    """Return whether a node's role or features changed, which may mean that all managers can now read certificate records."""
-    states = [
-        (node.spec.role, node.description.features) for node in (change.before, change.after) if isinstance(node, Node)
-    ]
-    return states[:1] != states[1:]

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from common.aio.backoff import backoff_delay
 from common.ids import random_object_id
 from common.model import EPOCH, WebCertificate, WebCertificateSpec, WebConfig
-from common.model.feature_gates import WEB
 from common.web.service_routes import covers_hostname
 from manager.controllers.certificates.account import AcmeError
 from manager.state.vault import Vault
@@ -25,7 +24,6 @@ from manager.state.web_certificates import (
     is_overdue,
 )
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
-from manager.validation.version_skew import find_outdated_manager
 
 MAX_NAMES_PER_CERTIFICATE = 25  # Let's Encrypt's limit for its shortest-lived certificates
 WEEK = timedelta(days=7)
@@ -39,12 +37,7 @@ SHORT_LIFETIME = timedelta(days=10)  # up to this lifetime, renew at 1/2; above 
 
 
 def reconcile_certificates(view: StoreView) -> Iterator[Change]:
-    """Yield the changes that add missing certificates, and delete those that are neither valid nor referenced.
-
-    Yield none if a manager is outdated.
-    """
-    if find_outdated_manager(view, WEB):
-        return
+    """Yield the changes that add missing certificates, and delete those that are neither valid nor referenced."""
     provided: set[str] = set()
     failing: set[str] = set()  # a failing wildcard provides for no other name
     for certificate in view.all(WebCertificate):

@@ -15,7 +15,6 @@ from common.api import http
 from common.errors import InvalidArgument, NotFound
 from common.model import EPOCH, Cluster, WebCertificate, WebConfig
 from common.model.base import Spec
-from common.model.feature_gates import WEB
 from common.web.service_routes import covers_hostname
 from manager.api.base import Endpoints
 from manager.api.traefik_setting import traefik_setting_updates
@@ -25,7 +24,6 @@ from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DN
 from manager.state.vault import Vault
 from manager.state.web_certificates import get_web_config, names_in_use
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support
 
 LABEL_FORMATS = ("", "traefik")
 
@@ -79,7 +77,6 @@ class WebSettingsApi(Endpoints):
         await asyncio.to_thread(_check_settings, body)  # it may import large libraries
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
-            check_managers_support(view, WEB, "web routes")
             (cluster,) = view.all(Cluster)
             cluster = replace(cluster, web=_apply_settings(cluster.web, body, self._context.vault))
             retries = apply_settings_change(view, get_web_config(view), cluster.web)

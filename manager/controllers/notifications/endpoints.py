@@ -15,7 +15,6 @@ from common.errors import Conflict, InvalidArgument
 from common.ids import random_object_id
 from common.model import EPOCH, SECOND, Receiver, ReceiverSpec
 from common.model.base import Spec
-from common.model.feature_gates import RECEIVERS
 from manager.api import serializers
 from manager.api.base import Endpoints
 from manager.controllers.notifications.alert_rules import TOPICS
@@ -25,7 +24,6 @@ from manager.controllers.notifications.formatting import build_test_notification
 from manager.controllers.notifications.notifier import notification_origin, unseal_destination
 from manager.state.lookup import require_object
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/receivers"
 MAX_RECEIVERS = 50
@@ -83,7 +81,6 @@ class AlertReceiversApi(Endpoints):
                 raise Conflict(text, ("receiver", spec.name))
             if view.count(Receiver) >= MAX_RECEIVERS:
                 raise Conflict(f"the limit of {MAX_RECEIVERS} receivers has been reached: remove one first")
-            check_managers_support(view, RECEIVERS, "notification receivers")
             return [PutObject(receiver)], None
 
         await self._context.transact(build)

@@ -16,7 +16,6 @@ from common.errors import Conflict, InvalidArgument, NotFound
 from common.ids import random_object_id
 from common.model import EPOCH, ClusterCredentials, ClusterCredentialsSpec
 from common.model.base import Spec
-from common.model.feature_gates import REGISTRY_CREDENTIALS
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.text.image_reference import parse_reference, registry_domain
 from manager.api import serializers
@@ -31,7 +30,6 @@ from manager.state.cluster_credentials import (
     seal_registry_login,
 )
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/accounts"
 MAX_REGISTRIES = 50
@@ -80,7 +78,6 @@ class RegistryCredentialsApi(Endpoints):
                 raise Conflict(
                     f"the limit of {MAX_REGISTRIES} registries with stored credentials has been reached: remove one first"
                 )
-            check_managers_support(view, REGISTRY_CREDENTIALS, "registry credentials")
             account = replace(
                 existing or ClusterCredentials(id=new_id, spec=spec), spec=spec, error="", failing_since=EPOCH
             )

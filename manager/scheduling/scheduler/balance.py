@@ -248,9 +248,7 @@ def _best_move(
                 done.add(branch)  # later nodes in this branch are no better
                 if not branch:
                     break
-            elif all(
-                f.accepts_node(target) for f in (*node_filters_for_task(task, template, service), DiskPressureFilter())
-            ):
+            elif all(f.accepts_node(target) for f in (*node_filters_for_task(task, template), DiskPressureFilter())):
                 return TaskMove(service, task, target.node.id)
     return None
 

@@ -56,7 +56,7 @@ class NodeChooser:
         self._nodes_with_image: dict[str, list[NodeLoad]] = {}  # cache, by the ID of the lost node
         self._has_unschedulable_nodes = len(ready) < len(loads)
         pinned = [PinnedNodeFilter(affinity.required)] if affinity.required else []
-        task_filters = node_filters_for_task(first, spec, view.get(Service, first.service_id))
+        task_filters = node_filters_for_task(first, spec)
         self._filters = (*pinned, *task_filters, *([locality] if locality.volume_nodes else ()))
         self._pressure = DiskPressureFilter()
         self._pipeline = NodeFilterPipeline((*self._filters, self._pressure), filterfalse(is_schedulable, loads))

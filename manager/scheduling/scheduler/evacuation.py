@@ -76,7 +76,7 @@ def _can_run_tasks(view: StoreView, node: Node, tasks: Sequence[ServiceTask]) ->
         if service.id in node.description.standby_errors:
             return False
         template = service.spec.task_template
-        filters = (*node_filters_for_task(task, template, service), DiskPressureFilter())
+        filters = (*node_filters_for_task(task, template), DiskPressureFilter())
         if not all(each.accepts_node(load) for each in filters):
             return False
         load.add_task(task, task_reservation(template))

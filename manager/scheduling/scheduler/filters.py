@@ -11,13 +11,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import Protocol
 
-from common.compose.runtime_policy import runtime_policy
 from common.limits import MAX_NETWORK_TASKS
-from common.model import Node, PortConfig, Service, Task, TaskSpec
-from common.model.feature_gates import required_features
+from common.model import Node, PortConfig, Task, TaskSpec
 from common.model.service import NodePin, Placement
 from common.model.shared import Platform
-from common.specs.compose_features import required_compose_features
 from manager.scheduling.scheduler.constraints import fits_platform, normalize_architecture, parse_constraint
 from manager.scheduling.scheduler.devices import DeviceFilter, device_requests
 from manager.scheduling.scheduler.resources import ResourceFilter
@@ -135,24 +132,6 @@ class NetworkCapacityFilter:
         return f"limit of {MAX_NETWORK_TASKS} tasks per network reached on {_format_node_count(count)}"
 
 
-class NodeFeatureFilter:
-    """Requires the node's release to support every Shoal extension that the task uses."""
-
-    fixed = True
-
-    def __init__(self, needed: set[str]) -> None:
-        self._needed = needed
-        self._missing: set[str] = set()
-
-    def accepts_node(self, load: NodeLoad) -> bool:
-        missing = self._needed.difference(load.node.description.features)
-        self._missing |= missing
-        return not missing
-
-    def explain_rejection(self, count: int, *, alone: bool) -> str:
-        return f"{_format_node_count(count)} with an older release that does not support {', '.join(sorted(self._missing))}"
-
-
 class ExternalVolumeFilter:
     """Requires the task's external volumes, which nodes never create, to exist on the node."""
 
@@ -263,17 +242,12 @@ def node_satisfies_placement(node: Node, spec: TaskSpec) -> bool:
     return all(filter.accepts_node(NodeLoad(node)) for filter in placement_filters(spec))
 
 
-def node_filters_for_task(task: Task, spec: TaskSpec, service: Service | None = None) -> Iterator[NodeFilter]:
+def node_filters_for_task(task: Task, spec: TaskSpec) -> Iterator[NodeFilter]:
     """Yield the filters for a new task, except for the `is_schedulable` check.
 
     Placement filters come first, because free resources are only worth reporting for nodes that are otherwise eligible.
     """
     yield from placement_filters(spec)
-    features = required_features(spec, task.endpoint_ports)
-    if service is not None and runtime_policy(service.spec.labels).runs_unmodified_files:
-        features |= required_compose_features(spec)
-    if features:
-        yield NodeFeatureFilter(features)
     if (reservation := task_reservation(spec)) != NO_RESERVATION:
         yield ResourceFilter(reservation)
     if task.endpoint_ports:

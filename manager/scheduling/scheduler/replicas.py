@@ -11,7 +11,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 
 from common.model import EPOCH, Node, Service, Task, VolumePlacement, VolumeState
-from common.model.feature_gates import SLOT_VOLUME_MOVES, VOLUME_PLACEMENTS
+from common.model.feature_gates import SLOT_VOLUME_MOVES
 from common.text.sizes import format_size
 from manager.scheduling.scheduler.filters import node_filters_for_task, node_satisfies_placement
 from manager.scheduling.scheduler.pins import find_volume_anchor
@@ -36,13 +36,8 @@ MOVE_RETRY_DELAY = timedelta(minutes=30)  # before an automatic move tries a fai
 
 
 def can_host_volumes(node: Node | None) -> bool:
-    """Return whether the node is ready, active and new enough to receive volumes."""
-    return (
-        node is not None
-        and node.status.is_in_service
-        and node.spec.availability == "active"
-        and VOLUME_PLACEMENTS in node.description.features
-    )
+    """Return whether the node is ready and active, and so can receive volumes."""
+    return node is not None and node.status.is_in_service and node.spec.availability == "active"
 
 
 def satisfies_constraints(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
@@ -189,7 +184,7 @@ def _can_receive(view: StoreView, placement: VolumePlacement, node: Node) -> boo
         return True
     newest = max(tasks, key=lambda task: task.created_at)
     load = compute_node_load(view, node)
-    return all(each.accepts_node(load) for each in node_filters_for_task(newest, service.spec.task_template, service))
+    return all(each.accepts_node(load) for each in node_filters_for_task(newest, service.spec.task_template))
 
 
 def _shared_destinations(view: StoreView, placement: VolumePlacement) -> list[Node]:

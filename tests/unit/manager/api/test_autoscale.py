@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.model import Node, Service
+from common.model import Service
 from common.model.service import ScalingStatus
 from manager.store.base import PutObject
 from manager.validation.admission import admit_replica_count
@@ -95,15 +95,3 @@ async def test_docker_client_update_preserves_the_rule(manager: Api) -> None:
     spec = {name: value for name, value in make_service_spec(**autoscaled_fields(2)).items() if name != "Autoscale"}
     await manager.post(f"/services/{id}/update", spec, version=await current_service_version(manager, id))
     assert (await manager.get(f"/services/{id}"))["Spec"]["Autoscale"] == RULE
-
-
-async def test_autoscaling_is_rejected_while_a_manager_lacks_support(manager: Api) -> None:
-    [node] = manager.store.view().all(Node)
-    engine = replace(node.description.engine, engine_version="0.1")
-    older = replace(node.description, features=["domainname"], engine=engine, hostname="old")
-    await manager.store.commit([PutObject(replace(node, description=older))])
-    status, message = await manager.expect_error("POST", "/services/create", make_service_spec(**autoscaled_fields()))
-    assert (status, message) == (
-        409,
-        "manager old runs an older release that does not support autoscaling: upgrade it first",
-    )

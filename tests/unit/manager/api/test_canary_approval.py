@@ -6,8 +6,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.model import Node, NodeDescription, Service, Task, TaskState, TaskStatus
-from common.model.node import EngineDescription
+from common.model import Service, Task, TaskState, TaskStatus
 from manager.api.events import events_for_store_change
 from manager.api.summaries import summarize_service
 from manager.controllers.notifications.alert_rules import alert_resolution_message, service_alerts
@@ -109,22 +108,6 @@ async def test_docker_client_update_preserves_canary_settings(manager: Api) -> N
         manager, agent="Docker-Client/28.0.0 (linux)", Mode=CANARY["Mode"], **template_with_image("x:2")
     )
     assert (await manager.get("/services/web"))["Spec"]["Canary"] == {"Tasks": 1}
-
-
-async def test_canary_is_rejected_while_a_manager_lacks_support(manager: Api) -> None:
-    await create_and_settle(manager)
-    [node] = manager.store.view().all(Node)
-    old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
-    await manager.store.commit([PutObject(replace(node, description=old))])
-    expected = "manager old runs an older release that does not support canary updates: upgrade it first"
-    version = await current_service_version(manager, "web")
-    assert await manager.expect_error(
-        "POST", "/services/web/update", make_service_spec(**CANARY), AGENT, version=version
-    ) == (
-        409,
-        expected,
-    )
-    assert next(iter(manager.store.view().all(Service))).spec.canary is None
 
 
 @pytest.mark.parametrize(

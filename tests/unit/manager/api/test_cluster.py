@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from common.errors import Unavailable
 from common.model import (
-    Autoscale,
     Cluster,
     Config,
     Network,
@@ -24,8 +23,8 @@ from common.model import (
     RegistryTag,
     Secret,
     Service,
-    ServiceSpec,
     Stack,
+    StackVariables,
     Task,
     Volume,
     VolumePlacement,
@@ -33,9 +32,8 @@ from common.model import (
     WebCertificate,
     WebCertificateSpec,
 )
-from common.model.feature_gates import RECEIVERS, SUPPORTED_FEATURES
+from common.model.feature_gates import STACK_VARIABLES, SUPPORTED_FEATURES
 from common.model.node import EngineDescription, ManagerStatus, NodeStatus
-from common.model.service import Canary, Schedule
 from common.model.stack import StackSpec
 from manager.api.downgrade import PATH as FORGET
 from manager.api.events import events_for_store_change
@@ -343,14 +341,14 @@ async def test_cluster_key_rotation_preconditions(manager: Api) -> None:
 
 async def test_promotion_is_rejected_if_node_cannot_read_stored_kinds(manager: Api) -> None:
     engine = EngineDescription(engine_version="1")
-    features = [field for field in SUPPORTED_FEATURES if field != RECEIVERS]
+    features = [field for field in SUPPORTED_FEATURES if field != STACK_VARIABLES]
     nodes = {
         id: NodeDescription(hostname=id, engine=engine, features=fields)
         for id, fields in (("old", features), ("new", SUPPORTED_FEATURES))
     }
-    receivers = [PutObject(Receiver(id=str(n), spec=ReceiverSpec(name=f"r{n}"))) for n in range(7)]
+    records = [PutObject(StackVariables(id=str(n), spec=StackSpec(name=f"r{n}"))) for n in range(7)]
     await manager.store.commit(
-        [*receivers, *(PutObject(Node(id=id, description=description)) for id, description in nodes.items())]
+        [*records, *(PutObject(Node(id=id, description=description)) for id, description in nodes.items())]
     )
 
     async def promote(id: str) -> tuple[int, Any]:
@@ -358,38 +356,9 @@ async def test_promotion_is_rejected_if_node_cannot_read_stored_kinds(manager: A
         return await manager.call("POST", f"/nodes/{id}/update", {"Role": "manager"}, version=version)
 
     status, response = await promote("old")
-    text = (
-        "node old runs an older release that does not support notification receivers (r0, r1, r2, r3, r4 and 2 more): "
-    )
+    text = "node old runs an older release that does not support stored variables (r0, r1, r2, r3, r4 and 2 more): "
     assert (status, response["message"]) == (409, text + "upgrade it first, or remove them")
     assert (await promote("new"))[0] == 200
-
-
-@pytest.mark.parametrize(
-    ("field", "spec", "label"),
-    [
-        ("schedules", ServiceSpec(name="s", schedule=Schedule(cron="@daily")), "schedules (s)"),
-        ("autoscale", ServiceSpec(name="s", autoscale=Autoscale(cpu=50)), "autoscaling (s)"),
-        ("canary", ServiceSpec(name="s", canary=Canary(tasks=1)), "canary updates (s)"),
-        ("rebalancing", ServiceSpec(name="s"), "rebalancing (swarm update --rebalance)"),
-    ],
-)
-async def test_promotion_is_rejected_if_node_lacks_a_feature_in_use(
-    manager: Api, field: str, spec: ServiceSpec, label: str
-) -> None:
-    features = [feature for feature in SUPPORTED_FEATURES if feature != field]
-    old = Node(
-        id="old",
-        description=NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"), features=features),
-    )
-    await manager.store.commit([PutObject(old), PutObject(Service(id="s", spec=spec))])
-    await manager.call("POST", "/shoal/v1/cluster/balance", {"Always": True})
-    version = str((await manager.get("/nodes/old"))["Version"]["Index"])
-    expected = f"node old runs an older release that does not support {label}: upgrade it first, or remove them"
-    assert await manager.expect_error("POST", "/nodes/old/update", {"Role": "manager"}, version=version) == (
-        409,
-        expected,
-    )
 
 
 async def test_downgrade_preparation_deletes_or_lists_newer_objects(manager: Api) -> None:

@@ -141,14 +141,12 @@ async def test_mixed_ip_versions_are_not_blamed_on_a_firewall() -> None:
 async def test_nodes_that_cannot_take_part_are_reported_as_not_probed() -> None:
     simulation = SimulatedNodes()
     simulation.responses = {"lost": Unavailable("lost connection to the node"), "relayed": NetworkReport(id="")}
-    checkup = await simulation.check(*NODES, make_node("old", features=[]), make_node("lost"), make_node("relayed"))
+    checkup = await simulation.check(*NODES, make_node("lost"), make_node("relayed"))
     assert sorted(checkup.probed) == ["a", "b", "c"]
     assert summarize(checkup) == [
         ("unknown", "lost", "the data path was not probed: lost connection to the node"),
-        ("unknown", "old", "the data path was not probed: this node runs an older version of Shoal"),
         ("unknown", "relayed", "the data path was not probed: its manager runs an older version of Shoal"),
     ]
-    assert not simulation.requests["old"]
 
 
 async def test_work_is_bounded_on_a_large_cluster() -> None:

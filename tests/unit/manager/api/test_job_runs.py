@@ -4,8 +4,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from common.model import ContainerStatus, Node, NodeDescription, Service, Task, TaskState, TaskStatus
-from common.model.node import EngineDescription
+from common.model import ContainerStatus, Service, Task, TaskState, TaskStatus
 from manager.api.cluster_checks import service_findings
 from manager.api.events import events_for_store_change
 from manager.api.summaries import summarize_service
@@ -97,11 +96,3 @@ async def test_docker_client_update_preserves_the_schedule(manager: Api) -> None
     await manager.post(f"/services/{id}/update", spec, docker, version=await current_service_version(manager, id))
     after = await manager.get(f"/services/{id}")
     assert (after["Spec"]["Schedule"], after["JobStatus"]) == (DAILY["Schedule"], before)
-
-
-async def test_schedule_is_rejected_while_a_manager_lacks_support(manager: Api) -> None:
-    [node] = manager.store.view().all(Node)
-    old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
-    await manager.store.commit([PutObject(replace(node, description=old))])
-    expected = "manager old runs an older release that does not support schedules: upgrade it first"
-    assert await manager.expect_error("POST", "/services/create", make_service_spec(**DAILY)) == (409, expected)

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Network, Node, NodeDescription, NodeStatus, WireGuard
-from common.model.feature_gates import DATA_PATH_PROBE, SUPPORTED_FEATURES
+from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import EngineDescription
 from common.upgrade_lease import LEASE_LABEL
 from manager.api.data_path import encryption
@@ -82,7 +82,6 @@ async def test_plan_shows_an_added_empty_label(manager: Api) -> None:
 @pytest.mark.parametrize(
     ("node", "error"),
     [
-        ({"features": [DATA_PATH_PROBE]}, "older release (other)"),
         ({"state": "down"}, "not ready (other)"),
         ({"wireguard": WireGuard(key="")}, "port '51820/udp' is published by service 'shop_vpn'"),
         ({}, "the data path was not probed"),

@@ -13,7 +13,6 @@ from common.model import (
     Config,
     Network,
     Node,
-    NodeDescription,
     Secret,
     Service,
     Stack,
@@ -22,8 +21,6 @@ from common.model import (
     TaskStatus,
     Volume,
 )
-from common.model.feature_gates import SUPPORTED_FEATURES
-from common.model.node import EngineDescription
 from manager.api import stacks
 from manager.stacks import revisions
 from manager.store.base import DeleteObject, PutObject
@@ -415,23 +412,6 @@ async def test_revision_history_is_limited_by_count_and_size(manager: Api, monke
     assert set(stack.contents) == {key for revision in stack.revisions for key in revision.contents.values()}
 
 
-async def test_no_revisions_are_stored_while_a_manager_is_outdated(manager: Api) -> None:
-    node = manager.store.view().get(Node, NODE)
-    assert node is not None
-    old = NodeDescription(hostname="old", engine=EngineDescription(engine_version="1"))
-    await manager.store.commit([PutObject(replace(node, description=old))])
-    plan = await manager.post(f"{STACKS}/shop", shop_request())
-    assert plan["Notes"] == [
-        "manager old runs an older release that does not support revisions: no revision is recorded"
-    ]
-    assert (shop_object_names(manager, Service), shop_object_names(manager, Stack)) == (["shop_db", "shop_web"], [])
-    status, message = await manager.expect_error("POST", f"{STACKS}/shop/follow", {"URL": "https://git.example/x.git"})
-    assert (status, message) == (
-        409,
-        "manager old runs an older release that does not support stacks: upgrade it first",
-    )
-
-
 async def test_partial_deploy_changes_only_named_services_and_their_dependencies(manager: Api) -> None:
     await deploy_stack(manager, shop_request())
     before = {name: await manager.get(f"/services/shop_{name}") for name in ("web", "db")}
@@ -506,17 +486,10 @@ async def test_partial_deploy_adopts_a_docker_stack_and_keeps_other_services(man
     assert (removed, shop_object_names(manager, Service)) == ([], ["shop_db", "shop_web"])
 
 
-async def test_on_change_avoids_restart_only_if_nodes_support_it(manager: Api) -> None:
+async def test_on_change_avoids_restart(manager: Api) -> None:
     extension = {"x-shoal": {"on_change": "hup"}}
     await deploy_stack(manager, shop_request(**extension))
     await converge_tasks(manager)
-    before = await live_web_task_ids(manager)
-    step = (await deploy_stack(manager, shop_request(b"two", **extension)))["services.web"]
-    assert (step["Restarts"], step["Action"]) == (1, "update"), "the node does not report support for on_change"
-    await converge_tasks(manager)
-    assert await live_web_task_ids(manager) != before
-    (node,) = manager.store.view().all(Node)
-    await manager.store.commit([PutObject(replace(node, description=NodeDescription(features=SUPPORTED_FEATURES)))])
     before = await live_web_task_ids(manager)
     step = (await deploy_stack(manager, shop_request(b"three", **extension)))["services.web"]
     assert (step.get("Restarts", 0), step["Fields"]) == (

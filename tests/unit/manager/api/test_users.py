@@ -1,20 +1,15 @@
 """Tests the user API: roles, tokens, certificates and validation."""
 
-from base64 import b64encode
 from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from cryptography import x509
-from msgspec.structs import replace
 
 from common.identity import requests
-from common.model import Node, NodeDescription, NodeSpec, User
-from common.model.feature_gates import SUPPORTED_FEATURES
-from common.model.node import EngineDescription
+from common.model import User
 from common.protocol import users_api
-from common.version import NODE_VERSION
 from manager.api.routes import routes
 from manager.api.server import create_local_app
 from manager.api.users import PATH
@@ -141,22 +136,3 @@ async def test_a_user_has_several_tokens_each_with_a_name(api: Api) -> None:
     ):
         actual_status, message = await api.expect_error(method, f"{PATH}/ci/tokens{path}", body)
         assert (actual_status, expected in message) == (status, True), message
-
-
-async def test_additional_tokens_are_rejected_while_a_manager_is_outdated(api: Api, server: Manager) -> None:
-    """The dashboard therefore keeps using its current token until every manager is upgraded."""
-    token = (await api.post(PATH, {"Name": "ann", "Role": "admin"}))["Token"]
-    engine = EngineDescription(engine_version="0.1")
-    older = Node(id="old", spec=NodeSpec(role="manager"), description=NodeDescription(hostname="old", engine=engine))
-    await server.put(older)
-    relayed_engine = EngineDescription(engine_version=NODE_VERSION)  # the older manager dropped unknown fields
-    newer = replace(older, id="new", description=NodeDescription(hostname="new", engine=relayed_engine))
-    await server.put(newer)
-    status, message = await api.expect_error("POST", f"{PATH}/ann/tokens", {"Name": "x"})
-    assert (status, "manager old runs an older release" in message) == (409, True)
-    await server.put(replace(server.node("new"), description=replace(newer.description, features=SUPPORTED_FEATURES)))
-    body = {"user": _user(api, "ann").id, "digest": b64encode(users_api.credential_digest(token.encode())).decode()}
-    assert await api.post(users_api.DASHBOARD_TOKEN_PATH, body) == {"token": ""}
-    upgraded = replace(older.description, features=SUPPORTED_FEATURES)
-    await server.put(replace(server.node("old"), description=upgraded))
-    assert (await api.post(users_api.DASHBOARD_TOKEN_PATH, body))["token"]

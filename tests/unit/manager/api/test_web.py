@@ -10,8 +10,6 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Node, Secret, Service, Task, TaskState, TaskStatus, WebCertificate, WebCertificateSpec
-from common.model.feature_gates import ROUTE_OPTIONS, SUPPORTED_FEATURES
-from common.model.node import EngineDescription
 from common.model.web import ProxyListenConfig
 from manager.api.expiry import find_expiring
 from manager.api.web import PATH
@@ -119,14 +117,6 @@ async def test_configured_proxy_ports_replace_80_and_443(manager: Api) -> None:
     await create(manager, "nginx", EndpointSpec={"Ports": [{"TargetPort": 80, "PublishedPort": 80}]})
     late = make_service_spec("late", EndpointSpec={"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]})
     assert "already in use by the proxy" in (await manager.expect_error("POST", "/services/create", late))[1]
-
-
-async def test_deny_list_is_rejected_while_a_manager_would_drop_it(manager: Api) -> None:
-    features = [feature for feature in SUPPORTED_FEATURES if feature != ROUTE_OPTIONS]
-    await describe_node(manager, hostname="old", features=features, engine=EngineDescription(engine_version="1"))
-    spec = make_service_spec(Web=[{**SHOP, "Deny": ["10.0.0.0/8"]}])
-    status, text = await manager.expect_error("POST", "/services/create", spec)
-    assert (status, "runs an older release" in text) == (409, True)
 
 
 async def test_ready_endpoint_waits_for_nodes_to_catch_up(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -21,8 +21,6 @@ from common.model import (
     WebConfig,
     WebRoute,
 )
-from common.model.feature_gates import ROUTE_OPTIONS, SUPPORTED_FEATURES
-from manager.dispatcher.node_assignments import NodeAssignments
 from manager.store.base import DeleteObject, PutObject
 from tests.unit.manager.dispatcher.test_node_assignments import AssignmentsHarness, harness  # noqa: F401
 
@@ -95,27 +93,3 @@ async def test_trusted_proxy_change_is_sent(harness: AssignmentsHarness) -> None
     worker = harness.worker()
     await harness.commit(PutObject(Cluster(id="cluster", web=WebConfig(trusted=["10.0.0.0/8"], thumbprint="x"))))
     assert worker.receive_update()[0].web["cluster"].trusted == ["10.0.0.0/8"]
-
-
-async def test_older_node_receives_disabled_routes_instead_of_unprotected_ones(harness: AssignmentsHarness) -> None:  # noqa: F811
-    public = WebRoute(host="a.example", hsts=True)
-    protected = [
-        WebRoute(host="a.example", path="/admin", client_ca="ca"),
-        WebRoute(host="b.example", tls="passthrough", deny=["10.0.0.0/8"]),
-    ]
-    service = harness.store.view().get(Service, "web")
-    assert service is not None
-    await harness.commit(
-        PutObject(Secret(id="ca", spec=SecretSpec(name="ca", data=b"PEM"))),
-        PutObject(replace(service, spec=replace(service.spec, web=[public, *protected]))),
-    )
-    features = {*SUPPORTED_FEATURES} - {ROUTE_OPTIONS}
-    older = NodeAssignments("n2", harness.subscriptions, lambda: None, lambda _: None, features)
-    assert older.take_snapshot(harness.store.view()).endpoints["web/ing"].web == [
-        public,
-        WebRoute(host="a.example", path="/admin", maintenance=True),
-        WebRoute(host="b.example", tls="off", maintenance=True),
-    ]
-    current = harness.worker().assignments
-    assert current.endpoints["web/ing"].web == [public, *protected]
-    assert current.web["cluster"].client_cas == {"ca": b"PEM"}

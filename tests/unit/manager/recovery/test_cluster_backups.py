@@ -185,7 +185,7 @@ async def test_only_nodes_that_use_the_backup_id_join_a_recovered_cluster(server
     await server.put(replace(server.cluster, backup_id="cluster0.copy", is_rehearsal=True))
     join = partial(request_join, server.address, server.cluster.tls_info.trust_root)
     request = JoinRequest(token=server.tokens.worker, csr=generate_key_and_csr()[1])
-    with pytest.raises(Conflict, match="upgrade the node"):
+    with pytest.raises(Conflict, match="upgrade it to"):
         await join(request)
     response = await join(replace(request, features=(*SUPPORTED_FEATURES,)))
     assert (response.backup_id, response.is_rehearsal) == ("cluster0.copy", True)

@@ -9,9 +9,6 @@ from msgspec.structs import replace
 from common.model import (
     EPOCH,
     Cluster,
-    Node,
-    NodeDescription,
-    NodeSpec,
     Service,
     ServiceSpec,
     WebCertificate,
@@ -19,7 +16,6 @@ from common.model import (
     WebConfig,
     WebRoute,
 )
-from common.model.node import EngineDescription
 from common.model.web import LETS_ENCRYPT
 from manager.controllers.certificates import desired
 from manager.controllers.certificates.account import AcmeError
@@ -225,11 +221,4 @@ async def test_removing_service_cancels_its_pending_certificates(store: StateSto
     service = store.view().get(Service, "web")
     assert service is not None
     await store.commit([DeleteObject(service)])
-    assert await reconcile_certificates(store) == []
-
-
-async def test_no_certificate_is_stored_while_a_manager_runs_an_older_release(store: StateStore) -> None:
-    await set_routes(store, "shop.example.com")
-    old = NodeDescription(hostname="n1", engine=EngineDescription(engine_version="29.7.0"))
-    await store.commit([PutObject(Node(id="n1", spec=NodeSpec(role="manager"), description=old))])
     assert await reconcile_certificates(store) == []

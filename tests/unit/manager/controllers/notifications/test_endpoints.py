@@ -4,14 +4,11 @@ from collections.abc import AsyncIterator
 
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
-from msgspec.structs import replace
 
-from common.model import NodeDescription, Receiver
-from common.model.feature_gates import RECEIVERS, SUPPORTED_FEATURES
-from common.model.node import EngineDescription
+from common.model import Receiver
 from manager.api.server import create_local_app
 from manager.controllers.notifications.endpoints import MAX_RECEIVERS, PATH, AlertReceiversApi
-from tests.harness.manager import MANAGER_ID, Manager, manager
+from tests.harness.manager import Manager, manager
 from tests.unit.manager.api.api import Api
 
 HOOK = {"Name": "ops", "Address": "https://example.com/secret-path", "Password": "secret-word"}
@@ -58,13 +55,3 @@ async def test_invalid_receiver_is_rejected_without_leaking_secrets(api: Api) ->
     for number in range(1, MAX_RECEIVERS):
         await api.post(PATH, HOOK | {"Name": f"n{number}"})
     assert (await api.expect_error("POST", PATH, HOOK | {"Name": "more"}))[0] == 409
-
-
-async def test_receivers_are_rejected_while_a_manager_is_outdated(server: Manager, api: Api) -> None:
-    older = NodeDescription(hostname="m1", engine=EngineDescription(engine_version="28"), features=["users"])
-    await server.put(replace(server.node(MANAGER_ID), description=older))
-    expected = "manager m1 runs an older release that does not support notification receivers: upgrade it first"
-    assert await api.expect_error("POST", PATH, HOOK) == (409, expected)
-    assert RECEIVERS in SUPPORTED_FEATURES
-    await server.put(replace(server.node(MANAGER_ID), description=replace(older, features=SUPPORTED_FEATURES)))
-    await api.post(PATH, HOOK)
