@@ -67,7 +67,7 @@ class StatusReport:
     def _heading(self) -> list[str]:
         status = self._status
         subject = f"Stack {status['Stack']}" if status["Stack"] else "Cluster"
-        title = f"{subject}: {self._paint(_LEVEL_SUMMARIES[status['Level']], status['Level'])}"
+        title = f"{subject}: {self._paint(_summarize_status(status), status['Level'])}"
         if cluster := status["Cluster"]:
             backup = _format_optional_age(cluster["LastBackupAt"])
             title += f" ({cluster['ReadyNodes']}/{cluster['Nodes']} nodes ready, last cluster backup: {backup})"
@@ -176,6 +176,14 @@ class StatusReport:
         return textwrap.wrap(
             escape_control_chars(text), width, max_lines=max_lines, placeholder=" …", break_on_hyphens=False
         )
+
+
+def _summarize_status(status: Json) -> str:
+    """Only a failing service means "not working": after a failover, the services work although a node is down."""
+    has_failing_service = any(service["Level"] == "error" for service in status["Services"])
+    if status["Level"] == "error" and not has_failing_service:
+        return _LEVEL_SUMMARIES["warning"]
+    return _LEVEL_SUMMARIES[status["Level"]]
 
 
 def _fit_rows(rows: Sequence[Sequence[str]], height: int, noun: str) -> list[str]:

@@ -1,14 +1,15 @@
 """Endpoints for `shoal doctor` and `shoal network doctor`.
 
-Both collect a report from every node. `shoal doctor` also runs the cluster-wide checks.
+Both collect a report from every node. `shoal doctor` adds the managers' findings and advice.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -20,6 +21,7 @@ from common.net.connect import try_connect
 from common.protocol import doctor, wire
 from common.protocol.checkup import (
     CLUSTER_CHECKUP_PATH,
+    ERROR,
     UNKNOWN,
     CheckupRequest,
     ClusterCheckup,
@@ -31,20 +33,27 @@ from common.protocol.checkup import (
 )
 from common.protocol.doctor import UnreachableNode
 from manager.api.base import Endpoints
-from manager.api.cluster_checks import CHECKS, ClusterCheckInput
-from manager.api.data_path.exposure import find_missing_ipv6, find_published_databases, find_unencrypted_networks
 from manager.api.data_path.findings import peer_port_finding
 from manager.api.data_path.runner import check_data_path
-from manager.api.expiry import find_expiring
 from manager.api.web_doctor import check_web_routes
 from manager.auth.ca.authorizer import is_manager_request
 from manager.context import Context
+from manager.findings.finder import create_finder, list_subjects
+from manager.findings.finding import Finding
 from manager.state.lookup import find_object, node_name, require_object
 from manager.store.base import StoreView
+from manager.store.raft.node import NO_LEADER_MESSAGE
 
 READ_BARRIER_TIMEOUT = 2.0  # seconds
 NodeResponse = wire.NetworkReport | UnreachableNode
 MAX_CONCURRENT_NODES = 50
+NO_LEADER = DoctorFinding(
+    level=ERROR,
+    topic="quorum",
+    text=NO_LEADER_MESSAGE,
+    next="start the managers that are down; if they have new addresses, run `shoal swarm join MANAGER` here; "
+    "if they are permanently lost, see docs/guides/cluster.md on recovering from quorum loss",
+)
 
 
 class DoctorApi(Endpoints):
@@ -62,21 +71,20 @@ class DoctorApi(Endpoints):
             raise Forbidden("a worker can only repair itself: run this on a manager to repair all nodes")
         if body.data_path_nodes:
             return http.json_response(await self._verify_data_path(body.data_path_nodes))
-        group = self._context.group
-        state = ClusterCheckInput(view, any(member.leader for member in group.members()), group.votes)
-        findings = [finding for check in CHECKS for finding in run_doctor_check(check, state)]
-        findings += find_unencrypted_networks(view)
-        findings += find_missing_ipv6(view)
-        findings += find_published_databases(view)
         nodes = [node for node in view.all(Node) if node.status.state != "down"]
         slots = asyncio.Semaphore(MAX_CONCURRENT_NODES)
-        findings += run_doctor_check(self.check_expiry, view)
         web_findings, responses, data_path = await asyncio.gather(
             await_doctor_check("web routes", check_web_routes(view, nodes, self._context.hostname_checker)),
             asyncio.gather(*(self._check_node(node, body, slots) for node in nodes)),
             check_data_path(view, nodes, self._context.dispatcher.check_node_network),
         )
-        unreachable, findings = {}, [*findings, *web_findings]
+
+        # The findings come last, because they include the results of the DNS checks.
+        findings = await asyncio.to_thread(self._list_findings, self._context.store.frozen_view())
+        if not any(member.leader for member in self._context.group.members()):
+            findings = [NO_LEADER, *(finding for finding in findings if finding.topic != NO_LEADER.topic)]
+        findings += web_findings
+        unreachable = {}
         for node, response in zip(nodes, responses, strict=True):
             if isinstance(response, UnreachableNode):
                 unreachable[node.id] = _unreachable_finding(response)
@@ -89,8 +97,16 @@ class DoctorApi(Endpoints):
         names = sorted(map(node_name, checked))
         return http.json_response(ClusterCheckup(nodes=names, findings=findings, unreachable=unreachable))
 
-    def check_expiry(self, view: StoreView) -> list[DoctorFinding]:
-        return [finding for _, finding in find_expiring(view, self._context.vault.unseal_secret)]
+    def _list_findings(self, view: StoreView) -> list[DoctorFinding]:
+        """Return the findings and the advice. A check that raises does not hide the others."""
+        finder = create_finder(self._context, view)
+        checks = [finder.check_cluster, finder.list_advice]
+        checks += (partial(finder.check_subject, subject) for subject in list_subjects(view))
+
+        def check_cluster(check: Callable[[], list[Finding]]) -> list[DoctorFinding]:
+            return [finding.to_doctor_finding() for finding in check()]
+
+        return [*dict.fromkeys(finding for check in checks for finding in run_doctor_check(check_cluster, check))]
 
     async def _verify_data_path(self, references: Sequence[str]) -> ClusterCheckup:
         """Test only the data path of these nodes. A cluster's only node has none, and counts as verified."""

@@ -18,9 +18,8 @@ from common.protocol import wire
 from common.reasons import ErrorCode
 from manager.api.base import Endpoints
 from manager.api.merged_logs import MergedTaskLogs, TaskLogLine, find_replaced_task_ids, has_log
-from manager.api.summaries import stack_name_of
 from manager.context import Context
-from manager.state.lookup import require_object
+from manager.state.lookup import require_object, stack_name_of
 from manager.state.specs import task_spec
 
 

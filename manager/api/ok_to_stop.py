@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from itertools import filterfalse
+from typing import NamedTuple
 
 from aiohttp import web
 
@@ -14,7 +15,6 @@ from common.api import http
 from common.model import SECOND, Node, RegistryContent, Service, Task, TaskState, VolumePlacement
 from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, WARNING, DoctorFinding, NodeStopImpact
 from manager.api.base import Endpoints
-from manager.api.cluster_checks import ClusterCheckInput
 from manager.scheduling.scheduler.filters import (
     DiskPressureFilter,
     NodeFilterPipeline,
@@ -37,6 +37,14 @@ from manager.state.volumes import (
 )
 from manager.store.base import StoreView
 from manager.store.indices import placement_node_ids
+
+
+class ClusterCheckInput(NamedTuple):
+    """The input to a check. `uses_raft` is false for an etcd store."""
+
+    view: StoreView
+    uses_raft: bool = True
+
 
 Check = Callable[[ClusterCheckInput, Node], Iterable[DoctorFinding]]
 

@@ -14,9 +14,9 @@ from common.model import Cluster, Node, Service, SlotPin
 from common.protocol.slot_pins import PINS_PATH, PinListing, PinSummary, RepinRequest, RepinResult, SharedPathsRequest
 from common.specs.bind_mounts import normalize_host_path
 from manager.api.base import Endpoints
+from manager.findings.data_locations import data_location_findings
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.lookup import node_name, require_object
-from manager.state.pin_findings import data_location_findings
 from manager.state.repin import plan_repin
 from manager.state.scoped_view import view_for_caller
 from manager.state.slot_pins import current_slot_pins, describe_pin_reasons
@@ -46,7 +46,7 @@ class SlotPinsApi(Endpoints):
         listing = PinListing(
             pins=sorted((pin for pin in summaries if pin.reasons), key=lambda pin: (pin.service, pin.slot)),
             shared_paths=[path for cluster in view.all(Cluster) for path in cluster.shared_paths],
-            warnings=[f"{finding.text}. To fix this, {finding.next}" for finding in findings],
+            warnings=[f"{finding.text}. To fix this, {finding.remedy}" for finding in findings],
         )
         return http.json_response(listing)
 

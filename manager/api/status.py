@@ -1,10 +1,10 @@
-"""The endpoint behind `shoal status`: the verdicts of services, the last deploys, and the state of replicas and backups."""
+"""The endpoint behind `shoal status` and the dashboard's problems: the findings, services, last deploys and volumes."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Sequence
-from datetime import datetime, timedelta
+from collections.abc import Iterable, Sequence
+from datetime import datetime
 from typing import Any
 
 from aiohttp import web
@@ -13,38 +13,26 @@ from common.api import http
 from common.auth import caller
 from common.compose.service_names import display_service_name
 from common.errors import NotFound
-from common.host.firewall.config import SETUP_COMMAND
-from common.model import EPOCH, SECOND, Cluster, Node, Service, Stack, VolumePlacement, VolumeState
-from common.model.stack import FAILED, ROLLED_BACK
-from common.protocol.checkup import ERROR, WARNING, DoctorFinding
+from common.model import EPOCH, Cluster, Node, Service, Stack, VolumePlacement, VolumeState
+from common.model.stack import ROLLED_BACK
 from common.reasons import ErrorCode
-from manager.api import cluster_checks, serializers
+from manager.api import serializers
 from manager.api.base import Endpoints
 from manager.api.services import MAX_INLINE_SERVICES
-from manager.api.summaries import stack_name_of
-from manager.api.volume_checks import loss_findings, replica_findings
 from manager.api.web import service_urls
-from manager.findings.verdict import ServiceAssessor, ServiceVerdict, public_hostnames
+from manager.findings.finder import Subject, create_finder
+from manager.findings.finding import Category, Finding, SubjectType
+from manager.findings.services import describe_service_state
+from manager.findings.verdict import ServiceVerdict, public_hostnames
 from manager.scheduling.scheduler.replicas import has_current_replica, replication_lag
-from manager.stacks.builds import describe_sync_failure, describe_sync_remedy
-from manager.state.health import CONVERGING
-from manager.state.lookup import node_name, summarize_names
-from manager.state.pin_findings import data_location_findings
-from manager.state.problems import TASKS
+from manager.stacks.builds import describe_sync_failure
+from manager.state.lookup import node_name, stack_name_of
 from manager.state.progress import describe_revision
-from manager.state.rehearsal import is_rehearsal
-from manager.state.replication_speed import slow_sync_findings
 from manager.state.volumes import find_volume_placement, mounted_volume_names
 from manager.store.base import StoreView
 
 PATH = "/shoal/v1/cluster/status"
 OK = "ok"
-_CLUSTER_CHECKS = (
-    cluster_checks.check_quorum,
-    cluster_checks.check_nodes,
-    cluster_checks.check_disk_pressure,
-    cluster_checks.check_cluster_backups,
-)
 Json = dict[str, Any]
 
 
@@ -60,53 +48,46 @@ class StatusApi(Endpoints):
 
         view = self._context.store.view()
         services = _select_services(self._context.view, stack_name)
-        if len(services) <= MAX_INLINE_SERVICES:
-            return http.json_response(self._status_json(view, services, stack_name))
+        stacks = _select_stacks(self._context.view, stack_name)
+        if len(services) + view.count(Node) <= MAX_INLINE_SERVICES:
+            return http.json_response(self._status_json(view, services, stacks, stack_name))
         frozen = self._context.store.frozen_view()
-        return http.json_response(await asyncio.to_thread(self._status_json, frozen, services, stack_name))
+        return http.json_response(await asyncio.to_thread(self._status_json, frozen, services, stacks, stack_name))
 
-    def _status_json(self, view: StoreView, services: Sequence[Service], stack_name: str) -> Json:
-        """Build the response. `view` is unrestricted, so only objects that belong to `services` may be read from it."""
-        assessor = ServiceAssessor(view, self._context.hostname_checker, self._context.vault.unseal_secret)
-        verdicts = [(service, assessor.assess(service)) for service in services]
-        stack_names = sorted({stack_name_of(service) for service in services})
-        stacks = (stack for name in stack_names for stack in view.find(Stack, "name", name))
-        deploys = [_deploy_json(view, stack) for stack in stacks if stack.revisions]
+    def _status_json(
+        self, view: StoreView, services: Sequence[Service], stacks: Sequence[Stack], stack_name: str
+    ) -> Json:
+        """Build the response. `view` is unrestricted, so only what belongs to `services` and `stacks` may be read from it."""
+        finder = create_finder(self._context, view)
         placements = _volume_placements(view, services)
-
-        problems = [problem for service, verdict in verdicts for problem in _service_problems(service, verdict)]
-        problems += _deploy_problems(deploys)
-        for service in services:
-            problems += (_finding_json(finding, service.spec.name) for finding in data_location_findings(view, service))
-        for placement in placements:
-            problems += (_finding_json(finding, placement.spec.name) for finding in _volume_findings(view, placement))
-        problems += _firewall_problems(view)
         shows_cluster = not stack_name and caller.current_caller().role != caller.DEPLOY
         if shows_cluster:
-            problems += self._cluster_problems(view)
-        problems.sort(key=lambda problem: problem["Level"] != ERROR)
+            findings = finder.check_all()
+        else:
+            subjects: list[Subject] = [*services, *stacks, *placements]
+            findings = finder.check_applications(subjects)
 
+        levels = _service_levels(findings)
+        deployed = {stack_name_of(service) for service in services}
+        visible_stacks = deployed | {stack.spec.name for stack in stacks}
         return {
             "Stack": stack_name,
-            "Level": _worst_level(problem["Level"] for problem in problems),
+            "Level": findings[0].level if findings else OK,
             "Cluster": _cluster_json(view) if shows_cluster else None,
-            "Services": [_service_json(view, service, verdict) for service, verdict in verdicts],
-            "Deploys": deploys,
+            "Services": [
+                _service_json(view, each, finder.assess(each), levels.get(each.spec.name, OK)) for each in services
+            ],
+            "Deploys": [
+                _deploy_json(view, stack) for stack in stacks if stack.revisions and stack.spec.name in deployed
+            ],
             "Volumes": [_volume_json(view, placement) for placement in placements],
-            "Problems": problems,
+            "Problems": [_finding_json(finding, visible_stacks) for finding in findings],
         }
 
-    def _cluster_problems(self, view: StoreView) -> Iterator[Json]:
-        state = cluster_checks.ClusterCheckInput(view, uses_raft=self._context.group.votes)
-        has_unreachable_manager = any(
-            node.manager_status and node.manager_status.reachability == "unreachable" for node in view.all(Node)
-        )
-        for check in _CLUSTER_CHECKS:
-            if check is cluster_checks.check_quorum and not has_unreachable_manager:
-                continue  # advice on the number of managers belongs to `shoal doctor`
-            for finding in check(state):
-                problem = _finding_json(finding, finding.node)
-                yield problem | {"Text": f"{finding.node}: {finding.text}"} if finding.node else problem
+
+def _select_stacks(view: StoreView, stack_name: str) -> list[Stack]:
+    stacks = view.find(Stack, "name", stack_name) if stack_name else view.all(Stack)
+    return sorted(stacks, key=lambda stack: stack.spec.name)
 
 
 def _select_services(view: StoreView, stack_name: str) -> list[Service]:
@@ -117,20 +98,35 @@ def _select_services(view: StoreView, stack_name: str) -> list[Service]:
     return selected
 
 
-def _worst_level(levels: Iterable[str]) -> str:
-    return max(levels, key=(OK, WARNING, ERROR).index, default=OK)
+def _service_levels(findings: Sequence[Finding]) -> dict[str, str]:
+    """Return the level of each service's first finding, by name."""
+    about_services = (each for each in reversed(findings) if each.kind.value.subject_type is SubjectType.SERVICE)
+    return {finding.subject: finding.level for finding in about_services}
 
 
-def _service_json(view: StoreView, service: Service, verdict: ServiceVerdict) -> Json:
+def _finding_json(finding: Finding, visible_stacks: set[str]) -> Json:
+    kind = finding.kind.value
+    return {
+        "Level": finding.level,
+        "Check": kind.check,
+        "Subject": finding.subject,
+        "SubjectType": kind.subject_type,
+        "Stack": finding.stack if finding.stack in visible_stacks else "",  # stacks can share a volume
+        "InProgress": kind.category is Category.PROGRESS,
+        "Text": f"{finding.node}: {finding.text}" if finding.node else finding.text,
+        "Remedy": finding.remedy,
+    }
+
+
+def _service_json(view: StoreView, service: Service, verdict: ServiceVerdict, level: str) -> Json:
     health = verdict.health
-    levels = [problem["Level"] for problem in _service_problems(service, verdict)]
     return {
         "ID": service.id,
         "Name": service.spec.name,
         "DisplayName": display_service_name(service.spec.name, service.spec.labels),
         "Stack": stack_name_of(service),
-        "Level": _worst_level(levels),
-        "State": _service_state(service, verdict),
+        "Level": level,
+        "State": describe_service_state(service, verdict),
         "Reason": health.reason,
         "Ready": health.serving + health.done,
         "Desired": health.desired,
@@ -138,53 +134,6 @@ def _service_json(view: StoreView, service: Service, verdict: ServiceVerdict) ->
         "URLs": service_urls(view, service),
         "Ports": serializers.service_json(service)["Endpoint"].get("Ports", []),
     }
-
-
-def _service_state(service: Service, verdict: ServiceVerdict) -> str:
-    """Summarize the verdict in one word."""
-    health = verdict.health
-    if verdict.problems:
-        return "failing" if verdict.problems[0].level == ERROR else "warning"
-    if service.stopped and service.resumes_after_restore:
-        return "restoring"
-    if service.stopped:
-        return "stopping" if health.state == CONVERGING else "stopped"
-    if service.spec.schedule and not health.running:
-        return "scheduled"
-    if health.state == CONVERGING:
-        return "updating" if health.serving else "starting"
-    if not health.desired:
-        return "idle"
-    return "complete" if health.done == health.desired else "running"
-
-
-def _problem_json(level: str, check: str, subject: str, text: str, remedy: str) -> Json:
-    return {"Level": level, "Check": check, "Subject": subject, "Text": text, "Remedy": remedy}
-
-
-def _finding_json(finding: DoctorFinding, subject: str) -> Json:
-    return _problem_json(finding.level, finding.topic, subject, finding.text, finding.next)
-
-
-def _service_problems(service: Service, verdict: ServiceVerdict) -> Iterator[Json]:
-    name = service.spec.name
-    for problem in verdict.problems:
-        yield _problem_json(problem.level, problem.check, name, problem.text, problem.remedy)
-    if _service_state(service, verdict) == "starting":
-        text = f"service {name} is not ready yet: {verdict.health.reason or 'its tasks are starting'}"
-        yield _problem_json(WARNING, TASKS, name, text, f"wait, or check `shoal service ps {name}`")
-
-
-def _firewall_problems(view: StoreView) -> Iterator[Json]:
-    """Report nodes whose firewall drops container traffic. This concerns every stack, because all nodes serve published ports."""
-    nodes = sorted(
-        (node for node in view.find(Node, "firewall", "blocking") if node.status.state == "ready"), key=node_name
-    )
-    if nodes:
-        names = summarize_names([node_name(node) for node in nodes])
-        chain = nodes[0].description.blocking_firewall_chain
-        text = f"the firewall on {names} blocks published ports or outbound connections of containers ({chain})"
-        yield _problem_json(WARNING, "firewall", names, text, f"run `{SETUP_COMMAND}` there as root")
 
 
 def _deploy_json(view: StoreView, stack: Stack) -> Json:
@@ -200,18 +149,6 @@ def _deploy_json(view: StoreView, stack: Stack) -> Json:
         "RolledBack": sorted(key for key, progress in revision.progress.items() if progress.state == ROLLED_BACK),
         "SyncError": describe_sync_failure(stack),
     }
-
-
-def _deploy_problems(deploys: Iterable[Json]) -> Iterator[Json]:
-    """Report deploys that are not in effect although the services work, because they were rolled back or never applied."""
-    for deploy in deploys:
-        name = deploy["Stack"]
-        if deploy["SyncError"]:
-            text = f"stack {name} cannot be deployed from its repository: {deploy['SyncError']}"
-            yield _problem_json(WARNING, "deploy", name, text, describe_sync_remedy(name))
-        elif deploy["Status"] == FAILED and deploy["RolledBack"]:
-            text = f"revision {deploy['Revision']} of stack {name} failed: {deploy['Message']}"
-            yield _problem_json(WARNING, "deploy", name, text, "fix the cause, then deploy again")
 
 
 def _volume_placements(view: StoreView, services: Iterable[Service]) -> list[VolumePlacement]:
@@ -231,25 +168,6 @@ def _volume_json(view: StoreView, placement: VolumePlacement) -> Json:
         "BackupTarget": placement.spec.backup.to if placement.spec.backup else "",
         "LastBackupAt": _optional_time(_primary_state(placement).backed_up_at),
     }
-
-
-def _volume_findings(view: StoreView, placement: VolumePlacement) -> Iterator[DoctorFinding]:
-    yield from loss_findings(view, placement)
-    yield from replica_findings(view, placement)
-    yield from slow_sync_findings(view, placement)
-
-    schedule = placement.spec.backup
-    if schedule is None or not schedule.every or is_rehearsal(view):
-        return
-    state = _primary_state(placement)
-    has_backup = state.backed_up_at != EPOCH
-    age = view.now - (state.backed_up_at if has_backup else placement.created_at)
-    is_overdue = age > 2 * timedelta(seconds=schedule.every / SECOND) and state.backup_started_at == EPOCH
-    if is_overdue or (state.error and not placement.spec.copies):  # with replicas, the error may concern those
-        name = placement.spec.name
-        text = f"volume {name} has no current backup: {state.error or 'the scheduled backup is overdue'}"
-        remedy = f"check `shoal volume target ls`, then run `shoal volume backup {name}`"
-        yield DoctorFinding(level=WARNING, topic="backups", text=text, next=remedy)
 
 
 def _primary_state(placement: VolumePlacement) -> VolumeState:

@@ -9,7 +9,6 @@ from datetime import datetime
 
 import msgspec
 
-from common.compose.names import STACK_LABEL
 from common.model import Node, PortConfig, Revision, Service, Stack, Task, TaskState
 from common.reasons import Reason
 from common.text.addresses import bracket_ipv6
@@ -17,7 +16,7 @@ from manager.api.web import service_urls
 from manager.loops.restart_backoff import is_task_start_held
 from manager.state.canary import awaits_approval
 from manager.state.health import ServiceHealth, assess_health
-from manager.state.lookup import node_name
+from manager.state.lookup import node_name, stack_name_of
 from manager.state.problems import find_port_problem
 from manager.state.recent_restarts import RecentRestarts, find_recent_restarts
 from manager.state.slots import desired_replicas, reported_task_status, service_mode_name
@@ -200,10 +199,6 @@ def summarize_stack(view: StoreView, name: str) -> StackSummary | None:
         return None
     current = stack.current_revision if stack else Revision(number=0)
     return StackSummary(name, current.number, current.author, _unix_seconds(current.at), current.status)
-
-
-def stack_name_of(service: Service) -> str:
-    return service.spec.labels.get(STACK_LABEL, "")
 
 
 def _format_port(port: PortConfig) -> str:

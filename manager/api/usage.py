@@ -15,7 +15,6 @@ from common.errors import InvalidArgument
 from common.model import Node, Service
 from common.protocol.wire import UsageSample
 from manager.api.base import Endpoints
-from manager.api.summaries import stack_name_of
 from manager.dispatcher.usage.points import (
     DAY,
     HOUR,
@@ -24,7 +23,7 @@ from manager.dispatcher.usage.points import (
     UsagePoint,
     rescale_last_usage_point,
 )
-from manager.state.lookup import node_name, require_object
+from manager.state.lookup import node_name, require_object, stack_name_of
 from manager.store.base import StoreView
 
 PATH = "/shoal/v1/cluster/usage/history"

@@ -13,7 +13,7 @@ from common.model import Node, WebConfig
 from common.net import tls_trust
 from common.net.error_messages import describe_request_error
 from common.net.outbound import outbound_request
-from common.protocol.checkup import WARNING, DoctorFinding, clock_skew_findings
+from common.protocol.checkup import UNKNOWN, WARNING, DoctorFinding, clock_skew_findings
 from common.web.service_routes import acme_hostnames, explicit_web_routes
 from manager.dispatcher.proxy_config import services_with_routes
 from manager.findings.verdict import public_hostnames
@@ -43,8 +43,9 @@ async def check_web_routes(view: StoreView, nodes: Sequence[Node], checker: Host
 
 
 async def _check_hostnames(view: StoreView, hosts: Sequence[str], checker: HostnameChecker) -> list[DoctorFinding]:
+    """Check the hostnames again, and report the checks that could not run. Definite failures become findings of the services."""
     await checker.check_hosts(view, hosts)
-    failed = [host for host in hosts if host in checker.problems]
+    failed = [host for host in hosts if host in checker.problems and checker.problems[host].level == UNKNOWN]
     return [
         DoctorFinding(
             level=problem.level,

@@ -62,6 +62,7 @@ class Kind(Enum):
     UPDATE = KindSpec(SubjectType.SERVICE, "update", "updates", UPDATES)
     PORT = KindSpec(SubjectType.SERVICE, "port", "services", SERVICES)
     ROUTE = KindSpec(SubjectType.SERVICE, "route", "services", SERVICES)
+    REQUESTS = KindSpec(SubjectType.SERVICE, "requests", "services", SERVICES)
     PROXY = KindSpec(SubjectType.SERVICE, "proxy", "services", SERVICES)
     DNS = KindSpec(SubjectType.SERVICE, "dns", "web", SERVICES)
     CERTIFICATE = KindSpec(SubjectType.SERVICE, "certificate", "web", WEB)
@@ -96,6 +97,16 @@ class Kind(Enum):
     RECEIVER = KindSpec(SubjectType.CLUSTER, "messages", "messages", ACCOUNTS, "receiver")
     CLUSTER_BACKUP = KindSpec(SubjectType.CLUSTER, "backups", "backups", BACKUPS)
     BACKUP_TARGET = KindSpec(SubjectType.CLUSTER, "backups", "backups", BACKUPS, "target")
+
+    MANAGER_COUNT = KindSpec(SubjectType.CLUSTER, "", "quorum", category=Category.ADVICE)
+    VERSIONS = KindSpec(SubjectType.CLUSTER, "", "versions", category=Category.ADVICE)
+    REGISTRY = KindSpec(SubjectType.CLUSTER, "", "registry", category=Category.ADVICE)
+    REHEARSAL = KindSpec(SubjectType.CLUSTER, "", "backups", category=Category.ADVICE)
+    DATA_PATH = KindSpec(SubjectType.CLUSTER, "", "data path", category=Category.ADVICE)
+    HAPROXY = KindSpec(SubjectType.NODE, "", "haproxy", category=Category.ADVICE)
+    SOLE_MANAGER = KindSpec(SubjectType.NODE, "", "volumes", category=Category.ADVICE)
+    STRANDED_VOLUME = KindSpec(SubjectType.SERVICE, "", "volumes", category=Category.ADVICE)
+    PUBLISHED_DATABASE = KindSpec(SubjectType.SERVICE, "", "ports", category=Category.ADVICE)
 
 
 class Finding(NamedTuple):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 import msgspec
@@ -86,20 +87,26 @@ def inspect_custom_certificate(
 
     secret = view.get(Secret, secret_id)
     try:
-        parsed = parse_user_certificate(unseal(secret).spec.data) if secret else None
+        chain = _load_chain(unseal(secret).spec.data) if secret else None
     except Unavailable as failure:
         return CustomCertificateStatus(None, [error(failure.message, "create the secret again")])
-    if parsed is None:
+    if chain is None:
         hint = "it must hold a PEM chain with subject alternative names, and the matching unencrypted key"
         return CustomCertificateStatus(None, [error(f"{subject} contains no valid certificate", hint)])
-    leaf, now = Certificate.from_pem(parsed.chain), view.now.timestamp()
+    leaf, now = Certificate.from_pem(chain), view.now.timestamp()
     findings = [*certificate_expiry_findings(subject, leaf, now, "use a secret with a renewed certificate")]
-    names = _subject_alternative_names(parsed.chain)
+    names = _subject_alternative_names(chain)
     hosts = route_hostnames([route]) if route.certificate else {route.host}
     if uncovered := sorted(host for host in hosts if not covers_hostname(names, host)):
         text = f"the certificate of {subject} is not valid for {', '.join(uncovered)}"
         findings.append(error(text, "use a certificate that lists every hostname of the route"))
     return CustomCertificateStatus(leaf, findings)
+
+
+@lru_cache(maxsize=256)  # validating an RSA key is slow, and the notifier checks an expiring certificate on every poll
+def _load_chain(data: bytes) -> str | None:
+    parsed = parse_user_certificate(data)
+    return parsed.chain if parsed else None
 
 
 def _subject_alternative_names(chain: str) -> set[str]:

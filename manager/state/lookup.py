@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from common.auth import caller
+from common.compose.names import STACK_LABEL
 from common.errors import InvalidArgument, NotFound
 from common.model import Node, Service, Task
 from common.model.kinds import kind_noun
@@ -84,3 +85,7 @@ def manager_addresses(view: StoreView) -> list[str]:
     """Return the host:port of every manager, reachable ones first."""
     statuses = [node.manager_status for node in view.all(Node) if node.manager_status and node.manager_status.addr]
     return [status.addr for status in sorted(statuses, key=lambda status: status.reachability != "reachable")]
+
+
+def stack_name_of(service: Service) -> str:
+    return service.spec.labels.get(STACK_LABEL, "")

@@ -272,10 +272,8 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         ),
         "state": _index_on("status.state")(lambda node: (node.status.state,)),
         "role": _index_on("spec.role")(lambda node: (node.spec.role,)),
+        "manager": _index_on("manager_status")(lambda node: ("true",) if node.manager_status else ()),
         "availability": _index_on("spec.availability")(lambda node: (node.spec.availability,)),
-        "firewall": _index_on("description.blocking_firewall_chain")(
-            lambda node: ("blocking",) if node.description.blocking_firewall_chain else ()
-        ),
         "standby_error": _index_on("description.standby_errors")(lambda node: node.description.standby_errors),
         "server": _index_on("description.is_server")(lambda node: ("true",) if node.description.is_server else ()),
         "taken": _index_on("description.taken_ports")(lambda node: node.description.taken_ports),

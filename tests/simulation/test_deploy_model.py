@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from common.model import Deployment, Task, TaskState
 from common.model.task import LISTENING_UNHEALTHY_MESSAGE, LOADING_MESSAGE, UNHEALTHY_ERROR
-from manager.controllers.notifications.alert_rules import service_alerts
 from manager.stacks.planner import plan_deploy
 from manager.stacks.rerun import start_service
 from manager.stacks.revisions import default_rollback_revision, deployment_from_revision, get_stack_revision
@@ -15,6 +14,7 @@ from manager.stacks.translate import prepare_deployment
 from manager.state.policy import service_policy
 from manager.state.specs import apply_service_spec, task_route_ports
 from manager.store.base import DeleteObject, PutObject
+from tests.harness.findings import list_alerts
 from tests.simulation.test_bad_releases import PORT, SHAPES, Site, define_service, start_site
 from tests.simulation.test_stacks import VAULT, plan
 
@@ -75,7 +75,7 @@ def test_unhealthy_task_that_listens_fails_before_the_deadline_unless_it_has_a_v
     assert site.update_state() == state
     site.advance(300)
     assert (site.serving(), site.outcomes()) == (["good"], ["succeeded", "failed"])
-    assert [alert.topic for alert in service_alerts(site.view, site.named())] == ["deploys"]
+    assert [alert.topic for alert in list_alerts(site.view)] == ["deploys"]
 
 
 @pytest.mark.parametrize(("crashes", "served", "outcome"), [(True, "good", "failed"), (False, "better", "succeeded")])

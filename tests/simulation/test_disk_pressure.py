@@ -7,8 +7,9 @@ from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import ContainerSpec, Node, ServiceMode, ServiceSpec, TaskSpec, TaskState
 from common.model.service import Global, Replicated
 from common.model.shared import Mount
-from manager.controllers.notifications.alert_rules import cluster_alerts
+from manager.findings.finding import Kind
 from manager.store.base import PutObject
+from tests.harness.findings import list_alerts
 from tests.simulation.cluster import Simulation
 
 REASON = "no suitable node (disk pressure on node0: not enough free space)"
@@ -48,10 +49,12 @@ def test_new_task_waits_with_a_reason_until_the_pressure_ends(cluster: Simulatio
     describe_node(cluster, disk_pressure=True)
     cluster.create("web", replace(spec(), mode=mode))
     assert (running_nodes(cluster), pending_reasons(cluster)) == ([], [REASON])
-    assert [(alert.topic, alert.subject) for alert in cluster_alerts(cluster.view, True)] == [("disk", "node0")]
+    assert [(alert.topic, alert.subject) for alert in list_alerts(cluster.view, Kind.DISK_PRESSURE)] == [
+        ("disk", "node0")
+    ]
     describe_node(cluster, disk_pressure=False)
     assert running_nodes(cluster) == ["node0"]
-    assert not [*cluster_alerts(cluster.view, True)]
+    assert not list_alerts(cluster.view)
 
 
 def test_running_tasks_stay_and_their_replacements_go_elsewhere(cluster: Simulation) -> None:

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from cli.stack.repository import normalize_remote
-from common.model import Service
-from manager.controllers.notifications.alert_rules import DEPLOYS, service_alerts
+from manager.findings.finding import Kind
+from tests.harness.findings import list_alerts
 from tests.harness.git_repository import GitRepository
 from tests.simulation.sequences.project import STACKS, Project
 from tests.simulation.sequences.virtual import VirtualCluster, virtual_cluster
@@ -125,9 +125,7 @@ def test_notification_names_the_commit_that_was_rolled_back(cluster: VirtualClus
     deploy(cluster, checkout.directory)
 
     view = cluster._world.view
-    (alert,) = [
-        each for service in view.all(Service) for each in service_alerts(view, service) if each.topic == DEPLOYS
-    ]
+    (alert,) = list_alerts(view, Kind.DEPLOY)
     assert f"from commit {commit[:12]} (Break the site) by " in alert.text
 
 

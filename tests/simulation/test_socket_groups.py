@@ -9,10 +9,10 @@ from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.model import ContainerSpec, Service, ServiceMode, ServiceSpec, Task, TaskSpec, Version
 from common.model.service import Global, Placement, Replicated, Reservation, ResourceRequirements, TaskRestartPolicy
 from common.model.shared import Mount
+from manager.findings.data_locations import data_location_findings
 from manager.scheduling.scheduler.balance import plan_rebalance_moves
 from manager.scheduling.scheduler.usage import NodeLoadCache
 from manager.stacks.one_off import OneOffOptions, derive_one_off_spec
-from manager.state.pin_findings import data_location_findings
 from manager.store.base import PutObject
 from manager.validation.spec_warnings import spec_warnings
 from tests.simulation.cluster import Simulation

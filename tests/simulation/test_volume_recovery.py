@@ -9,14 +9,14 @@ from common.model.service import Global
 from common.model.shared import EXTERNAL_LABEL, VolumeOptions
 from common.model.volume_placement import MOVE_BLOCKED, MOVE_NEEDS_STOP, MOVE_SENDING
 from manager.api.task_messages import task_status_message
-from manager.api.volume_checks import check_losses
 from manager.api.volume_losses import RevertVolumeRequest, revert_volume
 from manager.api.volumes import move_volume
-from manager.controllers.notifications.alert_rules import LOSSES, cluster_alerts
+from manager.findings.finding import Kind
 from manager.loops.volume_moves import CUTOVER_TIMEOUT, TARGET_POLL_INTERVAL
 from manager.state.slots import should_task_run
 from manager.state.volume_losses import acknowledge_volume_losses
 from manager.store.base import PutObject
+from tests.harness.findings import list_alerts, list_findings
 from tests.simulation.cluster import Simulation
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec
 
@@ -49,8 +49,8 @@ def loss_reports(volume: SimulatedVolume) -> list[str]:
     """Return what `doctor`, notifications and `service ps` report about losses."""
     view = volume.cluster.view
     texts = (
-        *(finding.text for finding in check_losses(view)),
-        *(alert.text for alert in cluster_alerts(view, uses_raft=True) if alert.topic == LOSSES),
+        *(finding.text for finding in list_findings(view, Kind.DATA_LOSS)),
+        *(alert.text for alert in list_alerts(view, Kind.DATA_LOSS)),
         *(task_status_message(view, task) for task in view.all(Task) if should_task_run(task)),
     )
     return [text.removeprefix("data loss: ") for text in texts if text]

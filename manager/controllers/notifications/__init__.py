@@ -1,6 +1,6 @@
 """Notifies receivers (webhooks, Slack-compatible chats, ntfy and email) when alerts fire and resolve.
 
-On the leader, active_alerts.py tracks the active alerts, which alert_rules.py derives from doctor checks and service health.
+On the leader, active_alerts.py tracks the active alerts, which alert_rules.py derives from the findings (manager/findings).
 debounce.py debounces them per receiver, and notifier.py delivers the notifications and records the delivery in the store. Alerts are
 stored in `Receiver.alerts`.
 """

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from common.model import EPOCH, SECOND, Alert, Receiver, ReceiverSpec
 from common.protocol.checkup import LEVELS
-from manager.controllers.notifications.alert_rules import LOSSES
+from manager.findings.finding import LOSSES
 
 MAX_ALERTS_PER_RECEIVER = 200  # further alerts wait until earlier ones resolve
 

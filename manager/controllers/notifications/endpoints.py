@@ -17,11 +17,11 @@ from common.model import EPOCH, SECOND, Receiver, ReceiverSpec
 from common.model.base import Spec
 from manager.api import serializers
 from manager.api.base import Endpoints
-from manager.controllers.notifications.alert_rules import TOPICS
 from manager.controllers.notifications.delivery import send_notification
 from manager.controllers.notifications.destination import NotificationDestination, display_address, validate_destination
 from manager.controllers.notifications.formatting import build_test_notification
 from manager.controllers.notifications.notifier import notification_origin, unseal_destination
+from manager.findings.finding import TOPICS
 from manager.state.lookup import require_object
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 

@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import ShoalError
-from common.model import SECOND, Alert, Cluster, Node, Receiver, Service, Stack, Task
+from common.model import SECOND, Alert, Cluster, Node, Receiver, Task
 from manager.context import Context
 from manager.controllers.notifications.active_alerts import AlertTracker
 from manager.controllers.notifications.alert_rules import alert_resolution_message
@@ -30,6 +30,7 @@ from manager.controllers.notifications.debounce import (
 from manager.controllers.notifications.destination import NotificationDestination
 from manager.controllers.notifications.formatting import Notification, build_notification
 from manager.controllers.runner import Controller
+from manager.findings.finder import SUBJECT_CLASSES
 from manager.state.lookup import node_name
 from manager.state.vault import Vault
 from manager.store.base import ObjectChange, PutObject, StoreView
@@ -50,7 +51,7 @@ def unseal_destination(vault: Vault, receiver: Receiver) -> NotificationDestinat
 class AlertRecorder(Controller):
     """Stores the active alerts on each receiver. It is idle while no receiver exists."""
 
-    name, kinds, max_concurrent = "alerts", (Receiver, Service, Stack, Task, Node), 2
+    name, kinds, max_concurrent = "alerts", (Receiver, Task, *SUBJECT_CLASSES), 2
 
     def __init__(self, context: Context) -> None:
         self._context = context

@@ -6,6 +6,7 @@ The routing mesh uses that address to reach tasks on other nodes and to receive 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from functools import cached_property
 from ipaddress import ip_network
 
 from msgspec.structs import replace
@@ -34,28 +35,48 @@ def allocate_ingress_addresses(view: StoreView) -> Iterator[PutObject]:
 
 def node_network_errors(view: StoreView) -> dict[str, str]:
     """Return, by node ID, a message about what prevents cluster networking from working on that node."""
-    sources = [subnet_overlap_warnings(view), ingress_exhaustion_warnings(view), _port_conflicts(view)]
-    return {node.id: "; ".join(errors[node.id] for errors in sources if node.id in errors) for node in view.all(Node)}
+    addresses = NodeAddressChecker(view)
+    errors = {}
+    for node in view.all(Node):
+        warnings = [*addresses.find_warnings(node)]
+        if node.description.taken_ports:
+            warnings.append(describe_port_conflict(view, node, node.description.taken_ports))
+        errors[node.id] = "; ".join(warnings)
+    return errors
 
 
-def _port_conflicts(view: StoreView) -> dict[str, str]:
-    return {
-        node.id: describe_port_conflict(view, node, node.description.taken_ports)
-        for node in view.all(Node)
-        if node.description.taken_ports
-    }
+class NodeAddressChecker:
+    """Finds the address problems of nodes in one view. Work that many nodes share is done only once."""
 
+    def __init__(self, view: StoreView) -> None:
+        self._view = view
+        self._overlaps: dict[str, str] = {}  # warnings by host subnet
 
-def subnet_overlap_warnings(view: StoreView) -> dict[str, str]:
-    """Return, by node ID, a warning for each node whose host subnet overlaps an overlay network.
+    def find_warnings(self, node: Node) -> Iterator[str]:
+        """Report host subnets that overlap an overlay network, and a lack of ingress addresses."""
+        for cidr in node.description.subnets:
+            if cidr not in self._overlaps:
+                self._overlaps[cidr] = _describe_overlap(cidr, self._overlays)
+            if self._overlaps[cidr]:
+                yield self._overlaps[cidr]
 
-    This happens when a node joins or moves after the subnet was allocated. Many nodes share a subnet, so each subnet is checked
-    only once.
-    """
-    host_subnets = {cidr for node in view.all(Node) for cidr in node.description.subnets}
-    overlays = list(subnets_with_networks(view)) if host_subnets else []
-    overlaps = {cidr: warning for cidr in host_subnets if (warning := _describe_overlap(cidr, overlays))}
-    return {node.id: overlaps[cidr] for node in view.all(Node) for cidr in node.description.subnets if cidr in overlaps}
+        if self._ingress and _lacks_address(node, self._ingress) and self._is_ingress_exhausted:
+            yield (
+                f"no available addresses on network {self._ingress.spec.name}: this node's published ports route only to its own "
+                "tasks; remove tasks, or recreate the network with a larger subnet"
+            )
+
+    @cached_property
+    def _overlays(self) -> list[tuple[Network, Subnet]]:
+        return [*subnets_with_networks(self._view)]
+
+    @cached_property
+    def _ingress(self) -> Network | None:
+        return _active_ingress_network(self._view)
+
+    @cached_property
+    def _is_ingress_exhausted(self) -> bool:
+        return self._ingress is not None and not AddressAllocator(self._view, self._ingress).allocate()
 
 
 def _describe_overlap(host_subnet: str, overlays: Iterable[tuple[Network, Subnet]]) -> str:
@@ -68,22 +89,6 @@ def _describe_overlap(host_subnet: str, overlays: Iterable[tuple[Network, Subnet
     return ""
 
 
-def ingress_exhaustion_warnings(view: StoreView) -> dict[str, str]:
-    """Return, by node ID, a warning for each node that has no ingress address because the network is exhausted."""
-    network = _active_ingress_network(view)
-    if (
-        network is None
-        or not (waiting := _nodes_without_address(view, network))
-        or AddressAllocator(view, network).allocate()
-    ):
-        return {}
-    text = (
-        f"no available addresses on network {network.spec.name}: this node's published ports route only to its own "
-        "tasks; remove tasks, or recreate the network with a larger subnet"
-    )
-    return {node.id: text for node in waiting}
-
-
 def _active_ingress_network(view: StoreView) -> Network | None:
     """Return the ingress network if any service uses it."""
     network = find_ingress_network(view)
@@ -92,4 +97,8 @@ def _active_ingress_network(view: StoreView) -> Network | None:
 
 
 def _nodes_without_address(view: StoreView, network: Network) -> list[Node]:
-    return [node for node in view.all(Node) if all(a.network_id != network.id for a in node.attachments)]
+    return [node for node in view.all(Node) if _lacks_address(node, network)]
+
+
+def _lacks_address(node: Node, network: Network) -> bool:
+    return all(attachment.network_id != network.id for attachment in node.attachments)

@@ -52,7 +52,7 @@ BUGS = {
         "the restored volume lacks",
     ),
     Invariant.STATUS_TRUE: InjectedBug(
-        {"manager/api/cluster_checks.py": "check_disk_pressure = lambda _: ()"},
+        {"manager/findings/nodes.py": "node_findings = lambda *_: ()"},
         2,
         "full_disk replica",
         "has failed, but got",

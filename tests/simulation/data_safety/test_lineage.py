@@ -5,11 +5,12 @@ from collections.abc import Iterator
 import pytest
 
 from common.errors import Conflict, NotFound
-from manager.api.volume_checks import check_conflicts
 from manager.api.volume_choice import ChooseVolumeRequest, choose_volume
 from manager.dispatcher.volume_placements import volume_placement_for_node
+from manager.findings.finding import Kind
 from manager.loops.volume_failover import OUTAGE_TIMEOUT_FACTOR
 from manager.scheduling.scheduler.replicas import DOWN_NODE_GRACE_PERIOD
+from tests.harness.findings import list_findings
 from tests.simulation.data_safety.machine import VOLUME
 from tests.simulation.data_safety.model import FAILOVER_AFTER, StackSettings
 from tests.simulation.data_safety.world import SimulatedDatabaseCluster, simulated_database_cluster
@@ -191,12 +192,12 @@ def test_task_waits_until_the_user_chooses_between_unrelated_volumes(world: Worl
     world.wait(SETTLE_TIME)
     assert database(world) is None
     assert CHOOSE in world.waiting_reason()
-    assert [CHOOSE in finding.text for finding in check_conflicts(world.view)] == [True]
+    assert [CHOOSE in finding.text for finding in list_findings(world.view, Kind.VOLUME_CONFLICT)] == [True]
     assert world.choose("b", empty=False)
     world.wait(SETTLE_TIME)
     assert database(world) == ("b", {8})
     assert world.machines["a"].rows_path.read_text() == "7\n"
-    assert not [*check_conflicts(world.view)]
+    assert not list_findings(world.view, Kind.VOLUME_CONFLICT)
 
 
 @pytest.mark.parametrize("is_recreated", [False, True])

@@ -6,7 +6,7 @@ import pytest
 
 from cli.api.client import DaemonClient
 from cli.stack import database_ports
-from manager.api.data_path.exposure import find_published_databases
+from manager.findings.exposure import find_published_databases
 from tests.simulation.variables.checkout import Checkout
 
 WARNING = "service shop_db publishes PostgreSQL"

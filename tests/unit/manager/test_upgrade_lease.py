@@ -7,7 +7,7 @@ import pytest
 from common.model import SECOND, Cluster, ClusterSpec
 from common.model.node import DispatcherConfig
 from common.upgrade_lease import HEARTBEAT_LABEL, LEASE_DURATION, LEASE_LABEL, UpgradeLease
-from manager.api.cluster_checks import ClusterCheckInput, check_upgrade
+from manager.findings.advice import check_upgrade
 from manager.loops.base import Requeue
 from manager.loops.upgrade_lease import UpgradeLeaseLoop
 from manager.store.base import PutObject
@@ -22,7 +22,7 @@ async def reconcile_and_check(lease_labels: dict[str, str]) -> tuple[list, str]:
     spec = ClusterSpec(labels=labels, dispatcher=DispatcherConfig(heartbeat_period=420 * SECOND))
     async with open_store(InMemoryConsensusLog(), lambda: NOW) as store:
         await store.commit([PutObject(Cluster(id="c", spec=spec))])
-        [finding] = check_upgrade(ClusterCheckInput(store.view()))
+        [finding] = check_upgrade(store.view())
         return UpgradeLeaseLoop().reconcile(store.view(), "c"), finding.text
 
 

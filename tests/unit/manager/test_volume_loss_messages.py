@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 from common.model import Node, VolumePlacement, VolumePlacementSpec, VolumeState
-from manager.api.volume_checks import loss_findings
+from manager.findings.volumes import loss_findings
 from manager.state.volume_losses import record_volume_loss
 from manager.store.base import PutObject
 from manager.store.memory_log import InMemoryConsensusLog
@@ -24,4 +24,4 @@ async def test_restore_is_advised_only_if_no_replica_is_left(replica: str, is_lo
         await store.commit([PutObject(Node(id="survivor"))])
         [finding] = loss_findings(store.view(), record_volume_loss(store.view(), placement, "its node was removed"))
     assert ("lost its data" in finding.text) == is_lost
-    assert ("shoal volume restore" in finding.next) == is_lost
+    assert ("shoal volume restore" in finding.remedy) == is_lost

@@ -1,6 +1,6 @@
 """Defines the doctor's node checks, excluding network diagnostics. Each function in CHECKS is named after its topic.
 
-Checks run in threads and may block. Managers run the cluster-wide checks (manager/api/cluster_checks.py).
+Checks run in threads and may block. Managers run the cluster-wide checks (manager/findings/).
 """
 
 from __future__ import annotations

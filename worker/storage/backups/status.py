@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from common.api.metrics import MetricsPage
 from common.model import VolumeState
+from common.model.volume_placement import BACKUP_ERROR_PREFIX
 from common.protocol.checkup import WARNING, DoctorFinding
 from worker.storage.backups.operations import BackupProgress
 from worker.storage.backups.scheduler import ActiveBackupPlan
@@ -52,7 +53,7 @@ def backup_states(
     states = {
         name: VolumeState(
             backed_up_at=datetime.fromtimestamp(active.status.last_success_at, UTC),
-            error=active.status.error and f"backup: {active.status.error}",
+            error=active.status.error and BACKUP_ERROR_PREFIX + active.status.error,
         )
         for name, active in plans.items()
     }

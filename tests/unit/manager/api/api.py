@@ -32,9 +32,10 @@ POOLS = ["10.0.0.0/8"]
 class Api:
     """Wraps a client for the API. `call` returns (status, decoded body), and `settle` runs all control loops until they converge."""
 
-    def __init__(self, store: StateStore, client: TestClient[Any, Any], vault: Vault) -> None:
+    def __init__(self, context: Context, store: StateStore, client: TestClient[Any, Any]) -> None:
         self.store = store
-        self.vault = vault
+        self.context = context
+        self.vault = context.vault
         self.client = client
 
     async def call(
@@ -88,6 +89,6 @@ async def open_manager_api() -> AsyncIterator[Api]:
         extra_apis = WebSettingsApi(context), RegistryCredentialsApi(context, fake_registry_login)
         all_routes = [*routes(context), *chain.from_iterable(part.routes() for part in extra_apis)]
         async with TestClient(TestServer(create_local_app(all_routes, store))) as client:
-            api = Api(store, client, vault)
+            api = Api(context, store, client)
             await api.settle()
             yield api

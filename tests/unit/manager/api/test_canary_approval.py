@@ -9,10 +9,11 @@ from msgspec.structs import replace
 from common.model import Service, Task, TaskState, TaskStatus
 from manager.api.events import events_for_store_change
 from manager.api.summaries import summarize_service
-from manager.controllers.notifications.alert_rules import alert_resolution_message, service_alerts
+from manager.controllers.notifications.alert_rules import alert_resolution_message
 from manager.state.canary import promote_canary
 from manager.store.base import ObjectChange, PutObject
 from tests.harness.api_requests import create_and_settle, current_service_version, make_service_spec
+from tests.harness.findings import list_alerts
 from tests.unit.manager.api.api import Api
 
 PATH = "/shoal/v1/cluster/services/web/approve"
@@ -69,7 +70,7 @@ async def test_pending_approval_is_reported_everywhere(manager: Api) -> None:
     await start_pending_canary(manager)
     view = manager.store.view()
     [service] = view.all(Service)
-    [alert] = service_alerts(view, service)
+    [alert] = list_alerts(view)
     assert (alert.key, alert.text) == ("updates web", "an update of service web is awaiting approval")
     assert "shoal service approve web" in alert.next
     assert alert_resolution_message(view, alert, ()) == ""

@@ -37,12 +37,13 @@ from common.protocol.checkup import (
 )
 from common.protocol.doctor import FORWARDING_BLOCKED, NetworkDifference
 from common.protocol.wire import NetworkReport
-from manager.api import cluster_checks as checks
-from manager.api.cluster_checks import ClusterCheckInput
 from manager.api.doctor import check_peer_ports, findings_from_report
+from manager.findings.finding import Kind
 from manager.store.base import PutObject, StoredObject
 from manager.store.memory_log import InMemoryConsensusLog
+from manager.store.raft.node import NO_LEADER_MESSAGE
 from manager.store.store import open_store
+from tests.harness.findings import list_findings
 from tests.harness.ports import free_port
 from tests.unit.manager.api.api import NODE, Api
 
@@ -61,12 +62,10 @@ def make_node(
     )
 
 
-async def run_check(
-    check: checks.Check, *objects: StoredObject, leads: bool = True, votes: bool = True
-) -> list[DoctorFinding]:
+async def run_check(kind: Kind, *objects: StoredObject, votes: bool = True) -> list[DoctorFinding]:
     async with open_store(InMemoryConsensusLog()) as store:
         await store.commit([PutObject(obj) for obj in objects])
-        return [*check(ClusterCheckInput(store.view(), leads, votes))]
+        return [finding.to_doctor_finding() for finding in list_findings(store.view(), kind, uses_raft=votes)]
 
 
 def make_managers(*reachable: bool) -> list[Node]:
@@ -100,42 +99,43 @@ def make_managers(*reachable: bool) -> list[Node]:
     ],
 )
 async def test_quorum_risk_is_reported(nodes: list[Node], level: str, text: str) -> None:
-    findings = await run_check(checks.check_quorum, *nodes)
+    findings = await run_check(Kind.MANAGERS, *nodes) + await run_check(Kind.MANAGER_COUNT, *nodes)
     assert [finding.level for finding in findings] == ([level] if level else [])
     assert all(finding.text.startswith(text) and finding.next for finding in findings)
-    assert await run_check(checks.check_quorum, *nodes, votes=False) == []
+    for kind in (Kind.MANAGERS, Kind.MANAGER_COUNT):
+        assert await run_check(kind, *nodes, votes=False) == []
 
 
-async def test_missing_leader_is_an_error() -> None:
-    assert await run_check(checks.check_leader) == []
-    (finding,) = await run_check(checks.check_leader, leads=False)
-    assert (finding.level, finding.text) == (ERROR, checks.NO_LEADER_MESSAGE)
+async def test_missing_leader_is_an_error(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(manager.context.group, "members", list)
+    (finding,) = (await manager.post(CLUSTER_CHECKUP_PATH, {}))["findings"]
+    assert (finding["level"], finding["text"]) == (ERROR, NO_LEADER_MESSAGE)
 
 
 @pytest.mark.parametrize(
     ("check", "bad", "level", "text"),
     [
-        (checks.check_nodes, make_node("b", state="down"), ERROR, "this node is down: heartbeat failure"),
+        (Kind.NODE_DOWN, make_node("b", state="down"), ERROR, "this node is down: heartbeat failure"),
         (
-            checks.check_versions,
+            Kind.VERSIONS,
             make_node("b", version="2"),
             WARNING,
             "nodes run different versions of Shoal: 1 on a; 2 on b",
         ),
         (
-            checks.check_ports,
+            Kind.PORT_CONFLICT,
             make_node("b", ports=["22/tcp"]),
             WARNING,
             "port 22/tcp on node b is in use by another process: ",
         ),
         (
-            checks.check_services,
+            Kind.TASKS,
             Service(id="s", spec=ServiceSpec(name="web"), update_status=UpdateStatus(state="paused", message="exit 1")),
             ERROR,
             "service web has 0 of 1 tasks running: exit 1",
         ),
         (
-            checks.check_registry,
+            Kind.REGISTRY,
             RegistryContent(id="sha256:1", size=1, assigned_nodes=["a"]),
             WARNING,
             "under-replicated blobs in the cluster registry: 1",
@@ -143,7 +143,7 @@ async def test_missing_leader_is_an_error() -> None:
     ],
 )
 async def test_cluster_check_reports_problem_with_next_step(
-    check: checks.Check, bad: StoredObject, level: str, text: str
+    check: Kind, bad: StoredObject, level: str, text: str
 ) -> None:
     assert await run_check(check, make_node("a")) == []
     (finding,) = await run_check(check, make_node("a"), bad)
@@ -164,7 +164,7 @@ async def test_cluster_check_reports_problem_with_next_step(
     ],
 )
 async def test_down_node_finding_suggests_removal_commands(lost: Node, steps: str) -> None:
-    (finding,) = await run_check(checks.check_nodes, make_node("a"), lost)
+    (finding,) = await run_check(Kind.NODE_DOWN, make_node("a"), lost)
     assert finding.next.endswith(f"if it is lost, run {steps}")
 
 
@@ -177,22 +177,22 @@ def test_membership_errors_are_listed_first() -> None:
 
 async def test_downgraded_manager_is_reported_if_it_lacks_a_feature_in_use() -> None:
     old, receiver = make_node("b", manages="unreachable"), Receiver(id="r", spec=ReceiverSpec(name="ops"))
-    assert await run_check(checks.check_releases, make_node("a", manages="reachable"), old) == []
-    (finding,) = await run_check(checks.check_releases, make_node("a", manages="reachable"), old, receiver)
+    assert await run_check(Kind.OUTDATED_MANAGER, make_node("a", manages="reachable"), old) == []
+    (finding,) = await run_check(Kind.OUTDATED_MANAGER, make_node("a", manages="reachable"), old, receiver)
     assert (finding.level, finding.node) == (ERROR, "b")
     assert "does not support notification receivers (ops)" in finding.text
 
 
 async def test_overlay_subnet_overlapping_host_network_is_reported(manager: Api) -> None:
     view = manager.store.view()
-    assert [*checks.check_addresses(ClusterCheckInput(view))] == []
+    assert list_findings(view, Kind.ADDRESSES) == []
     await manager.post(
         "/networks/create", {"Name": "app", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}]}}
     )
     await manager.store.commit(
         [PutObject(Node(id="b", description=NodeDescription(hostname="b", subnets=["10.9.0.0/16"])))]
     )
-    (finding,) = checks.check_addresses(ClusterCheckInput(manager.store.view()))
+    (finding,) = list_findings(manager.store.view(), Kind.ADDRESSES)
     assert (finding.level, finding.node) == (WARNING, "b")
     assert "overlaps subnet 10.9.0.0/24 of network app" in finding.text
 
@@ -279,34 +279,22 @@ async def test_haproxy_that_hides_truncated_responses_is_reported(route: WebRout
     for name, version in (("old", (2, 6)), ("new", (3, 0)), ("unknown", ())):
         node = make_node(name)
         objects.append(replace(node, description=replace(node.description, haproxy_version=version)))
-    assert [finding.node for finding in await run_check(checks.check_haproxy, *objects)] == nodes
+    assert [finding.node for finding in await run_check(Kind.HAPROXY, *objects)] == nodes
 
 
-async def test_route_certificate_and_proxy_failures_are_reported() -> None:
-    proxy_node = make_node("away")
-    proxy_node = replace(proxy_node, description=replace(proxy_node.description, proxy_error="nginx uses port 443"))
-    expiring = make_certificate("b.example", since=-80, until=10, trouble="no DNS")
-    expired = make_certificate("c.example", since=-90, until=-1, trouble="refused")
-    fresh = make_certificate("d.example", since=-10, until=80, trouble="no DNS")
-    unissued = WebCertificate(id="a", spec=WebCertificateSpec(name="a.example", names=["a.example"]), error="timed out")
-    objects = [proxy_node, expiring, fresh, make_certificate("e.example", since=-80, until=10)]
-    assert await run_check(checks.check_web, *objects) == [], "no service has a route"
-    routes = [WebRoute(host=f"{name}.example") for name in "abcde"]
-    objects.append(Service(id="s", spec=ServiceSpec(name="web", web=routes)))
-    objects.append(make_certificate("unused.example", since=-89, until=1, trouble="no DNS"))
-
-    certificate_finding, proxy_finding = await run_check(checks.check_web, *objects)
-    assert (certificate_finding.level, proxy_finding.node, proxy_finding.text) == (
-        WARNING,
-        "away",
-        "the proxy on this node is not serving routes: nginx uses port 443",
+async def test_failing_certificates_are_reported_only_if_a_route_uses_them() -> None:
+    routes = [WebRoute(host=f"{name}.example") for name in "abcd"]
+    findings = await run_check(
+        Kind.CERTIFICATE,
+        Service(id="s", spec=ServiceSpec(name="web", web=routes)),
+        WebCertificate(id="a", spec=WebCertificateSpec(name="a.example", names=["a.example"]), error="timed out"),
+        make_certificate("b.example", since=-80, until=10, trouble="no DNS"),
+        make_certificate("c.example", since=-90, until=-1, trouble="refused"),
+        make_certificate("d.example", since=-80, until=10),
+        make_certificate("unused.example", since=-89, until=1, trouble="no DNS"),
     )
-    expiry = f"{expiring.not_after:%Y-%m-%d}"
-    assert certificate_finding.text == f"cannot obtain certificates for b.example (earliest expiry {expiry}): no DNS"
-    for certificate, state in (
-        (expired, f"(expired on {expired.not_after:%Y-%m-%d}): refused"),
-        (unissued, "(not issued yet): timed out"),
-    ):
-        objects.append(certificate)
-        worst, _ = await run_check(checks.check_web, *objects)
-        assert (worst.level, worst.text.endswith(state)) == (ERROR, True), worst.text
+    assert [(finding.level, finding.text) for finding in findings] == [
+        (ERROR, "a.example: timed out"),
+        (ERROR, "c.example: the certificate has expired, and renewal failed: refused"),
+        (WARNING, "b.example: certificate renewal failed: no DNS"),
+    ]

@@ -18,15 +18,17 @@ from manager.context import Context
 from manager.controllers.gitops import GitOpsController
 from manager.controllers.members import StandaloneConsensusGroup
 from manager.controllers.notifications.active_alerts import AlertTracker
-from manager.controllers.notifications.alert_rules import alert_resolution_message, stack_alerts
+from manager.controllers.notifications.alert_rules import alert_resolution_message
 from manager.controllers.runner import run_controllers
 from manager.controllers.stack_builds import StackBuildController
 from manager.dispatcher.dispatcher import Dispatcher
+from manager.findings.finding import Kind
 from manager.stacks.build_log import MAX_COMPRESSED_SIZE
 from manager.stacks.builds import with_build
 from manager.store.base import DeleteObject, PutObject
 from tests.harness.api_requests import forwarded_headers
 from tests.harness.controllers import SteppedController
+from tests.harness.findings import list_alerts
 from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
 from tests.unit.manager.api.api import NODE, POOLS, Api
@@ -154,14 +156,14 @@ async def test_failing_build_is_reported_once_and_retried_a_limited_number_of_ti
 
     for _ in range(5):
         await leader.poll_after_backoff()
-        assert [*stack_alerts(leader.stack)] == [alert]
+        assert list_alerts(leader.store.view(), Kind.DEPLOY) == [alert]
     assert len(repository.builds) == 3
     assert not alert_resolution_message(leader.store.view(), alert, ())
 
     repository.build_error = ""
     await manager.post(f"{PATH}/sync", None)
     await leader.poll(60)
-    assert not [*stack_alerts(leader.stack)]
+    assert not list_alerts(leader.store.view(), Kind.DEPLOY)
     assert alert_resolution_message(leader.store.view(), alert, ()) == "stack shop has deployed commit 111111111111"
 
 

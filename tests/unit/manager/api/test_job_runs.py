@@ -5,12 +5,12 @@ from typing import Any
 from msgspec.structs import replace
 
 from common.model import ContainerStatus, Service, Task, TaskState, TaskStatus
-from manager.api.cluster_checks import service_findings
 from manager.api.events import events_for_store_change
 from manager.api.summaries import summarize_service
-from manager.controllers.notifications.alert_rules import alert_resolution_message, service_alerts
+from manager.controllers.notifications.alert_rules import alert_resolution_message
 from manager.store.base import ObjectChange, PutObject
 from tests.harness.api_requests import JOB, create_and_settle, current_service_version, make_service_spec
+from tests.harness.findings import list_alerts, list_findings
 from tests.unit.manager.api.api import Api
 
 PATH = "/shoal/v1/cluster/services/web/run"
@@ -59,9 +59,9 @@ async def test_failed_run_is_reported_until_a_run_succeeds(manager: Api) -> None
     assert service is not None
     [event] = events_for_store_change(ObjectChange(running, service))
     assert event["Actor"]["Attributes"] == {"name": "web", "run": "1", "runstate": "failed", "exitcode": "3"}
-    [finding] = service_findings(view, service)
-    assert (finding.text, finding.next) == ("job web: run 1 failed: task: no disk", "`shoal service history web`")
-    [alert] = service_alerts(view, service)
+    [finding] = list_findings(view)
+    assert (finding.text, finding.remedy) == ("job web: run 1 failed: task: no disk", "`shoal service history web`")
+    [alert] = list_alerts(view)
     assert alert_resolution_message(view, alert, ()) == ""
     summary = summarize_service(view, service)
     assert (summary.next_run > 0, summary.health.state, summary.health.reason) == (
@@ -75,7 +75,7 @@ async def test_failed_run_is_reported_until_a_run_succeeds(manager: Api) -> None
     view = manager.store.view()
     service = view.get(Service, id)
     assert service is not None
-    assert not [*service_findings(view, service)]
+    assert not list_findings(view)
     assert alert_resolution_message(view, alert, ()) == "service web is healthy again"
 
 

@@ -10,7 +10,7 @@ from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import EngineDescription
 from common.upgrade_lease import LEASE_LABEL
 from manager.api.data_path import encryption
-from manager.api.data_path.exposure import find_missing_ipv6, find_unencrypted_networks
+from manager.findings.exposure import find_missing_ipv6, find_unencrypted_networks
 from manager.store.base import PutObject
 from tests.harness.api_requests import STACKS, deploy_request, deploy_stack, project
 from tests.unit.manager.api.api import NODE, Api

@@ -15,18 +15,18 @@ from common.model import ClusterCredentials, Service, Task
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.protocol.wire import Assignments
 from common.text.image_reference import parse_reference
-from manager.api.cluster_checks import ClusterCheckInput, check_accounts
 from manager.api.events import events_for_store_change
 from manager.context import Context
 from manager.controllers.members import StandaloneConsensusGroup
-from manager.controllers.notifications.alert_rules import cluster_alerts
 from manager.controllers.registry_credentials.endpoints import PATH
 from manager.controllers.registry_credentials.refresher import HELPER_REFRESH_INTERVAL, RegistryCredentialRefresher
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.registry_auth import has_registry_credentials, unseal_service_credentials
+from manager.findings.finding import Kind
 from manager.store.base import ObjectChange, PutObject
 from tests.harness.api_requests import deploy_request, deploy_stack, project
 from tests.harness.controllers import SteppedController
+from tests.harness.findings import list_alerts, list_findings
 from tests.unit.manager.api.api import NODE, POOLS, Api
 from tests.unit.manager.api.test_service_credentials import app_service_spec, encode_auth_header
 from worker.agent.images import select_pull_credentials
@@ -150,7 +150,7 @@ async def test_leader_renews_credentials_and_reports_failures(manager: Api, monk
 
     async def state_after(seconds: float) -> tuple[list[str], str]:
         await cloud.advance_clock(seconds)
-        findings = [*check_accounts(ClusterCheckInput(manager.store.view()))]
+        findings = list_findings(manager.store.view(), Kind.REGISTRY_CREDENTIALS)
         return pull_passwords(manager, app), findings[0].text if findings else ""
 
     assert await state_after(0) == (["one"], "")
@@ -173,7 +173,7 @@ async def test_leader_renews_credentials_and_reports_failures(manager: Api, monk
     assert await state_after(HELPER_REFRESH_INTERVAL) == (["two"], "")
     cloud.error = "docker-credential-cloud failed: no role"
     assert "no role" in (await state_after(HELPER_REFRESH_INTERVAL))[1]
-    assert "accounts" in {alert.topic for alert in cluster_alerts(manager.store.view(), uses_raft=True)}
+    assert "accounts" in {alert.topic for alert in list_alerts(manager.store.view())}
     assert cloud.attempted_passwords == ["one", "one", "two", "two", "two", "two"]
     assert b"hush" not in msgspec.msgpack.encode([*manager.store.view().all(ClusterCredentials)])
 

@@ -14,10 +14,11 @@ from common.project_paths import CONFIG_FILE, DATA_PATH, PATH_KIND_LABEL, volume
 from common.projectfiles.deployed import PATH_KEY
 from common.protocol.node_data import NODE_DATA_PATH
 from common.protocol.slot_pins import PINS_PATH
-from manager.api.volume_checks import check_data_locations
 from manager.api.volumes import PATH as VOLUMES_PATH
+from manager.findings.finding import Kind
 from manager.store.base import DeleteObject, PutObject
 from tests.harness.api_requests import ALICE, forwarded_headers
+from tests.harness.findings import list_findings
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.test_references import SHOP, deploy
 
@@ -170,7 +171,7 @@ async def test_image_volume_below_a_replicated_mount_is_reported(
         [PutObject(replace(node, description=replace(node.description, anonymous_volumes=[volume])))]
     )
 
-    findings = [finding.text for finding in check_data_locations(manager.store.view())]
+    findings = [finding.text for finding in list_findings(manager.store.view(), Kind.DATA_LOCATION)]
     warnings = (await manager.get(PINS_PATH, stack="shop"))["Warnings"]
     assert len(findings) == len(warnings) == is_reported
     assert all("writes /pg/data to an anonymous volume" in text for text in (*findings, *warnings))

@@ -1,4 +1,4 @@
-"""Tests that the status endpoint, the route list, the doctor and notifications report one verdict."""
+"""Tests that the status endpoint and the route list report one verdict."""
 
 import socket
 from datetime import datetime, timedelta
@@ -24,14 +24,13 @@ from common.model import (
 from common.model.task import UNHEALTHY_ERROR, ClosedPorts
 from common.model.volume_placement import BackupSchedule, VolumePlacementSpec
 from manager.api import web
-from manager.api.cluster_checks import service_findings
 from manager.api.status import PATH
 from manager.api.summaries import summarize_service
-from manager.api.volume_checks import check_replicas
-from manager.controllers.notifications.alert_rules import service_alerts
+from manager.findings.finding import Kind
 from manager.store.base import PutObject
 from manager.web_dns import HostnameChecker
 from tests.harness.api_requests import STACKS, deploy_request, forwarded_headers, project
+from tests.harness.findings import list_findings
 from tests.unit.manager.api.api import NODE, Api
 
 ROUTE = {"x-shoal": {"web": "shop.internal:80"}}
@@ -55,16 +54,12 @@ def only_service(manager: Api) -> Service:
 
 
 async def assert_verdict(manager: Api, level: str, text: str) -> None:
-    """Check that the status, the doctor and notifications all report this problem first."""
+    """Check that the status reports this problem first."""
     status = await manager.get(PATH, stack="shop")
     problem = status["Problems"][0]
     assert (status["Level"], problem["Level"]) == (level, level)
     assert text in problem["Text"]
     assert problem["Remedy"]
-
-    view, service = manager.store.view(), only_service(manager)
-    for reported in (next(service_findings(view, service)), next(service_alerts(view, service))):
-        assert (reported.level, reported.text, reported.next) == (level, problem["Text"], problem["Remedy"])
 
 
 async def test_working_stack_has_no_problems(manager: Api) -> None:
@@ -208,7 +203,7 @@ async def test_replica_from_the_future_does_not_count_as_current(manager: Api) -
     await manager.store.commit(
         [PutObject(VolumePlacement(id="v", spec=spec, primary=NODE, replicas=["other"], states=states))]
     )
-    assert "its lag is unknown" in next(check_replicas(manager.store.view())).text
+    assert "its lag is unknown" in list_findings(manager.store.view(), Kind.REPLICAS)[0].text
 
 
 async def test_deploy_role_sees_only_its_stack_and_view_role_sees_the_cluster(manager: Api) -> None:

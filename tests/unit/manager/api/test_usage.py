@@ -49,7 +49,7 @@ async def api() -> AsyncIterator[Api]:
             dispatcher=Dispatcher(server.store, other_managers=FakePeerManagers(server.store), usage=usage),
         )
         async with TestClient(TestServer(create_local_app(UsageHistoryApi(context).routes(), server.store))) as client:
-            yield Api(server.store, client, server.context.vault)
+            yield Api(server.context, server.store, client)
 
 
 async def test_usage_is_summed_across_managers(api: Api) -> None:

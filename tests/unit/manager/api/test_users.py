@@ -28,7 +28,7 @@ async def server() -> AsyncIterator[Manager]:
 async def api(server: Manager) -> AsyncIterator[Api]:
     app = create_local_app(routes(server.context), server.store)
     async with TestClient(TestServer(app)) as client:
-        yield Api(server.store, client, server.context.vault)
+        yield Api(server.context, server.store, client)
 
 
 def _user(api: Api, name: str) -> User:

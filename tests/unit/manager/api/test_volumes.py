@@ -22,9 +22,9 @@ from common.model import (
     VolumeState,
 )
 from common.model.feature_gates import SUPPORTED_FEATURES
-from manager.api import volume_checks
 from manager.api.events import events_for_store_change
 from manager.api.volumes import PATH
+from manager.findings.volumes import volume_findings
 from manager.state.volumes import desired_placement_spec
 from manager.store.base import ObjectChange, PutObject, StoreView
 from tests.harness.api_requests import forwarded_headers, make_service_spec
@@ -137,7 +137,7 @@ async def replica_findings(manager: Api, hours: float) -> list[str]:
     later = cast(
         StoreView, SimpleNamespace(all=view.all, get=view.get, find=view.find, now=NOW + timedelta(hours=hours))
     )
-    return [finding.text for finding in volume_checks.check_replicas(later)]
+    return [finding.text for placement in later.all(VolumePlacement) for finding in volume_findings(later, placement)]
 
 
 async def test_doctor_reports_stale_or_missing_replicas(manager: Api) -> None:

@@ -11,10 +11,11 @@ from msgspec.structs import replace
 
 from common.model import Node, Secret, Service, Task, TaskState, TaskStatus, WebCertificate, WebCertificateSpec
 from common.model.web import ProxyListenConfig
-from manager.api.expiry import find_expiring
 from manager.api.web import PATH
 from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID
 from manager.dispatcher.dispatcher import Dispatcher
+from manager.findings.finder import create_finder
+from manager.findings.finding import Kind
 from manager.state.web_certificates import get_web_config
 from manager.store.base import PutObject
 from tests.harness.api_requests import STACKS, deploy_request, make_service_spec, project
@@ -254,8 +255,9 @@ async def test_custom_certificate_for_another_hostname_is_reported_for_every_pat
     await create(manager, "web", Web=[{**SHOP, "Certificate": "own"}, {**SHOP, "Path": "/api"}])
     error = "the certificate of secret own is not valid for shop.example.com"
     assert [error in " ".join(route["Troubles"]) for route in await manager.get(PATH)] == [True, True]
-    ((_, finding),) = find_expiring(manager.store.view(), manager.vault.unseal_secret)
-    assert finding.text == error
+    findings = create_finder(manager.context, manager.store.view()).check_all()
+    finding = next(each for each in findings if each.kind is Kind.CERTIFICATE_SECRET)
+    assert error in finding.text
 
 
 @pytest.mark.parametrize(
@@ -397,5 +399,6 @@ async def test_expiring_client_ca_is_reported_unless_it_has_a_successor(manager:
     for name, bundle in (("old", old), ("both", old + renewed)):
         await manager.post("/secrets/create", {"Name": name, "Data": b64encode(bundle.encode()).decode()})
         await create(manager, name, Web=[{"Host": f"{name}.example.com", "ClientCA": name}])
-    ((_, finding),) = find_expiring(manager.store.view(), manager.vault.unseal_secret)
+    findings = create_finder(manager.context, manager.store.view()).check_all()
+    finding = next(each for each in findings if each.kind is Kind.CERTIFICATE_SECRET)
     assert finding.text == "the certificate of client CA old expires in 3 hours"

@@ -78,16 +78,17 @@ async def test_probe_sends_proxy_header_only_to_nodes_that_trust_the_sender() ->
         (socket.EAI_AGAIN, UNKNOWN, "DNS lookup failed on a manager: "),
     ],
 )
-async def test_unresolvable_hostnames_are_reported_in_one_finding(code: int, level: str, text: str) -> None:
+async def test_unresolvable_hostnames_are_route_problems_unless_the_lookup_failed(
+    code: int, level: str, text: str
+) -> None:
     def fake_resolve(_: str) -> list[str]:
         raise socket.gaierror(code, "no answer")
 
     checker = HostnameChecker(fake_resolve)
     async with cluster_view("a.example", "b.example", "web.shop.localhost", "wiki.internal") as view:
-        (finding,) = await web_doctor.check_web_routes(view, [], checker)
-    assert (finding.level, finding.topic) == (level, "web")
-    assert finding.text.startswith(f"a.example, b.example: {text}")
-    assert finding.next
+        unchecked = await web_doctor.check_web_routes(view, [], checker)
+    assert [finding.level for finding in unchecked] == ([UNKNOWN] if level == UNKNOWN else [])
+    assert all(finding.text.startswith(f"a.example, b.example: {text}") and finding.next for finding in unchecked)
     listed = [*checker.problems_for(WebRoute(host="www.a.example", redirect_from=["a.example"]))]
     assert listed == ([f"a.example: {text}"] if level == WARNING else [])
 

@@ -24,7 +24,7 @@ async def server() -> AsyncIterator[Manager]:
 async def api(server: Manager) -> AsyncIterator[Api]:
     app = create_local_app(AlertReceiversApi(server.context).routes(), server.store)
     async with TestClient(TestServer(app)) as client:
-        yield Api(server.store, client, server.context.vault)
+        yield Api(server.context, server.store, client)
 
 
 async def test_receiver_address_is_encrypted_and_never_returned(api: Api) -> None:

@@ -80,7 +80,7 @@ async def test_alerts_track_service_and_node_changes() -> None:
         tracker = AlertTracker(context(server))
         await tracker.poll_nodes()
         alerts = tracker.current_alerts()
-        assert {*alerts} == {"services web", "nodes n2", "disk n1", "quorum "}
+        assert {*alerts} == {"services web", "nodes n2", "disk n1"}
         assert alerts["services web"].text.endswith(paused.message)
         assert alerts["disk n1"].text == "node n1: only 3 % is free"
         assert tracker.reporting_nodes() == {"n1"}

@@ -9,17 +9,17 @@ import msgspec
 
 from common.model import Node, Service
 from common.model.network import IPV6_RELAY_LABEL
-from common.protocol.checkup import WARNING, DoctorFinding
+from common.protocol.checkup import WARNING
 from common.specs.database_ports import find_database_ports
-from manager.api.data_path.findings import DATA_PATH
 from manager.dispatcher.peers import data_path_address
+from manager.findings.finding import Finding, Kind
 from manager.scheduling.allocator.services import find_ingress_network
 from manager.state.lookup import summarize_names
 from manager.state.network_defaults import cluster_settings, switch_networks
 from manager.store.base import StoreView
 
 
-def find_unencrypted_networks(view: StoreView) -> Iterator[DoctorFinding]:
+def find_unencrypted_networks(view: StoreView) -> Iterator[Finding]:
     names = sorted(network.spec.name for network in switch_networks(view, encrypted=True))
     if not names:
         return
@@ -29,32 +29,34 @@ def find_unencrypted_networks(view: StoreView) -> Iterator[DoctorFinding]:
         reason = "nodes communicate over public addresses"
     else:
         return
-    yield DoctorFinding(
-        level=WARNING,
-        topic=DATA_PATH,
-        text=f"{reason}, and these networks are not encrypted: {summarize_names(names)}",
-        next="run `shoal swarm update --data-path-encryption=on`",
+    yield Finding(
+        Kind.DATA_PATH,
+        WARNING,
+        "",
+        f"{reason}, and these networks are not encrypted: {summarize_names(names)}",
+        "run `shoal swarm update --data-path-encryption=on`",
     )
 
 
-def find_missing_ipv6(view: StoreView) -> Iterator[DoctorFinding]:
+def find_missing_ipv6(view: StoreView) -> Iterator[Finding]:
     ingress = find_ingress_network(view)
     if ingress is None or any(":" in pool.subnet for pool in ingress.ipam.config):
         return
     if IPV6_RELAY_LABEL not in ingress.spec.labels and all(":" in data_path_address(node) for node in view.all(Node)):
-        yield DoctorFinding(
-            level=WARNING,
-            topic=DATA_PATH,
-            text="the nodes use IPv6, but published ports accept only IPv4 clients",
-            next="recreate the ingress network with IPv6: see docs/reference/networks.md",
+        yield Finding(
+            Kind.DATA_PATH,
+            WARNING,
+            "",
+            "the nodes use IPv6, but published ports accept only IPv4 clients",
+            "recreate the ingress network with IPv6: see docs/reference/networks.md",
         )
 
 
-def find_published_databases(view: StoreView) -> Iterator[DoctorFinding]:
+def find_published_databases(view: StoreView) -> Iterator[Finding]:
     for service in view.all(Service):
         ports = service.spec.endpoint_spec.ports if service.spec.endpoint_spec else []
         for port in find_database_ports(service.spec.name, msgspec.to_builtins(ports)):
-            yield DoctorFinding(level=WARNING, topic="ports", text=port.describe(), next=port.suggest_remedy())
+            yield Finding(Kind.PUBLISHED_DATABASE, WARNING, service.spec.name, port.describe(), port.suggest_remedy())
 
 
 def _has_public_address(node: Node) -> bool:

@@ -6,9 +6,10 @@ from collections.abc import Iterator
 
 from common.compose.names import STACK_LABEL
 from common.model import Node, Service, Task
-from common.protocol.checkup import WARNING, DoctorFinding
+from common.protocol.checkup import WARNING
 from common.specs.bind_mounts import is_within
 from common.specs.volume_labels import SLOT_TEMPLATE
+from manager.findings.finding import Finding, Kind
 from manager.state.colocation import Link, find_group, find_socket_watchers, services_sharing_path
 from manager.state.group_locations import find_task_nodes
 from manager.state.lookup import node_name, summarize_names
@@ -24,7 +25,7 @@ from manager.state.volumes import describe_nodes, find_volume_placement
 from manager.store.base import StoreView
 
 
-def data_location_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:
+def data_location_findings(view: StoreView, service: Service) -> Iterator[Finding]:
     yield from _missing_image_findings(view, service)
     if is_pinnable(service.spec) and not service.pending_delete:
         yield from dict.fromkeys(_hidden_data_findings(view, service))
@@ -33,16 +34,16 @@ def data_location_findings(view: StoreView, service: Service) -> Iterator[Doctor
         yield from _split_socket_group_findings(view, service)
 
 
-def _missing_image_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:
+def _missing_image_findings(view: StoreView, service: Service) -> Iterator[Finding]:
     for node in view.find(Node, "standby_error", service.id):
         if node.status.state == "ready":
             error = node.description.standby_errors[service.id]
             text = f"node {node_name(node)} lacks the image that service {service.spec.name} needs after a failover: {error}"
             hint = "make the image available to that node, which keeps retrying"
-            yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)
+            yield Finding(Kind.DATA_LOCATION, WARNING, service.spec.name, text, hint)
 
 
-def _hidden_data_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:
+def _hidden_data_findings(view: StoreView, service: Service) -> Iterator[Finding]:
     """Report anonymous volumes below a protected mount. A file that declares one there excludes that path deliberately."""
     container = service.spec.task_template.container_spec
     if container is None or not view.size(Node, "anonymous_volume", service.spec.name):
@@ -62,7 +63,7 @@ def _hidden_data_findings(view: StoreView, service: Service) -> Iterator[DoctorF
                     f"path as a VOLUME: the {protection} of volume {name} at {mount.target} do not contain this data"
                 )
                 hint = f"mount the volume at {volume.path}, after copying any existing data out with `shoal cp`"
-                yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)
+                yield Finding(Kind.DATA_LOCATION, WARNING, service.spec.name, text, hint)
 
 
 def _describe_protection(view: StoreView, volume: str) -> str:
@@ -73,7 +74,7 @@ def _describe_protection(view: StoreView, volume: str) -> str:
     return " and ".join(kind for kind, is_enabled in kinds.items() if is_enabled)
 
 
-def _blocked_failover_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:
+def _blocked_failover_findings(view: StoreView, service: Service) -> Iterator[Finding]:
     """Report the first replicated volume that cannot fail over, because its service has other data on the primary."""
     template = service.spec.task_template
     if template.placement and template.placement.pinned:
@@ -88,11 +89,11 @@ def _blocked_failover_findings(view: StoreView, service: Service) -> Iterator[Do
                     f"also has data in {data} on node {pin.node_name}"
                 )
                 hint = "mount a named volume there instead, with `copies` or with `empty: allowed`"
-                yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)
+                yield Finding(Kind.DATA_LOCATION, WARNING, service.spec.name, text, hint)
                 return
 
 
-def _split_path_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:
+def _split_path_findings(view: StoreView, service: Service) -> Iterator[Finding]:
     """Report a host path whose users run on several nodes, unless their placement settings ask for that."""
     if _has_explicit_placement(service):
         return
@@ -110,10 +111,10 @@ def _split_path_findings(view: StoreView, service: Service) -> Iterator[DoctorFi
                 f"bring them together with `shoal service repin`, or run `shoal swarm update --shared-paths {path}` "
                 "if all nodes share the path"
             )
-            yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)
+            yield Finding(Kind.DATA_LOCATION, WARNING, service.spec.name, text, hint)
 
 
-def _split_socket_group_findings(view: StoreView, service: Service) -> Iterator[DoctorFinding]:
+def _split_socket_group_findings(view: StoreView, service: Service) -> Iterator[Finding]:
     """Report the services that a watcher's socket does not list, unless their placement settings ask for that."""
     watchers = find_socket_watchers(view, service.spec.labels.get(STACK_LABEL, ""))
     if all(watcher.id != service.id for watcher in watchers):
@@ -131,7 +132,7 @@ def _split_socket_group_findings(view: StoreView, service: Service) -> Iterator[
             "move their data with `shoal volume move` or `shoal service repin`, check that the node has enough free "
             "resources, and run `shoal up --force-recreate`"
         )
-        yield DoctorFinding(level=WARNING, topic="services", text=text, next=hint)
+        yield Finding(Kind.SOCKET_GROUP, WARNING, service.spec.name, text, hint)
 
 
 def _has_explicit_placement(service: Service) -> bool:

@@ -1,0 +1,137 @@
+"""Finds risks in a cluster in which nothing has failed. These checks scan all objects, so they run only on request."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from common.model import (
+    SECOND,
+    Cluster,
+    Node,
+    RegistryContent,
+    Service,
+    VolumePlacement,
+)
+from common.protocol.checkup import WARNING
+from common.upgrade_lease import HEARTBEAT_LABEL, find_active_lease
+from common.web.service_routes import explicit_web_routes, is_private_hostname
+from manager.dispatcher.proxy_config import services_with_routes
+from manager.findings.exposure import find_missing_ipv6, find_published_databases, find_unencrypted_networks
+from manager.findings.finding import Finding, Kind
+from manager.registry.replication import is_fully_replicated
+from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
+from manager.state.lookup import node_name, summarize_names
+from manager.state.rehearsal import REHEARSAL_REASON, is_rehearsal
+from manager.state.volumes import (
+    find_stranded_volumes,
+)
+from manager.store.base import StoreView
+
+_HAPROXY_WITH_STREAM_RESETS = (3, 0)  # 2.6 ends an aborted HTTP/2 stream normally, and no setting changes that
+
+
+def advice_findings(view: StoreView, *, uses_raft: bool) -> Iterator[Finding]:
+    if uses_raft:
+        yield from check_manager_count(view)
+    yield from check_versions(view)
+    yield from check_upgrade(view)
+    yield from check_haproxy(view)
+    yield from check_registry(view)
+    yield from check_rehearsal(view)
+    yield from check_sole_manager(view)
+    yield from check_stranded_volumes(view)
+    yield from find_unencrypted_networks(view)
+    yield from find_missing_ipv6(view)
+    yield from find_published_databases(view)
+
+
+def check_manager_count(view: StoreView) -> Iterator[Finding]:
+    count = view.size(Node, "manager", "true")
+    if count == 2 or (count == 1 and view.count(Node) > 2):
+        subject = "the only manager" if count == 1 else "either of the two managers"
+        text = f"if {subject} fails, the cluster loses quorum and cannot be changed"
+        yield Finding(Kind.MANAGER_COUNT, WARNING, "", text, "use `shoal node promote` to reach 3 managers")
+
+
+def check_versions(view: StoreView) -> Iterator[Finding]:
+    by_version: dict[str, list[Node]] = {}
+    for node in view.all(Node):
+        if version := node.description.engine.engine_version.rpartition("+shoal.")[2]:
+            by_version.setdefault(version, []).append(node)
+    if len(by_version) > 1:
+        summary = "; ".join(
+            f"{version} on {summarize_names(sorted(map(node_name, group)))}"
+            for version, group in sorted(by_version.items())
+        )
+        hint = "upgrade the older nodes: see docs/guides/upgrade.md"
+        yield Finding(Kind.VERSIONS, WARNING, "", f"nodes run different versions of Shoal: {summary}", hint)
+
+
+def check_upgrade(view: StoreView) -> Iterator[Finding]:
+    """Report a raised heartbeat period. It outlasts the upgrade if the client or the leader predates the lease."""
+    for cluster in view.all(Cluster):
+        if HEARTBEAT_LABEL not in cluster.spec.labels:
+            continue
+        effect = f"failed nodes are detected only after {cluster.spec.dispatcher.heartbeat_period // SECOND} seconds"
+        if lease := find_active_lease(cluster.spec.labels, view.now):
+            text = f"an upgrade is running from {lease.holder}, so {effect}"
+            hint = "wait for it to finish"
+        else:
+            text = f"an upgrade has not finished, so {effect}"
+            hint = "run `shoal cluster upgrade` again"
+        yield Finding(Kind.VERSIONS, WARNING, "", text, hint)
+
+
+def check_haproxy(view: StoreView) -> Iterator[Finding]:
+    """Report the nodes whose HAProxy hides truncated responses from HTTP/2 clients, if a public hostname is served over HTTPS."""
+    routes = (route for service in services_with_routes(view) for route in explicit_web_routes(service.spec))
+    if not any(route.tls in ("", "both") and not is_private_hostname(route.host) for route in routes):
+        return
+    for node in view.all(Node):
+        if (version := node.description.haproxy_version) and version < _HAPROXY_WITH_STREAM_RESETS:
+            text = (
+                f"with HAProxy {'.'.join(map(str, version))}, a response without Content-Length can look complete to HTTP/2 "
+                "clients if its task dies while sending it"
+            )
+            hint = "install HAProxy 3.0 or later, or send Content-Length with downloads"
+            yield Finding(Kind.HAPROXY, WARNING, node_name(node), text, hint)
+
+
+def check_registry(view: StoreView) -> Iterator[Finding]:
+    if count := sum(not is_fully_replicated(view, content) for content in view.all(RegistryContent)):
+        text = f"under-replicated blobs in the cluster registry: {count}"
+        hint = "no action is needed if the count is falling; otherwise check pending nodes with `shoal registry df`"
+        yield Finding(Kind.REGISTRY, WARNING, "", text, hint)
+
+
+def check_rehearsal(view: StoreView) -> Iterator[Finding]:
+    if is_rehearsal(view):
+        text = f"{REHEARSAL_REASON}: backups, scheduled jobs, notifications, certificate orders and Git deploys are off"
+        hint = "discard it after the drill; to replace a lost cluster, recover on a new node without --rehearse"
+        yield Finding(Kind.REHEARSAL, WARNING, "", text, hint)
+
+
+def check_sole_manager(view: StoreView) -> Iterator[Finding]:
+    """Report replicated volumes that are unavailable while the only manager is down, although another node has their data."""
+    manager = find_sole_manager(view)
+    placements = view.find(VolumePlacement, "node", manager.id) if manager else ()
+    fenced = (placement for placement in placements if not placement.spec.has_manual_failover)
+    names = sorted(placement.spec.name for placement in fenced if placement.spec.copies and placement.replicas)
+    if manager and names:
+        text = (
+            f"the only manager holds data of replicated volume {summarize_names(names)}: while it is down, no failover is "
+            "possible, and tasks that write to that data are stopped on other nodes too"
+        )
+        yield Finding(Kind.SOLE_MANAGER, WARNING, node_name(manager), text, ADD_MANAGERS_HINT)
+
+
+def check_stranded_volumes(view: StoreView) -> Iterator[Finding]:
+    """Report tasks of Docker-style services that moved to another node without their volume data."""
+    for service in view.all(Service):
+        for task, name, node in find_stranded_volumes(view, service):
+            text = f"{service.spec.name}.{task.slot} is running without its data: volume {name} is still on node {node_name(node)}"
+            hint = (
+                f"move it back with `docker service update --constraint-add node.id=={node.id} "
+                f"{service.spec.name}`; to keep tasks with their data, run `shoal swarm update --volumes pinned`"
+            )
+            yield Finding(Kind.STRANDED_VOLUME, WARNING, service.spec.name, text, hint)

@@ -1,0 +1,100 @@
+"""Computes the findings of one view, without I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from functools import cached_property
+
+from common.model import (
+    Node,
+    Service,
+    Stack,
+    VolumePlacement,
+)
+from common.protocol.checkup import ERROR
+from common.web.service_routes import explicit_web_routes
+from manager.context import Context
+from manager.findings.advice import advice_findings
+from manager.findings.cluster import cluster_findings
+from manager.findings.expiry import UnsealSecret
+from manager.findings.finding import Finding, SubjectType
+from manager.findings.nodes import ingress_findings, node_findings
+from manager.findings.services import service_findings
+from manager.findings.stacks import stack_findings
+from manager.findings.verdict import ServiceAssessor, ServiceVerdict
+from manager.findings.volumes import volume_findings
+from manager.scheduling.allocator.nodes import NodeAddressChecker
+from manager.store.base import StoreView
+from manager.web_dns import HostnameChecker
+
+Subject = Service | Stack | VolumePlacement | Node
+SUBJECT_CLASSES: tuple[type[Subject], ...] = (Service, Stack, VolumePlacement, Node)
+
+
+class Finder:
+    """Finds the problems of subjects, and of the cluster as a whole. `view` must be unrestricted."""
+
+    def __init__(
+        self, view: StoreView, hostnames: HostnameChecker | None, unseal: UnsealSecret, *, uses_raft: bool
+    ) -> None:
+        self._view = view
+        self._unseal = unseal
+        self._uses_raft = uses_raft
+        self._assessor = ServiceAssessor(view, hostnames, unseal)
+        self._addresses = NodeAddressChecker(view)
+        self._verdicts: dict[str, ServiceVerdict] = {}
+
+    def assess(self, service: Service) -> ServiceVerdict:
+        if service.id not in self._verdicts:
+            self._verdicts[service.id] = self._assessor.assess(service)
+        return self._verdicts[service.id]
+
+    def check_subject(self, subject: Subject) -> list[Finding]:
+        if isinstance(subject, Stack):
+            return [*stack_findings(self._view, subject)]
+        if isinstance(subject, VolumePlacement):
+            return [*volume_findings(self._view, subject)]
+        if isinstance(subject, Node):
+            return [*node_findings(self._view, subject, self._addresses, has_routes=self._has_routes)]
+        if subject.pending_delete:
+            return []
+        return service_findings(self._view, subject, self.assess(subject), self._unseal)
+
+    def check_cluster(self) -> list[Finding]:
+        return [*cluster_findings(self._view, uses_raft=self._uses_raft)]
+
+    def check_all(self) -> list[Finding]:
+        findings = [finding for subject in list_subjects(self._view) for finding in self.check_subject(subject)]
+        return order_findings([*findings, *self.check_cluster()])
+
+    def check_applications(self, subjects: Sequence[Subject]) -> list[Finding]:
+        """Return the part of `check_all` that concerns these services, stacks and volumes."""
+        findings = [finding for subject in subjects for finding in self.check_subject(subject)]
+        has_routes = any(isinstance(each, Service) and explicit_web_routes(each.spec) for each in subjects)
+        for node in self._view.all(Node):
+            findings += ingress_findings(node, has_routes=has_routes)
+        return order_findings(findings)
+
+    def list_advice(self) -> list[Finding]:
+        return [*advice_findings(self._view, uses_raft=self._uses_raft)]
+
+    @cached_property
+    def _has_routes(self) -> bool:
+        return bool(self._view.sizes(Service, "web"))
+
+
+def create_finder(context: Context, view: StoreView) -> Finder:
+    return Finder(view, context.hostname_checker, context.vault.unseal_secret, uses_raft=context.group.votes)
+
+
+def list_subjects(view: StoreView) -> list[Subject]:
+    return [subject for kind in SUBJECT_CLASSES for subject in view.all(kind)]
+
+
+def order_findings(findings: Iterable[Finding]) -> list[Finding]:
+    """Remove duplicates, and put errors first. The findings of one subject keep their order."""
+    return sorted(dict.fromkeys(findings), key=_rank_finding)
+
+
+def _rank_finding(finding: Finding) -> tuple[bool, int, str]:
+    return finding.level != ERROR, [*SubjectType].index(finding.kind.value.subject_type), finding.subject

@@ -1,0 +1,102 @@
+"""Finds the problems of one node."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from common.host.firewall.config import SETUP_COMMAND
+from common.model import (
+    Node,
+)
+from common.protocol.checkup import ERROR, WARNING, DoctorFinding
+from manager.findings.finding import Category, Finding, Kind
+from manager.findings.web_details import PORT_CONFLICT_HINT
+from manager.scheduling.allocator.nodes import NodeAddressChecker
+from manager.state.lookup import manager_addresses, node_name, summarize_names, unique_node_name
+from manager.state.node_data import primary_volumes
+from manager.state.port_conflicts import describe_port_conflict
+from manager.state.volumes import (
+    has_replica,
+)
+from manager.store.base import StoreView
+from manager.validation.version_skew import describe_unreadable_objects
+
+_PROBE_KINDS = {kind.value.doctor_topic: kind for kind in Kind if kind.value.category is Category.PROBE}
+
+
+def node_findings(view: StoreView, node: Node, addresses: NodeAddressChecker, *, has_routes: bool) -> Iterator[Finding]:
+    name = node_name(node)
+    if node.status.state == "down":
+        reason = f": {node.status.message}" if node.status.message else ""
+        yield Finding(Kind.NODE_DOWN, ERROR, name, f"this node is down{reason}", _suggest_node_recovery(view, node))
+        return  # its description is outdated
+
+    if node.description.disk_pressure:
+        text = "this node is under disk pressure: it takes no new tasks until it has more free space"
+        hint = "on that node, check usage with `shoal system df`, and remove unused data with `shoal system prune`"
+        yield Finding(Kind.DISK_PRESSURE, ERROR, name, text, hint)
+    yield from _release_findings(view, node)
+    yield from ingress_findings(node, has_routes=has_routes)
+
+    if taken := node.description.taken_ports:
+        hint = "find the process with `ss -lntup` on that node and stop it, or publish another port"
+        yield Finding(Kind.PORT_CONFLICT, WARNING, name, describe_port_conflict(view, node, taken), hint)
+    for text in addresses.find_warnings(node):  # the text includes the remedy
+        yield Finding(Kind.ADDRESSES, WARNING, name, text)
+
+
+def ingress_findings(node: Node, *, has_routes: bool) -> Iterator[Finding]:
+    """Report what keeps visitors out. This concerns every stack, because all nodes serve published ports and routes."""
+    if node.status.state == "down":
+        return
+    if chain := node.description.blocking_firewall_chain:
+        text = f"the firewall on this node blocks published ports or outbound connections of containers ({chain})"
+        yield Finding(Kind.FIREWALL, WARNING, node_name(node), text, f"run `{SETUP_COMMAND}` there as root")
+    if has_routes and node.description.proxy_error:
+        text = f"the proxy on this node is not serving routes: {node.description.proxy_error}"
+        yield Finding(Kind.NODE_PROXY, WARNING, node_name(node), text, PORT_CONFLICT_HINT)
+
+
+def probe_findings(node: Node, report: Iterable[DoctorFinding]) -> Iterator[Finding]:
+    """Yield the results of the node's own checks that have a kind. Only `doctor` shows the others."""
+    for result in report:
+        if result.topic in _PROBE_KINDS and result.level in (ERROR, WARNING):
+            yield Finding.from_doctor_finding(_PROBE_KINDS[result.topic], node_name(node), result)
+
+
+def is_unreachable_manager(node: Node) -> bool:
+    return node.manager_status is not None and node.manager_status.reachability == "unreachable"
+
+
+def _release_findings(view: StoreView, node: Node) -> Iterator[Finding]:
+    """Report a manager whose release is too old to read the current state."""
+    if not is_unreachable_manager(node) or node.status.state != "ready":
+        return
+    if unreadable := describe_unreadable_objects(view, node.description.features):
+        text = f"the manager on this node keeps exiting because its older release does not support {unreadable}"
+        hint = "upgrade the node with `shoal cluster upgrade`, or see docs/guides/upgrade.md on downgrading"
+        yield Finding(Kind.OUTDATED_MANAGER, ERROR, node_name(node), text, hint)
+
+
+def _suggest_node_recovery(view: StoreView, node: Node) -> str:
+    if node.description.volume_pool_failed:
+        remedy = 'find the cause in `dmesg` on it and reboot it (see "Repair a pool" in docs/reference/disk.md)'
+    else:
+        remedy = "check the machine and run `systemctl status shoald` on it, or repair it with `shoal cluster add HOST`"
+        if managers := manager_addresses(view):
+            remedy += f"; if the managers' addresses have changed, run `shoal swarm join {managers[0]}` on it"
+    remedy += f"; if it is lost, run {_format_removal_commands(view, node)}"
+
+    volumes = [each.spec.name for each in primary_volumes(view, node) if not has_replica(view, each)]
+    if volumes:
+        remedy += (
+            f". It has the only copy of volume {summarize_names(volumes)}, so first restore any backup with "
+            f"`shoal volume restore {volumes[0]} --on NODE`"
+        )
+    return remedy
+
+
+def _format_removal_commands(view: StoreView, node: Node) -> str:
+    name = unique_node_name(view, node)
+    demote = f"`shoal node demote {name}`, then " if node.spec.role == "manager" else ""
+    return f"{demote}`shoal node rm {name}`"

@@ -1,0 +1,93 @@
+"""Turns the verdict on one service into findings, and adds those about its data."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from common.model import (
+    Secret,
+    Service,
+    Stack,
+)
+from common.model.stack import DEPLOYING, FAILED
+from common.protocol.checkup import ERROR, WARNING
+from manager.findings.data_locations import data_location_findings
+from manager.findings.expiry import UnsealSecret, client_ca_findings
+from manager.findings.finding import Finding, Kind
+from manager.findings.stacks import describe_origin
+from manager.findings.verdict import ServiceVerdict
+from manager.findings.volumes import conflict_findings
+from manager.state.health import CONVERGING
+from manager.state.lookup import stack_name_of
+from manager.state.problems import CERTIFICATE, PROXY, ServiceProblem
+from manager.state.progress_lookup import current_progress
+from manager.store.base import StoreView
+
+
+def service_findings(view: StoreView, service: Service, verdict: ServiceVerdict, unseal: UnsealSecret) -> list[Finding]:
+    findings = (
+        *_verdict_findings(view, service, verdict),
+        *client_ca_findings(view, service, unseal),
+        *conflict_findings(view, service),
+        *data_location_findings(view, service),
+    )
+    return [finding._replace(stack=stack_name_of(service)) for finding in findings]
+
+
+def describe_service_state(service: Service, verdict: ServiceVerdict) -> str:
+    """Summarize the verdict in one word."""
+    health = verdict.health
+    if verdict.problems:
+        return "failing" if verdict.problems[0].level == ERROR else "warning"
+    if service.stopped and service.resumes_after_restore:
+        return "restoring"
+    if service.stopped:
+        return "stopping" if health.state == CONVERGING else "stopped"
+    if service.spec.schedule and not health.running:
+        return "scheduled"
+    if health.state == CONVERGING:
+        return "updating" if health.serving else "starting"
+    if not health.desired:
+        return "idle"
+    return "complete" if health.done == health.desired else "running"
+
+
+def _verdict_findings(view: StoreView, service: Service, verdict: ServiceVerdict) -> Iterator[Finding]:
+    name = service.spec.name
+    for problem in verdict.problems:
+        if problem.check == PROXY and problem.level != ERROR:
+            continue  # other nodes serve the route, so this is only a finding of the node
+        if problem.check == CERTIFICATE:
+            yield _certificate_finding(view, name, problem)
+            continue
+        kind = Kind[problem.check.upper()]
+        origin = _describe_unfinished_deploy(view, service) if kind in (Kind.TASKS, Kind.UPDATE, Kind.PORT) else ""
+        yield Finding(kind, problem.level, name, problem.text + origin, problem.remedy)
+
+    if describe_service_state(service, verdict) == "starting":
+        text = f"service {name} is not ready yet: {verdict.health.reason or 'its tasks are starting'}"
+        yield Finding(Kind.STARTING, WARNING, name, text, f"wait, or check `shoal service ps {name}`")
+
+
+def _certificate_finding(view: StoreView, service_name: str, problem: ServiceProblem) -> Finding:
+    """Each secret has one alert. All ACME certificates share another, because they tend to fail together."""
+    alert_subject = ""
+    if problem.secret_id:
+        kind = Kind.CERTIFICATE_SECRET
+        secret = view.get(Secret, problem.secret_id)
+        alert_subject = f"secret {secret.spec.name if secret else problem.secret_id}"
+    elif problem.is_pending:
+        kind = Kind.CERTIFICATE_PENDING
+    else:
+        kind = Kind.CERTIFICATE
+    return Finding(kind, problem.level, service_name, problem.text, problem.remedy, alert_subject=alert_subject)
+
+
+def _describe_unfinished_deploy(view: StoreView, service: Service) -> str:
+    progress = current_progress(view, service)
+    if progress is None or progress.state not in (DEPLOYING, FAILED):
+        return ""
+    for stack in view.find(Stack, "name", stack_name_of(service)):
+        if origin := describe_origin(stack.current_revision):
+            return f"; deployed{origin}"
+    return ""

@@ -1,0 +1,102 @@
+"""Finds the problems of one volume: data losses, conflicts, replicas and backups."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import timedelta
+
+from common.clock import is_in_future
+from common.model import EPOCH, SECOND, Node, Service, VolumePlacement, VolumeState
+from common.model.volume_placement import BACKUP_ERROR_PREFIX
+from common.protocol.checkup import ERROR, WARNING
+from manager.findings.finding import Finding, Kind
+from manager.scheduling.scheduler.replicas import has_current_replica, replica_shortage_reason, replication_lag
+from manager.state.lookup import node_name, stack_name_of
+from manager.state.rehearsal import is_rehearsal
+from manager.state.replication_speed import slow_sync_findings
+from manager.state.volume_losses import describe_volume_loss, suggest_loss_remedy
+from manager.state.volumes import (
+    find_volume_conflict,
+    mounted_volume_names,
+    services_pinned_to_volume,
+)
+from manager.store.base import StoreView
+
+INITIAL_REPLICATION_GRACE = timedelta(minutes=15)  # time a new volume has to create its replicas
+MAX_REPLICATION_LAG = timedelta(minutes=3)  # same threshold as packaging/monitoring
+MAX_DUMP_LAG = timedelta(minutes=30)  # for volumes with a pre-copy hook, which are synced less often
+
+
+def volume_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Finding]:
+    name = placement.spec.name
+    findings = [*loss_findings(view, placement), *replica_findings(view, placement), *_backup_findings(view, placement)]
+    findings += (
+        Finding.from_doctor_finding(Kind.SLOW_SYNC, name, each) for each in slow_sync_findings(view, placement)
+    )
+    for finding in findings:
+        stacks = (stack_name_of(service) for service, _ in services_pinned_to_volume(view, name))
+        yield finding._replace(stack=next(stacks, ""))
+
+
+def conflict_findings(view: StoreView, service: Service) -> Iterator[Finding]:
+    """Report the service's pinned volumes for which it is unclear which node has the current data. They may lack a placement."""
+    for name in sorted(mounted_volume_names(view, service)):
+        if any(services_pinned_to_volume(view, name)) and (conflict := find_volume_conflict(view, name)):
+            yield Finding(Kind.VOLUME_CONFLICT, ERROR, name, conflict, "`shoal volume ls --cluster`")
+
+
+def loss_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Finding]:
+    """Yield a finding for each loss of the volume, newest first."""
+    for loss in reversed(placement.losses):
+        text, hint = describe_volume_loss(view, placement, loss), suggest_loss_remedy(view, placement, loss)
+        yield Finding(Kind.DATA_LOSS, ERROR, placement.spec.name, text, hint)
+
+
+def replica_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Finding]:
+    if not placement.spec.copies or placement.pending_removal or not (text := _describe_shortfall(view, placement)):
+        return
+    error = next((state.error for state in placement.states.values() if state.error), "")
+    if shortage := replica_shortage_reason(view, placement):
+        error, hint = shortage, "bring nodes back online, free up disk space, add nodes or relax placement constraints"
+    else:
+        hint = "`shoal volume ls --cluster`"
+    text = f"volume {placement.spec.name} has {text}{f': {error}' if error else ''}"
+    yield Finding(Kind.REPLICAS, WARNING, placement.spec.name, text, hint)
+
+
+def _describe_shortfall(view: StoreView, placement: VolumePlacement) -> str:
+    current, copies = sum(has_current_replica(placement, id) for id in placement.replicas), placement.spec.copies
+    is_in_initial_sync = (
+        len(placement.replicas) >= copies and view.now < placement.created_at + INITIAL_REPLICATION_GRACE
+    )
+    if current < copies and not is_in_initial_sync:
+        return f"{current or 'none'} of {copies} replicas"
+    if any(is_in_future(state.taken_at, view.now) for state in placement.states.values()):
+        return "a replica whose time lies in the future, so its lag is unknown (check the primary's clock)"
+    lag = replication_lag(view, placement)
+    allowed_lag = MAX_DUMP_LAG if placement.spec.pre_copy else MAX_REPLICATION_LAG
+    if lag is None or lag <= allowed_lag + timedelta(seconds=placement.spec.every // 10**9):
+        return ""
+    return (
+        f"no replica newer than {lag // timedelta(minutes=1)} minutes, so a failover would lose the writes since then"
+    )
+
+
+def _backup_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Finding]:
+    schedule = placement.spec.backup
+    if schedule is None or not schedule.every or placement.pending_removal or is_rehearsal(view):
+        return
+    state = placement.states.get(placement.primary, VolumeState())
+    has_backup = state.backed_up_at != EPOCH
+    age = view.now - (state.backed_up_at if has_backup else placement.created_at)
+    is_overdue = age > 2 * timedelta(seconds=schedule.every / SECOND) and state.backup_started_at == EPOCH
+    has_failed = state.error.startswith(BACKUP_ERROR_PREFIX)
+    if not (is_overdue or has_failed):
+        return
+
+    name = placement.spec.name
+    text = f"volume {name} has no current backup: {state.error or 'the scheduled backup is overdue'}"
+    remedy = f"check `shoal volume target ls`, then run `shoal volume backup {name}`"
+    primary = view.get(Node, placement.primary)
+    alert_subject = node_name(primary) if primary else ""  # the primary's own checks raise the same alert
+    yield Finding(Kind.VOLUME_BACKUP, WARNING, name, text, remedy, alert_subject=alert_subject)
