@@ -1,4 +1,5 @@
-/** Pure functions that compute a status label, tone and reason for tasks, services and nodes. */
+/** Pure functions that label the states of tasks, services and nodes. Problems come from the managers' findings. */
+import { type Finding, findingTone } from "./findings/finding";
 import { inferRetrying } from "./older-messages";
 import type { Node, Service, Task } from "./state";
 import type { Tone } from "./ui/status";
@@ -9,16 +10,30 @@ export interface Health {
   tone: Tone;
   label: string;
   reason: string;
+  findings?: readonly Finding[];
 }
 
-export function nodeHealth(node: Node): Health {
-  const reason = node.reason;
-  if (node.state !== "ready")
-    return { tone: "bad", label: node.state, reason: reason || "The managers cannot reach this node." };
-  if (reason) return { tone: "warn", label: "ready", reason };
-  if (node.availability === "drain") return { tone: "off", label: "drained", reason };
-  if (node.availability === "pause") return { tone: "off", label: "paused", reason };
-  return { tone: "good", label: "ready", reason };
+type State = Pick<Health, "tone" | "label">;
+
+/** Gives a status the tone and reason of its subject's most severe finding. */
+export function applyFindings(status: Health, findings: readonly Finding[]): Health {
+  const worst = findings.find(({ InProgress }) => !InProgress);
+  if (!worst) return status;
+  const label = status.tone === "good" && worst.Level === "error" ? "failing" : status.label;
+  return { tone: findingTone(worst), label, reason: worst.Text, findings };
+}
+
+export function nodeHealth(node: Node, findings: readonly Finding[]): Health {
+  // A replaced node can remain in the list under the same name. Only the one that is down has the `nodes` finding.
+  const own = findings.filter(({ Check }) => (Check === "nodes") === (node.state === "down"));
+  return applyFindings({ ...describeNodeState(node), reason: node.reason }, own);
+}
+
+function describeNodeState(node: Node): State {
+  if (node.state !== "ready") return { tone: "off", label: node.state };
+  if (node.availability === "drain") return { tone: "off", label: "drained" };
+  if (node.availability === "pause") return { tone: "off", label: "paused" };
+  return { tone: "good", label: "ready" };
 }
 
 /** Returns a task's status. `node` is the node it is assigned to, if known. */
@@ -54,52 +69,28 @@ export interface ServiceHealth extends Health {
   desired: number;
 }
 
-/**
- * Returns a service's status as reported by the managers. Managers one release older report none, so it is then
- * computed from `tasks`, the service's current tasks.
- */
-export function serviceHealth(service: Service, tasks: readonly Task[]): ServiceHealth {
-  const {
-    state,
-    why: reason,
-    wanted: desired,
-    done: completed,
-    ...rest
-  } = service.health ?? healthFromTasks(service, tasks);
-  const running = rest.running + completed;
-  const update = service.update?.state ?? "";
-  const status = (tone: Tone, label: string): ServiceHealth => ({ running, desired, tone, label, reason });
-  if (service.stopped) return status(state === "well" ? "off" : "busy", state === "well" ? "stopped" : "stopping");
-  if (service.next && state === "well") return status(reason ? "warn" : "good", rest.running ? "running" : "scheduled");
-  if (!desired) return status("off", service.wanted === 0 ? "scaled to 0" : "no eligible node");
-  const hasMajority = desired > 2 && running * 2 > desired; // with a majority running, most users are unaffected
-  if (service.restarts?.CrashLoop && state !== "failed")
-    return { ...status(hasMajority ? "warn" : "bad", "failing"), reason: service.restarts.LastError };
-  if (service.trial?.asked) return status("warn", "awaiting approval");
-  if (state === "well" && service.port_problem)
-    return { ...status("warn", "port closed"), reason: service.port_problem };
-  if (state === "well") return status("good", completed === desired ? "complete" : "running");
-  if (state === "changing") {
-    if (update === "rollback_started") return status("busy", "rolling back");
-    return status("busy", update === "updating" ? update : "starting");
-  }
-  if (update.endsWith("paused")) return status("bad", update.replace("_", " ").replace(/^paused/, "update paused"));
-  if (state === "failing")
-    return { ...status(hasMajority ? "warn" : "bad", state), reason: reason.replace(/^its tasks keep failing: /, "") };
-  if (running >= desired) return status("warn", "running");
-  return status(hasMajority ? "warn" : "bad", running ? "degraded" : "down");
+export function serviceHealth(service: Service, findings: readonly Finding[]): ServiceHealth {
+  const { why, wanted, running, done } = service.health;
+  const status = applyFindings({ ...describeServiceState(service), reason: why }, findings);
+  return { ...status, running: running + done, desired: wanted };
 }
 
-function healthFromTasks(service: Service, tasks: readonly Task[]): NonNullable<Service["health"]> {
-  const [running, completed] = ["running", "complete"].map(
-    (expected) => tasks.filter(({ state }) => state === expected).length,
-  );
-  const desired = service.wanted ?? tasks.length;
-  return {
-    state: running! + completed! < desired ? "changing" : "well",
-    why: "",
-    wanted: desired,
-    running: running!,
-    done: completed!,
-  };
+function describeServiceState(service: Service): State {
+  const { state, wanted, running, done } = service.health;
+  const isSettled = state === "well";
+  if (service.stopped) return isSettled ? { tone: "off", label: "stopped" } : { tone: "busy", label: "stopping" };
+  if (service.next && isSettled) return { tone: "good", label: running ? "running" : "scheduled" };
+  if (!wanted) return { tone: "off", label: service.wanted === 0 ? "scaled to 0" : "no eligible node" };
+  if (service.trial?.asked) return { tone: "busy", label: "awaiting approval" };
+  if (isSettled) return { tone: "good", label: done === wanted ? "complete" : "running" };
+  return { tone: "busy", label: describeUnsettledService(service) };
+}
+
+function describeUnsettledService({ health, update }: Service): string {
+  if (update?.state === "paused") return "update paused";
+  if (update?.state === "rollback_paused") return "rollback paused";
+  if (health.state === "failing") return "failing";
+  if (health.state !== "changing") return health.running ? "degraded" : "down";
+  if (update?.state === "rollback_started") return "rolling back";
+  return update?.state === "updating" ? "updating" : "starting";
 }

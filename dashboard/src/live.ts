@@ -1,9 +1,10 @@
 /** Cluster state as signals, updated by a single stream. A component that reads `.value` rerenders on changes. */
 import { batch, computed, signal } from "@preact/signals";
 import { streamJson } from "./api";
-import { type ServiceHealth, serviceHealth } from "./health";
+import { findingsOf, invalidateFindings } from "./findings/store";
+import { type Health, type ServiceHealth, nodeHealth, serviceHealth } from "./health";
 import { currentTasks } from "./services/slots";
-import { type Cluster, type WatchMessage, EMPTY_CLUSTER, applyWatchMessages, groupBy } from "./state";
+import { type Cluster, type Node, type WatchMessage, EMPTY_CLUSTER, applyWatchMessages, groupBy } from "./state";
 
 const cluster = signal<Cluster>(EMPTY_CLUSTER);
 
@@ -23,9 +24,11 @@ export const currentTasksByService = computed(
 export const healthByService = computed(() => {
   const result = new Map<string, ServiceHealth>();
   for (const service of services.value.values())
-    result.set(service.id, serviceHealth(service, currentTasksByService.value.get(service.id) ?? []));
+    result.set(service.id, serviceHealth(service, findingsOf("service", service.name)));
   return result;
 });
+
+export const healthOfNode = (node: Node): Health => nodeHealth(node, findingsOf("node", node.name));
 
 /**
  * The stream's state. `waiting`: no data has arrived yet. `lost`: the displayed data is stale, and `retry` is the time
@@ -67,6 +70,7 @@ async function readWatchStream(stop: AbortSignal, onActivity: () => void): Promi
       clearTimeout(idleTimer);
       idleTimer = setTimeout(abortAttempt, IDLE_TIMEOUT_MS);
       if (line.type === "still") continue;
+      if (line.nodes || line.services || line.stacks || "gone" in line) invalidateFindings();
       pending.push(line);
       timer ??= setTimeout(flush, line.type === "all" ? 0 : BATCH_WINDOW_MS + tasks.value.size * BATCH_MS_PER_TASK);
     }

@@ -1,5 +1,6 @@
 import { render } from "preact";
 import { useEffect } from "preact/hooks";
+import { watchFindings } from "./findings/store";
 import { Layout } from "./layout/layout";
 import { watchCluster } from "./live";
 import { Login } from "./login";
@@ -14,6 +15,7 @@ function App() {
     if (!isLoggedIn) return;
     const stop = new AbortController();
     void watchCluster(stop.signal);
+    void watchFindings(stop.signal);
     return () => stop.abort();
   }, [isLoggedIn]);
   if (current) return <Layout />;

@@ -1,13 +1,8 @@
 /** The menu and its pages. Each page is loaded lazily when first opened. */
 import type { ComponentType } from "preact";
+import type { PageProps } from "./router";
 import { canCall } from "./session";
 import type { IconName } from "./ui/icon";
-
-export interface PageProps {
-  /** The path segments after the page name: `["ID"]` for `#/services/ID`. */
-  segments: string[];
-  query: URLSearchParams;
-}
 
 export interface Page {
   path: string;

@@ -4,6 +4,12 @@ import { parseLocation } from "./url";
 
 export { pageUrl } from "./url";
 
+export interface PageProps {
+  /** The path segments after the page name: `["ID"]` for `#/services/ID`. */
+  segments: string[];
+  query: URLSearchParams;
+}
+
 const fragment = signal(location.hash);
 const scrollPositions = new Map<string, number>(); // scroll positions, by URL fragment
 addEventListener("hashchange", () => {

@@ -30,12 +30,11 @@ export interface Service {
   trial?: { since: number; asked: boolean } | null; // canary update; `asked` means it awaits approval
   next?: number; // next scheduled run of a job; 0 if it has no schedule
   restarts?: { Count: number; Truncated: boolean; LastAt: string; LastError: string; CrashLoop: boolean } | null;
-  port_problem?: string; // the tasks do not listen on a published or routed port
   update: { state: string; message: string } | null;
   created: number;
   updated: number;
-  /** Health as computed by the managers. Managers before 0.2.0 omit it. */
-  health?: {
+  /** Health as computed by the managers. */
+  health: {
     state: "well" | "changing" | "troubled" | "failing" | "failed";
     why: string;
     wanted: number;

@@ -140,6 +140,7 @@ def generate_routes(cluster):
                 if expires_at
                 else None,
                 "Pending": i == 1,
+                "Down": i == 2,
                 "Until": expires_at,
                 "Troubles": [
                     *([error] if error else []),
@@ -187,6 +188,26 @@ def generate_volumes(cluster):
     return volumes
 
 
+def generate_status(cluster):
+    """Return the findings about failed services and down nodes, in the format of a 0.3.0 manager."""
+    failures = [("tasks", each["name"], each["health"]["why"]) for each in cluster["services"]]
+    failures += [("nodes", each["name"], each["reason"]) for each in cluster["nodes"]]
+    return {
+        "Services": [{"Name": each["name"], "Stack": each["stack"], "State": ""} for each in cluster["services"]],
+        "Problems": [
+            {
+                "Level": "error",
+                "Check": check,
+                "Subject": name,
+                "Text": f"{name}: {text}",
+                "Remedy": "run `shoal doctor`",
+            }
+            for check, name, text in failures
+            if text
+        ],
+    }
+
+
 class MockDashboardServer:
     """Serves one generated cluster. Tests modify it with `change` and close all watch streams with `close_streams`."""
 
@@ -207,6 +228,7 @@ class MockDashboardServer:
         app.router.add_get(SIGN_IN_PATH, self._provider)
         app.router.add_post(TICKET_PATH, self._ticket)
         app.router.add_get("/shoal/v1/cluster/watch", self._watch)
+        app.router.add_get("/shoal/v1/cluster/status", self._status)
         app.router.add_get("/shoal/v1/cluster/usage", self._usage)
         app.router.add_get("/shoal/v1/cluster/volumes", self._volumes)
         app.router.add_get("/shoal/v1/cluster/stacks/{name}", self._stack)
@@ -290,6 +312,9 @@ class MockDashboardServer:
         finally:
             self.streams.discard(queue)
         return response
+
+    async def _status(self, _request):
+        return web.json_response(generate_status(self.cluster))
 
     async def _web(self, _request):
         return web.json_response(generate_routes(self.cluster))

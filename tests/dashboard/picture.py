@@ -62,7 +62,9 @@ def take_screenshots(page: Page) -> None:
     open_route(page, "services")
     expect(page.get_by_role("row").filter(has_text="running")).to_have_count(8, timeout=TIMEOUT)
     open_route(page, "")
-    expect(page.get_by_text("newsletter_mail keeps failing")).to_be_visible(timeout=TIMEOUT)
+    expect(page.get_by_role("region", name="Problems").get_by_text("its tasks keep failing")).to_be_visible(
+        timeout=TIMEOUT
+    )
     page.wait_for_timeout(CHART_WARMUP)
     page.screenshot(path=REPO / "docs/dashboard.png")
     open_route(page, "logs?stack=shop")

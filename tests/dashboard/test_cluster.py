@@ -54,7 +54,7 @@ def test_overview_lists_failures_first_with_reason(page, services):
     services.create("fine", "--replicas", "2")
     services.create("broken", "--restart-condition", "none", command=(XSS_PAYLOAD,))
     problems = page.get_by_role("region", name="Problems")
-    expect(problems.get_by_role("link").first).to_contain_text("broken is down")
+    expect(problems.get_by_role("link").first).to_contain_text("service broken has 0 of 1 tasks running")
     expect(problems.get_by_role("link").first).to_contain_text("<b>bold</b>")
     assert page.locator("main b, main img").count() == 0
     problems.get_by_role("link").first.click()

@@ -65,7 +65,7 @@ def test_dashboard_handles_10_000_tasks(visit, serve):
     failed = task | {"state": "failed", "error": "exit code 42", "desired": "shutdown"}
     server.run_in_loop(lambda: server.mock.change(tasks=[failed]))
     expect(table.get_by_text("exit code 42")).to_be_visible()
-    assert fetched_urls == []
+    assert [url for url in fetched_urls if not url.endswith("/cluster/status")] == [], "only the findings are polled"
 
 
 def test_lost_connection_is_shown_and_recovers(visit, serve):

@@ -1,6 +1,5 @@
 import { useCallback, useEffect, useState } from "preact/hooks";
-import type { PageProps } from "../pages";
-import { pageUrl } from "../router";
+import { type PageProps, pageUrl } from "../router";
 import { EmptyState } from "../ui/empty-state";
 import { SearchField, matchesSearch, searchText } from "../ui/search-field";
 import { LoadingPage } from "../ui/loading";

@@ -1,6 +1,6 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { sendJson } from "../api";
-import type { PageProps } from "../pages";
+import type { PageProps } from "../router";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
 import { summarizeError } from "../ui/errors";

@@ -1,6 +1,5 @@
 import { sendJson } from "../api";
-import type { Health } from "../health";
-import { healthByService, currentTasksByService } from "../live";
+import { currentTasksByService } from "../live";
 import { pageUrl } from "../router";
 import { isBrowsable } from "../services/links";
 import { canCall, clusterHost } from "../session";
@@ -26,9 +25,6 @@ import {
   routeErrors,
 } from "./routes";
 
-export const healthOf = (route: Route): Health =>
-  routeHealth(route, healthByService.value.get(route.ServiceID)?.running ?? 0);
-
 const dateFormat = new Intl.DateTimeFormat(undefined, { dateStyle: "medium" });
 
 function CalendarDate({ at, text }: { at: string; text: string }) {
@@ -42,7 +38,7 @@ function CalendarDate({ at, text }: { at: string; text: string }) {
 /** Shows one domain, which several weighted services can share. */
 export function RouteDetail({ routes, reload }: { routes: readonly Route[]; reload: () => Promise<void> }) {
   const first = routes[0]!;
-  const { tone, label } = healthOf(first);
+  const { tone, label } = routeHealth(first);
   const fixes: Record<string, string> = Object.assign({}, ...routes.map(({ Steps }) => Steps));
   const renew = async (): Promise<void> => {
     const name = certificateHost(first);

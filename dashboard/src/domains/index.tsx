@@ -1,7 +1,6 @@
 import { useState } from "preact/hooks";
 import { connection } from "../live";
-import type { PageProps } from "../pages";
-import { pageUrl } from "../router";
+import { type PageProps, pageUrl } from "../router";
 import { isBrowsable } from "../services/links";
 import { canCall, clusterHost } from "../session";
 import { EmptyState } from "../ui/empty-state";
@@ -19,6 +18,7 @@ import { formatRate } from "../usage/charts";
 import { useUsage } from "../usage/use-usage";
 import {
   type Route,
+  routeHealth,
   ROUTES_PATH,
   nodeRoutingErrors,
   formatExpiry,
@@ -26,7 +26,7 @@ import {
   formatRouteSettings,
   displayAddress,
 } from "./routes";
-import { RouteDetail, healthOf } from "./detail";
+import { RouteDetail } from "./detail";
 import { useRoutes } from "./use-routes";
 import { WebSettingsDialog } from "./settings";
 
@@ -40,7 +40,7 @@ const ClampedText = ({ text }: { text: string }) => (
 function RouteTable({ routes }: { routes: readonly Route[] }) {
   const usage = useUsage();
   const rows = routes
-    .map((route) => ({ route, health: healthOf(route), requestRate: usage.meanRequestRate(route.Service) }))
+    .map((route) => ({ route, health: routeHealth(route), requestRate: usage.meanRequestRate(route.Service) }))
     .filter(({ route, health }) =>
       matchesSearch(
         searchText(),

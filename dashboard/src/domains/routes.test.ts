@@ -35,18 +35,13 @@ test("node errors are reported once, not for each route", () => {
   expect(routeErrors({ ...shop, Troubles: ["error from an older manager"] })).toEqual(["error from an older manager"]);
 });
 
-test("a route is down only if it cannot serve requests", () => {
-  const tone = (overrides: Partial<Route>, running = 1) =>
-    routeHealth({ ...shop, Troubles: ["something"], ...overrides }, running).tone;
-  expect(routeHealth(shop, 0).tone).toBe("good");
-  expect(routeHealth({ ...shop, Settings: { Maintenance: true } }, 1).label).toBe("in maintenance");
-  expect(routeHealth({ ...shop, Troubles: ["no task is ready"], Down: true }, 1).label).toBe("down");
-  expect(tone({})).toBe("warn");
-  expect(tone({}, 0)).toBe("bad");
-  expect(tone({ Settings: { Redirect: "https://example.com" } }, 0)).toBe("warn");
-  expect(tone({ Until: null })).toBe("bad");
-  expect(tone({ Until: null, Pending: true })).toBe("busy");
-  expect(tone({ Until: null, Settings: { TLS: "off" } })).toBe("warn");
+test("a route is down only if the managers report that", () => {
+  const label = (overrides: Partial<Route>) => routeHealth({ ...shop, Troubles: ["something"], ...overrides }).label;
+  expect(routeHealth(shop).tone).toBe("good");
+  expect(label({ Troubles: [], Settings: { Maintenance: true } })).toBe("in maintenance");
+  expect(label({ Down: true })).toBe("down");
+  expect(label({ Until: null })).toBe("needs attention");
+  expect(label({ Until: null, Pending: true })).toBe("starting");
 });
 
 test("a certificate shows its issuer and expiry", () => {

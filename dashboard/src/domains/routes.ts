@@ -29,18 +29,15 @@ export interface Route {
 export const routeErrors = ({ Troubles, Nodes = {} }: Route): string[] =>
   Troubles.slice(0, Troubles.length - Object.keys(Nodes).length);
 
-/** Returns a route's status. `running` is the number of running tasks of its service. */
-export function routeHealth(route: Route, running: number): Health {
+/** Labels the managers' verdict on a route. */
+export function routeHealth(route: Route): Health {
   const reason = routeErrors(route).join("; ");
   if (!reason && route.Settings?.["Maintenance"])
-    return { tone: "warn", label: "in maintenance", reason: "every request gets status 503" };
+    return { tone: "off", label: "in maintenance", reason: "every request gets status 503" };
   if (!reason) return { tone: "good", label: "healthy", reason };
-  const isDown = route.Down ?? (!running && !route.Settings?.["Redirect"]);
-  if (isDown) return { tone: "bad", label: "down", reason };
+  if (route.Down) return { tone: "bad", label: "down", reason };
   if (route.Pending) return { tone: "busy", label: "starting", reason };
-  return needsCertificate(route) && !route.Until
-    ? { tone: "bad", label: "down", reason }
-    : { tone: "warn", label: "needs attention", reason };
+  return { tone: "warn", label: "needs attention", reason };
 }
 
 /** Strips the scheme from a URL, as the route list does. */

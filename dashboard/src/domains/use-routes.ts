@@ -1,4 +1,5 @@
 import { useEffect } from "preact/hooks";
+import { findings } from "../findings/store";
 import { healthByService } from "../live";
 import { useEvents, useFetch } from "../ui/data-hooks";
 import { type Route, ROUTES_PATH } from "./routes";
@@ -9,7 +10,7 @@ export function useRoutes(): { routes: Route[] | null; error: string; reload: ()
   useEvents(["service", "node", "certificate"], reload);
   const running = routes?.map(({ ServiceID }) => healthByService.value.get(ServiceID)?.running).join();
   useEffect(() => {
-    if (running) void reload(); // tasks emit no events
-  }, [running]);
+    if (running) void reload(); // tasks and findings emit no events
+  }, [running, findings.value]);
   return { routes, error, reload };
 }

@@ -1,6 +1,5 @@
 import { useEffect, useMemo, useState } from "preact/hooks";
-import type { PageProps } from "../pages";
-import { pageUrl, replaceUrl } from "../router";
+import { type PageProps, pageUrl, replaceUrl } from "../router";
 import { canCall } from "../session";
 import { Dialog } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";

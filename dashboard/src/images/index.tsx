@@ -1,4 +1,4 @@
-import type { PageProps } from "../pages";
+import type { PageProps } from "../router";
 import { canCall } from "../session";
 import { CREDENTIALS_PATH, RegistryCredentials } from "./credentials";
 import { Repositories } from "./repositories";

@@ -1,8 +1,8 @@
 import { signal } from "@preact/signals";
 import { type ComponentType } from "preact";
 import { useEffect } from "preact/hooks";
-import { type Page, type PageProps, pages } from "../pages";
-import { pageUrl, currentLocation } from "../router";
+import { type Page, pages } from "../pages";
+import { type PageProps, pageUrl, currentLocation } from "../router";
 import { EmptyState } from "../ui/empty-state";
 import { PageHeader } from "../ui/page-header";
 

@@ -1,7 +1,6 @@
 import { useRef } from "preact/hooks";
 import { connection, services, tasks } from "../live";
-import type { PageProps } from "../pages";
-import { pageUrl, replaceUrl } from "../router";
+import { type PageProps, pageUrl, replaceUrl } from "../router";
 import { EmptyState } from "../ui/empty-state";
 import { PageHeader } from "../ui/page-header";
 import { TaskSelector, STACK_PREFIX } from "../ui/task-selector";

@@ -1,6 +1,7 @@
+import { FindingNotices } from "../findings/list";
 import { sendJson } from "../api";
-import { TERMINAL_STATES, nodeHealth } from "../health";
-import { tasksByNode } from "../live";
+import { TERMINAL_STATES } from "../health";
+import { healthOfNode, tasksByNode } from "../live";
 import { navigate, pageUrl } from "../router";
 import { canManage } from "../session";
 import type { Node } from "../state";
@@ -10,7 +11,6 @@ import { EmptyState } from "../ui/empty-state";
 import { PropertyList } from "../ui/property-list";
 import { PageHeader } from "../ui/page-header";
 import { Status } from "../ui/status";
-import { Notice } from "../ui/notice";
 import { runWithToast } from "../ui/toast";
 import { formatCount, formatBytes } from "../ui/units";
 import { NodeCharts } from "../usage/charts";
@@ -71,18 +71,18 @@ function Actions({ node, running }: { node: Node; running: number }) {
 }
 
 export function NodeDetail({ node }: { node: Node }) {
-  const { tone, label, reason } = nodeHealth(node);
+  const health = healthOfNode(node);
   const tasks = (tasksByNode.value.get(node.id) ?? []).filter((task) => !TERMINAL_STATES.has(task.state));
   return (
     <>
       <PageHeader
         title={node.name}
         breadcrumbs={[{ title: "Nodes", href: pageUrl("nodes") }]}
-        note={<Status tone={tone}>{label}</Status>}
+        note={<Status tone={health.tone}>{health.label}</Status>}
       >
         {canManage() && <Actions node={node} running={tasks.length} />}
       </PageHeader>
-      {reason && <Notice tone={tone}>{reason}</Notice>}
+      <FindingNotices health={health} />
       <PropertyList
         items={[
           ["Role", node.leader ? "manager (leader)" : node.role],

@@ -1,8 +1,6 @@
 import { useState } from "preact/hooks";
-import { nodeHealth } from "../health";
-import { connection, nodes, tasksByNode } from "../live";
-import type { PageProps } from "../pages";
-import { pageUrl } from "../router";
+import { healthOfNode, connection, nodes, tasksByNode } from "../live";
+import { type PageProps, pageUrl } from "../router";
 import { canCall } from "../session";
 import type { Node } from "../state";
 import { EmptyState } from "../ui/empty-state";
@@ -22,7 +20,7 @@ const countRunningTasks = (node: Node): number =>
 
 function NodeTable() {
   const rows = [...nodes.value.values()]
-    .map((node) => ({ ...node, health: nodeHealth(node), running: countRunningTasks(node) }))
+    .map((node) => ({ ...node, health: healthOfNode(node), running: countRunningTasks(node) }))
     .filter(({ name, address, role, health }) =>
       matchesSearch(searchText(), name, address, role, health.label, health.reason),
     )

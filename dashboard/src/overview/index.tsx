@@ -1,77 +1,45 @@
-import { computed, signal } from "@preact/signals";
-import { useEffect, useState } from "preact/hooks";
+import { computed } from "@preact/signals";
+import { findingTone } from "../findings/finding";
+import { FindingList } from "../findings/list";
+import { findings, findingsError } from "../findings/store";
 import { connection, healthByService, nodes, currentTasksByService, services, stacks } from "../live";
-import type { PageProps } from "../pages";
-import { pageUrl } from "../router";
+import { type PageProps, pageUrl } from "../router";
 import { StackTable } from "../stacks/list";
 import { EmptyState } from "../ui/empty-state";
-import { summarizeError } from "../ui/errors";
 import { LoadingPage } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
-import { Status } from "../ui/status";
+import { Status, type Tone } from "../ui/status";
 import { TaskTooltip } from "../ui/task-grid";
 import { formatCount } from "../ui/units";
-import type { Route } from "../domains/routes";
-import { useRoutes } from "../domains/use-routes";
-import type { Volume } from "../volumes/cluster";
-import { useVolumesWithLosses } from "../volumes/use-volumes";
 import { NodeCard } from "./node-card";
 import "./overview.css";
 import { groupTasksByNode } from "./task-groups";
-import { findProblems } from "./problems";
 import { RecentDeploys } from "./recent-deploys";
 
-const COLLAPSED_PROBLEM_COUNT = 8; // problems shown until the user expands the list
 const MAX_STACKS = 8;
 const MAX_NODES_BESIDE_DEPLOYS = 6; // more nodes get the full width
 
-const routes = signal<readonly Route[]>([]);
-const volumesWithLosses = signal<readonly Volume[]>([]);
-const problems = computed(() =>
-  findProblems(
-    nodes.value.values(),
-    services.value.values(),
-    healthByService.value,
-    routes.value,
-    volumesWithLosses.value,
-  ),
-);
 const nodeCards = computed(() => groupTasksByNode(nodes.value, services.value, currentTasksByService.value));
 
+function summarizeFindings(): [Tone, string] {
+  if (findingsError.value) return ["warn", "The status is unknown"];
+  if (!findings.value) return ["busy", "Checking for problems"];
+  const problems = findings.value.filter(({ InProgress }) => !InProgress);
+  if (problems[0])
+    return [findingTone(problems[0]), `${formatCount(problems.length, "problem needs", "problems need")} attention`];
+  return findings.value.length ? ["busy", "Not ready yet"] : ["good", "Cluster is healthy"];
+}
+
 function ProblemList() {
-  const [expanded, setExpanded] = useState(false);
-  const loaded = useRoutes();
-  useEffect(() => void (routes.value = loaded.routes ?? []), [loaded.routes]);
-  const volumes = useVolumesWithLosses();
-  useEffect(() => void (volumesWithLosses.value = volumes ?? []), [volumes]);
-  const list = problems.value;
-  const title = list.length
-    ? `${formatCount(list.length, "problem needs", "problems need")} attention`
-    : "Cluster is healthy";
+  const [tone, title] = summarizeFindings();
   return (
     <section class="overview-problems" aria-label="Problems">
       <h2>
-        <Status tone={list[0]?.tone ?? "good"} />
+        <Status tone={tone} />
         {title}
       </h2>
-      <ul>
-        {(expanded ? list : list.slice(0, COLLAPSED_PROBLEM_COUNT)).map((problem) => (
-          <li key={problem.key}>
-            <a href={problem.href}>
-              <Status tone={problem.tone} />
-              <strong>{problem.title}</strong>
-              <span class="reason" title={problem.reason}>
-                {summarizeError(problem.reason)}
-              </span>
-            </a>
-          </li>
-        ))}
-      </ul>
-      {list.length > COLLAPSED_PROBLEM_COUNT && (
-        <button class="quiet" onClick={() => setExpanded(!expanded)}>
-          {expanded ? "Show less" : `Show ${list.length - COLLAPSED_PROBLEM_COUNT} more`}
-        </button>
-      )}
+      {findingsError.value && <p class="hint">{findingsError.value}</p>}
+      <FindingList />
     </section>
   );
 }

@@ -1,5 +1,5 @@
 import { memo } from "preact/compat";
-import { nodeHealth } from "../health";
+import { healthOfNode } from "../live";
 import { pageUrl } from "../router";
 import type { Node, Task } from "../state";
 import { Status } from "../ui/status";
@@ -37,7 +37,7 @@ interface Props {
 /** Shows a node with its tasks, or the unassigned tasks if there is no node. */
 export const NodeCard = memo(
   function NodeCard({ node, tasks, columns }: Props) {
-    const { tone, label } = node ? nodeHealth(node) : { tone: "warn" as const, label: "" };
+    const { tone, label } = node ? healthOfNode(node) : { tone: "warn" as const, label: "" };
     return (
       <article class={`overview-card ${tone}`}>
         <h3>

@@ -1,6 +1,6 @@
-/** Pure functions that select and order the tasks in each node's box. */
+/** Selects and orders the tasks in each node's box. */
 import type { Node, Service, Task } from "../state";
-import { nodeHealth } from "../health";
+import { healthOfNode } from "../live";
 import { TONE_RANK, compareNames } from "../ui/order";
 
 export interface TaskGroup {
@@ -19,7 +19,7 @@ export function groupTasksByNode(
     for (const task of currentTasks.get(service.id) ?? []) (byNode.get(task.node) ?? byNode.get("")!).push(task);
   const unassigned = byNode.get("")!;
   const sorted = [...nodes.values()]
-    .map((node) => ({ node, rank: TONE_RANK[nodeHealth(node).tone] }))
+    .map((node) => ({ node, rank: TONE_RANK[healthOfNode(node).tone] }))
     .sort((a, b) => a.rank - b.rank || compareNames(a.node.name, b.node.name))
     .map(({ node }) => ({ node, tasks: byNode.get(node.id)! }));
   return unassigned.length ? [{ node: undefined, tasks: unassigned }, ...sorted] : sorted;

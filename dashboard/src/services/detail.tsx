@@ -1,4 +1,5 @@
 import { useState } from "preact/hooks";
+import { FindingNotices } from "../findings/list";
 import { sendJson } from "../api";
 import { healthByService, currentTasksByService, tasksByService } from "../live";
 import { navigate, pageUrl } from "../router";
@@ -9,7 +10,6 @@ import { EmptyState } from "../ui/empty-state";
 import { PropertyList } from "../ui/property-list";
 import { PageHeader } from "../ui/page-header";
 import { Status } from "../ui/status";
-import { ReasonNotice } from "../ui/notice";
 import { RelativeTime, AbsoluteTime } from "../ui/time";
 import { runWithToast } from "../ui/toast";
 import { TaskCharts, WebCharts } from "../usage/charts";
@@ -117,7 +117,7 @@ export function ServiceDetail({ service }: { service: Service }) {
       >
         <Actions service={service} running={state.running} />
       </PageHeader>
-      {state.reason && <ReasonNotice tone={state.tone} reason={state.reason} />}
+      <FindingNotices health={state} />
       <PropertyList
         items={[
           ["Image", <span class="mono">{stripDigest(service.image)}</span>],
@@ -129,7 +129,7 @@ export function ServiceDetail({ service }: { service: Service }) {
           ["Recent restarts", service.restarts && <RecentRestarts restarts={service.restarts} />],
           ["Updated", <RelativeTime at={service.updated} />],
           ["Created", <RelativeTime at={service.created} />],
-          ["Last update", service.update?.message !== state.reason && service.update?.message],
+          ["Last update", service.update?.message !== service.health.why && service.update?.message],
         ]}
       />
       <TaskCharts tasks={(currentTasksByService.value.get(service.id) ?? []).map((task) => task.id)} />

@@ -1,6 +1,5 @@
 import { connection, services } from "../live";
-import type { PageProps } from "../pages";
-import { pageUrl } from "../router";
+import { type PageProps, pageUrl } from "../router";
 import { EmptyState } from "../ui/empty-state";
 import { SearchField, searchText } from "../ui/search-field";
 import { LoadingPage } from "../ui/loading";

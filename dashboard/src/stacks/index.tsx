@@ -1,6 +1,5 @@
 import { connection, stacks } from "../live";
-import type { PageProps } from "../pages";
-import { pageUrl } from "../router";
+import { type PageProps, pageUrl } from "../router";
 import { canCall } from "../session";
 import { EmptyState } from "../ui/empty-state";
 import { SearchField, searchText } from "../ui/search-field";

@@ -1,6 +1,6 @@
 import { TERMINAL_STATES, taskHealth } from "../health";
 import { connection, nodes, currentTasksByService, tasks } from "../live";
-import type { PageProps } from "../pages";
+import type { PageProps } from "../router";
 import type { Task } from "../state";
 import { SegmentedControl } from "../ui/segmented-control";
 import { EmptyState } from "../ui/empty-state";

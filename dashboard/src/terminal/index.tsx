@@ -1,8 +1,7 @@
 import { signal } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { connection, services, tasks } from "../live";
-import type { PageProps } from "../pages";
-import { pageUrl, replaceUrl } from "../router";
+import { type PageProps, pageUrl, replaceUrl } from "../router";
 import type { Task } from "../state";
 import { EmptyState } from "../ui/empty-state";
 import { PageHeader } from "../ui/page-header";

@@ -17,10 +17,10 @@ export function Notice({ tone, fix, children }: { tone: Tone; fix?: string; chil
 }
 
 /** Renders the reason for a service's or task's status. For a crash, the last line of output comes first. */
-export function ReasonNotice({ tone, reason }: { tone: Tone; reason: string }) {
+export function ReasonNotice({ tone, reason, fix }: { tone: Tone; reason: string; fix?: string }) {
   const { summary, earlierLines } = parseTaskError(reason);
   return (
-    <Notice tone={tone}>
+    <Notice tone={tone} fix={fix}>
       {summary}
       {earlierLines.length > 0 && (
         <code class="earlier-output">{["Preceding output:", ...earlierLines].join("\n")}</code>

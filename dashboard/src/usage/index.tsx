@@ -1,6 +1,5 @@
 import { connection, nodes, currentTasksByService, services } from "../live";
-import type { PageProps } from "../pages";
-import { pageUrl } from "../router";
+import { type PageProps, pageUrl } from "../router";
 import { Chart } from "../ui/chart";
 import { SegmentedControl } from "../ui/segmented-control";
 import { EmptyState } from "../ui/empty-state";

@@ -15,7 +15,7 @@ const data: Volume = {
 
 test("the most important condition determines the status", () => {
   const describeHealth = (change: Partial<Volume>): string => {
-    const { tone, label, reason } = volumeHealth({ ...data, ...change });
+    const { tone, label, reason } = volumeHealth({ ...data, ...change }, []);
     return `${tone} ${label}: ${reason}`;
   };
   const Aside = [{ Node: "db2", Name: "shop_data.before-2" }];
@@ -23,21 +23,21 @@ test("the most important condition determines the status", () => {
   const Nodes = [{ Name: "db1", State: "down" }];
   expect(describeHealth({})).toBe("good replicated: ");
   expect(describeHealth({ Aside })).toBe(
-    "warn leftover data: from before a restore or failover: shop_data.before-2 on db2",
+    "off leftover data: from before a restore or failover: shop_data.before-2 on db2",
   );
   expect(describeHealth({ Aside, Copies: data.Copies!.slice(1) })).toBe("busy replicating: 1 of 2 replicas");
-  expect(describeHealth({ Aside, Trouble })).toBe(`warn degraded: ${Trouble}`);
+  expect(describeHealth({ Aside, Trouble })).toBe(`busy degraded: ${Trouble}`);
   expect(describeHealth({ Trouble, Moving: "db2", Closed: true })).toBe(
     "busy moving to db2: services are stopped for the final sync",
   );
   const Losses = [{ At: "2026-01-01T00:02:00Z", Message: "resumed from a replica", Next: "" }];
-  expect(describeHealth({ Trouble, Losses })).toBe("bad data lost: resumed from a replica");
-  expect(describeHealth({ Trouble, Nodes })).toBe("bad unavailable: primary node db1 is down");
+  expect(describeHealth({ Trouble, Losses })).toBe("off data lost: resumed from a replica");
+  expect(describeHealth({ Trouble, Nodes })).toBe("off unavailable: primary node db1 is down");
 });
 
 test("local volumes unknown to the managers are included", () => {
   expect(mergeVolumes([data], ["shop_data", "new"], "db1")).toEqual([data, localVolume("new", "db1")]);
-  expect(volumeHealth(localVolume("new", "db1")).label).toBe("available");
+  expect(volumeHealth(localVolume("new", "db1"), []).label).toBe("available");
 });
 
 test("the snapshot time is that of the newest replica", () => {

@@ -1,5 +1,6 @@
 /** API types and pure status helpers for the volumes of all nodes, as the managers report them. */
-import type { Tone } from "../ui/status";
+import type { Finding } from "../findings/finding";
+import { type Health, applyFindings } from "../health";
 import { formatCount } from "../ui/units";
 
 export interface Replica {
@@ -64,29 +65,27 @@ export function primaryState({ Home, HomeState, Nodes }: Volume): string | undef
   return Home ? (HomeState ?? Nodes.find(({ Name }) => Name === Home)?.State) : undefined;
 }
 
-export interface VolumeHealth {
-  tone: Tone;
-  label: string;
-  reason: string;
+export function volumeHealth(volume: Volume, findings: readonly Finding[]): Health {
+  return applyFindings(describeVolumeState(volume), findings);
 }
 
-/** Returns the volume's status. The most important condition takes precedence. */
-export function volumeHealth(volume: Volume): VolumeHealth {
+/** Labels the volume's state. The most important condition takes precedence. */
+function describeVolumeState(volume: Volume): Health {
   const { Home, Wanted = 0, Copies = [], Aside = [], Moving, Closed, Note, Trouble } = volume;
   const state = primaryState(volume);
   const readyReplicas = Copies.filter(({ Taken }) => Taken).length;
   if (state && state !== "ready")
-    return { tone: "bad", label: "unavailable", reason: `primary node ${Home} is ${state}` };
+    return { tone: "off", label: "unavailable", reason: `primary node ${Home} is ${state}` };
   if (volume.RevertTo) return { tone: "busy", label: "reverting", reason: `switching to ${volume.RevertTo}` };
   const loss = volume.Losses?.at(-1);
-  if (loss) return { tone: "bad", label: "data lost", reason: loss.Message };
+  if (loss) return { tone: "off", label: "data lost", reason: loss.Message };
   if (Moving) {
     const reason = Closed
       ? "services are stopped for the final sync"
       : Trouble || "services keep running while data is copied";
     return { tone: "busy", label: `moving to ${Moving}`, reason };
   }
-  if (Trouble || Note) return { tone: "warn", label: "degraded", reason: Trouble || Note || "" };
+  if (Trouble || Note) return { tone: "busy", label: "degraded", reason: Trouble || Note || "" };
   if (readyReplicas < Wanted)
     return {
       tone: "busy",
@@ -95,7 +94,7 @@ export function volumeHealth(volume: Volume): VolumeHealth {
     };
   if (Aside.length) {
     const names = Aside.map(({ Name, Node }) => `${Name} on ${Node}`).join(", ");
-    return { tone: "warn", label: "leftover data", reason: `from before a restore or failover: ${names}` };
+    return { tone: "off", label: "leftover data", reason: `from before a restore or failover: ${names}` };
   }
   return { tone: "good", label: Wanted ? "replicated" : "available", reason: "" };
 }

@@ -1,4 +1,5 @@
 import { useState } from "preact/hooks";
+import { findingsOf } from "../findings/store";
 import { sendJson } from "../api";
 import { BackupList } from "../backups/list";
 import { navigate, pageUrl } from "../router";
@@ -35,7 +36,7 @@ async function remove({ Name, Home, Nodes }: Volume): Promise<boolean> {
 export function VolumeDetail({ volume, consumers, reload }: Props) {
   const [open, setOpen] = useState<"move" | "backup" | "">("");
   const [backupListKey, setBackupListKey] = useState(0); // a new key reloads the list
-  const { tone, label, reason } = volumeHealth(volume);
+  const { tone, label, reason } = volumeHealth(volume, findingsOf("volume", volume.Name));
   const {
     Name,
     Home,

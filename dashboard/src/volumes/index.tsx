@@ -1,6 +1,6 @@
 import { useMemo, useState } from "preact/hooks";
-import type { PageProps } from "../pages";
-import { pageUrl } from "../router";
+import { findingsOf } from "../findings/store";
+import { type PageProps, pageUrl } from "../router";
 import { canCall, session } from "../session";
 import { type ContainerReferences, type Reference, findConsumers, referencesPath } from "../resources/consumers";
 import { EmptyState } from "../ui/empty-state";
@@ -99,7 +99,11 @@ export function VolumeTable({
   consumersOf: (volume: Volume) => Consumer[];
 }) {
   const rows = volumes
-    .map((volume) => ({ ...volume, state: volumeHealth(volume), users: consumersOf(volume) }))
+    .map((volume) => ({
+      ...volume,
+      state: volumeHealth(volume, findingsOf("volume", volume.Name)),
+      users: consumersOf(volume),
+    }))
     .filter((volume) =>
       matchesSearch(
         searchText(),

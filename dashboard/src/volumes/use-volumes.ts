@@ -11,13 +11,6 @@ interface LocalVolumes {
   Volumes: { Name: string }[] | null;
 }
 
-/** Returns the live list of volumes with an unacknowledged data loss. */
-export function useVolumesWithLosses(): Volume[] | null {
-  const [volumes, , reload] = useFetch<Volume[]>(`${VOLUMES_PATH}?lost=1`);
-  useEvents(["volume", "node"], reload);
-  return volumes;
-}
-
 /** Returns the live list of volumes visible to the user. Local volumes come from this node, not from the managers. */
 export function useVolumes(): { volumes: Volume[] | null; error: string; reload: () => Promise<void> } {
   const [cluster, error, reloadCluster] = useFetch<Volume[]>(VOLUMES_PATH);

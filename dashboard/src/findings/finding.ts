@@ -1,0 +1,45 @@
+/** The managers' findings, as `shoal status` lists them. Only they determine whether something needs attention. */
+import type { Tone } from "../ui/status";
+
+export type SubjectType = "service" | "stack" | "volume" | "node" | "cluster";
+
+export interface Finding {
+  Level: "error" | "warning";
+  Check: string;
+  Subject: string; // the name of the affected object
+  Text: string;
+  Remedy: string;
+  SubjectType: SubjectType;
+  Stack: string;
+  InProgress: boolean; // part of every deploy, such as a service that is starting
+}
+
+type AddedField = "SubjectType" | "Stack" | "InProgress"; // managers up to 0.3.0 omit these
+type ReportedFinding = Omit<Finding, AddedField> & Partial<Pick<Finding, AddedField>>;
+
+export interface StatusResponse {
+  Problems: ReportedFinding[];
+  Services: { Name: string; Stack: string; State: string }[];
+}
+
+export function parseFindings({ Problems, Services }: StatusResponse): Finding[] {
+  const services = new Map(Services.map((service) => [service.Name, service]));
+  return Problems.map((finding) => {
+    const SubjectType = inferSubjectType(finding, services.has(finding.Subject));
+    const service = SubjectType === "service" ? services.get(finding.Subject) : undefined;
+    const Stack = SubjectType === "stack" ? finding.Subject : (service?.Stack ?? "");
+    return { SubjectType, Stack, InProgress: service?.State === "starting", ...finding };
+  });
+}
+
+function inferSubjectType({ Check, Subject }: ReportedFinding, isServiceName: boolean): SubjectType {
+  if (!Subject) return "cluster";
+  if (Check === "deploy") return "stack";
+  if (["nodes", "disk", "firewall"].includes(Check)) return "node";
+  return isServiceName ? "service" : "volume";
+}
+
+export function findingTone({ Level, InProgress }: Finding): Tone {
+  if (Level === "error") return "bad";
+  return InProgress ? "busy" : "warn";
+}

@@ -1,0 +1,62 @@
+import { useState } from "preact/hooks";
+import type { Health } from "../health";
+import { nodes, services } from "../live";
+import { pageUrl } from "../router";
+import { summarizeError } from "../ui/errors";
+import { ReasonNotice } from "../ui/notice";
+import { Status } from "../ui/status";
+import { SuggestedFix } from "../ui/suggested-fix";
+import { type Finding, findingTone } from "./finding";
+import "./findings.css";
+import { findings } from "./store";
+
+const COLLAPSED_COUNT = 5; // findings shown until the user expands the list
+
+function subjectUrl({ SubjectType, Subject }: Finding): string | undefined {
+  if (SubjectType === "cluster") return undefined;
+  const page = `${SubjectType}s`;
+  if (SubjectType === "stack" || SubjectType === "volume") return pageUrl(page, Subject);
+  const candidates = SubjectType === "node" ? nodes.value : services.value;
+  const subject = [...candidates.values()].find(({ name }) => name === Subject);
+  return subject && pageUrl(page, subject.id);
+}
+
+/** Lists all findings, or those of one stack, with links to their subjects. */
+export function FindingList({ stack }: { stack?: string }) {
+  const [isExpanded, setExpanded] = useState(false);
+  const list = (findings.value ?? []).filter((finding) => stack === undefined || finding.Stack === stack);
+  if (!list.length) return null;
+  return (
+    <div class="findings">
+      <ul>
+        {(isExpanded ? list : list.slice(0, COLLAPSED_COUNT)).map((finding) => (
+          <li>
+            <Status tone={findingTone(finding)} />
+            <a href={subjectUrl(finding)} title={finding.Text}>
+              {summarizeError(finding.Text)}
+            </a>
+            {finding.Remedy && <SuggestedFix step={finding.Remedy} />}
+          </li>
+        ))}
+      </ul>
+      {list.length > COLLAPSED_COUNT && (
+        <button class="quiet" onClick={() => setExpanded(!isExpanded)}>
+          {isExpanded ? "Show less" : `Show ${list.length - COLLAPSED_COUNT} more`}
+        </button>
+      )}
+    </div>
+  );
+}
+
+/** Shows the findings on their subject's own page. Without any, it shows the reason for the subject's status. */
+export function FindingNotices({ health }: { health: Health }) {
+  const list = health.findings ?? [];
+  if (!list.length) return health.reason ? <ReasonNotice tone={health.tone} reason={health.reason} /> : null;
+  return (
+    <>
+      {list.map((finding) => (
+        <ReasonNotice tone={findingTone(finding)} reason={finding.Text} fix={finding.Remedy} />
+      ))}
+    </>
+  );
+}

@@ -1,0 +1,36 @@
+import { expect, test } from "vitest";
+import { type Finding, parseFindings } from "./findings/finding";
+import { serviceHealth, taskHealth } from "./health";
+import type { Service, Task } from "./state";
+
+const service = (state: string, running: number, overrides: Partial<Service> = {}): Service =>
+  ({ wanted: 2, health: { state, why: "", wanted: 2, running, done: 0 }, ...overrides }) as Service;
+const finding = (Level: string): Finding => ({ Level, Text: "cause" }) as Finding;
+
+test("only findings determine whether a service needs attention", () => {
+  const failing = { tone: "bad", label: "failing", reason: "cause" };
+  expect(serviceHealth(service("well", 2), [finding("error")])).toMatchObject(failing);
+  expect(serviceHealth(service("failed", 1), [finding("warning")])).toMatchObject({ tone: "warn", label: "degraded" });
+  expect(serviceHealth(service("failed", 1), []).tone).toBe("busy");
+});
+
+test("stopped and scheduled services have their own labels", () => {
+  expect(serviceHealth(service("well", 0, { stopped: true }), [])).toMatchObject({ tone: "off", label: "stopped" });
+  expect(serviceHealth(service("changing", 1, { stopped: true }), []).label).toBe("stopping");
+  expect(serviceHealth(service("well", 0, { next: 1 }), [])).toMatchObject({ tone: "good", label: "scheduled" });
+});
+
+test("a task that waits to restart after a crash is not shown as ready", () => {
+  const task = { state: "ready", error: "task: non-zero exit (1); retrying at 10:00:00 UTC" } as Task;
+  expect(taskHealth(task)).toMatchObject({ tone: "warn", label: "restarting" });
+});
+
+test("the findings of a 0.3.0 manager are assigned to their subjects", () => {
+  const subjects = { tasks: "shop_web", deploy: "shop", volumes: "shop_data", nodes: "db1", quorum: "" };
+  const findings = parseFindings({
+    Problems: Object.entries(subjects).map(([Check, Subject]) => ({ ...finding("warning"), Check, Subject })),
+    Services: [{ Name: "shop_web", Stack: "shop", State: "starting" }],
+  });
+  expect(findings.map(({ SubjectType }) => SubjectType)).toEqual(["service", "stack", "volume", "node", "cluster"]);
+  expect(findings[0]).toMatchObject({ Stack: "shop", InProgress: true });
+});
