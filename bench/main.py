@@ -62,6 +62,7 @@ BENCHMARKS = (
     "context",
     "up",
     "deploy",
+    "backend_release",
     "project_files",
     "remote_up",
     "follow",

@@ -1,21 +1,25 @@
 """Deploys an application, and tracks the notes that its visitors are entitled to find."""
 
+import json
 import shutil
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import count
 from pathlib import Path
 
 from examples.lab.host import Host
-from tests.apps.visitors import REQUEST_ERRORS, CeleryVisitor, Visitor, WebSocketVisitor, WordPressVisitor
-from tests.harness.lab import ClusterLab
+from tests.apps.traffic import Traffic, send_traffic
+from tests.apps.visitors import REQUEST_ERRORS, CeleryVisitor, PhpVisitor, Visitor, WebSocketVisitor, WordPressVisitor
+from tests.harness.lab import ClusterLab, call_host_api
 from tests.harness.netns import run_in_netns
 from tests.harness.wait import until
 from tests.projects.project import Project, Target
 
 # Covers a failover, but not the 15 minutes after which Linux gives up a dead connection.
 RECOVERY_TIMEOUT = 150  # seconds
+UPLOADS_PORT = 8006  # published in addition to the route
 _PROJECTS = Path(__file__).parent / "projects"
 _serial_numbers = count(1000)
 
@@ -40,12 +44,21 @@ DEFINITIONS = {
     ),
     "sqlite": Definition("sqlite", 8004),
     "websocket": Definition("websocket", 80, WebSocketVisitor),
+    "php": Definition("php", 8005, PhpVisitor, source_file="fpm.conf"),
+    "php-uploads": Definition(
+        "php",
+        80,
+        PhpVisitor,
+        source_file="fpm.conf",
+        variables={"COMPOSE_FILE": "compose.yaml:uploads.yaml", "PUBLISHED_PORT": str(UPLOADS_PORT)},
+    ),
 }
 
 
 class Application:
     def __init__(self, lab: ClusterLab, name: str, home: Path) -> None:
         definition = DEFINITIONS[name]
+        self.definition = definition
         self._outside = Path(f"/proc/{lab.rack.require_init().pid}/ns/net")
         self._visitor = definition.visitor(lambda: self.project.target.hosts[0].ip, f"{name}.internal", definition.port)
         self.project = Project(Target(lab.hosts, is_local=False), name, home / name, home, command_timeout=600)
@@ -54,8 +67,21 @@ class Application:
         self.notes: set[str] = set()
 
         shutil.copytree(_PROJECTS / definition.project, self.project.directory)
-        variables = {"PORT": definition.port, **definition.variables}
-        self.project.write({".env": "".join(f"{key}={value}\n" for key, value in variables.items())})
+        self._variables = dict(definition.variables)
+        self.set_variable("PORT", str(definition.port))
+
+    def set_variable(self, name: str, value: str) -> None:
+        self._variables[name] = value
+        self.project.write({".env": "".join(f"{key}={text}\n" for key, text in self._variables.items())})
+
+    @property
+    def has_traffic(self) -> bool:
+        return self.definition.visitor is PhpVisitor
+
+    def send_traffic(self, port: int = 0) -> AbstractContextManager[Traffic]:
+        hostname = f"{self.project.name}.internal"
+        visitor = PhpVisitor(lambda: self.project.target.hosts[0].ip, hostname, port or self.definition.port)
+        return send_traffic(partial(run_in_netns, self._outside, visitor.request_work))
 
     def close(self) -> None:
         self._visitor.close()
@@ -73,6 +99,54 @@ class Application:
         self.project.up()
         self.release = release
 
+    def update_and_roll_back(self) -> None:
+        previous = self.release
+        self.deploy_next_release()
+        self.check_works()
+
+        self.queue_note()
+        self.project.shoal("rollback")
+        self.release = previous
+        self.check_works()
+        self.wait_for_old_tasks()
+
+    def deploy_defect(self, defect: str) -> None:
+        source = self.source_file.read_text()
+        self.write_next_release()
+        self.source_file.write_text(f"{defect}\n{source}")
+        result = self.project.try_shoal("up", "--wait")
+        self.source_file.write_text(source)
+
+        assert result.returncode == 1, result.stdout + result.stderr
+        assert "rolled back" in result.stdout + result.stderr
+        self.check_works()
+
+    def wait_for_old_tasks(self) -> None:
+        filters = {"label": [f"com.docker.stack.namespace={self.project.name}"], "desired-state": ["shutdown"]}
+
+        def have_stopped() -> bool:
+            tasks = call_host_api(self.project.target.hosts[0], "/tasks", filters=filters)
+            return all(task["Status"]["State"] != "running" for task in tasks)
+
+        until(have_stopped, "the replaced tasks have stopped", timeout=RECOVERY_TIMEOUT, every=1)
+
+    def check_status(self, *, works: bool) -> None:
+        """Check that `status` reaches the visitors' verdict on the services."""
+
+        def agrees() -> bool:
+            output = self.project.try_shoal("status", "--json").stdout
+            if not output:
+                return False  # the managers are electing a leader
+            states = {service["State"] for service in json.loads(output)["Services"]}
+            return states <= {"running", "warning"} if works else "failing" in states
+
+        until(
+            agrees,
+            lambda: f"status agrees that {works=}:\n{self.project.try_shoal('status').stdout}",
+            timeout=RECOVERY_TIMEOUT,
+            every=2,
+        )
+
     def set_up(self) -> None:
         self.deploy_next_release()
         self._retry(self._visitor.set_up)
@@ -82,10 +156,12 @@ class Application:
         self._submit(self._visitor.queue_note)
 
     def check_works(self) -> str:
-        """Check that the right release stores a new note and has all earlier ones. Return its page."""
+        """Check that the right release stores a new note and has all earlier ones, and that `status` agrees. Return its page."""
         self._submit(self._visitor.add_note)
         self._retry(self._visitor.resume_queue)
-        return self._retry(self._read_complete_page)
+        page = self._retry(self._read_complete_page)
+        self.check_status(works=True)
+        return page
 
     def _submit(self, send: Callable[[str], None]) -> None:
         note = f"note-{next(_serial_numbers)}"

@@ -17,12 +17,13 @@ from common.model.task import UNKNOWN_EXIT_CODE
 from examples.lab.host import Host
 from tests.apps.application import DEFINITIONS, RECOVERY_TIMEOUT, Application
 from tests.apps.base_image import BASE_IMAGE, base_image
+from tests.apps.traffic import Traffic
 from tests.harness.lab import ClusterLab, call_host_api, tasks_on
 from tests.harness.lab import lab as start_lab
 from tests.projects.mirror import MIRROR_URL, start_mirror
 
 NODES = ["manager1", "manager2", "manager3"]
-# Gunicorn already listens while it runs this code. To Apache, both are syntax errors.
+# Gunicorn already listens while it runs this code. To Apache and PHP-FPM, both are syntax errors.
 DEFECTS = {
     "syntax": "this is a syntax error",
     "slow-import": "import time\nend = time.monotonic() + 8\nwhile time.monotonic() < end: pass\nimport missing",
@@ -58,6 +59,17 @@ def apps(deployed: list[Application]) -> list[Application]:
     return deployed
 
 
+@pytest.fixture(autouse=True)
+def traffic(deployed: list[Application]) -> Iterator[dict[str, Traffic]]:
+    """Send requests throughout each test, and provide their results by application."""
+    with ExitStack() as stack:
+        results = {app.project.name: stack.enter_context(app.send_traffic()) for app in deployed if app.has_traffic}
+        yield results
+    for name, requests in results.items():
+        print(f"\n{name}: {requests}", flush=True)  # noqa: T201
+        assert requests.success_times, name
+
+
 def list_volumes(lab: ClusterLab) -> list[dict]:
     return [volume for volume in call_host_api(lab.hosts[0], "/shoal/v1/cluster/volumes") if volume.get("Wanted")]
 
@@ -83,34 +95,29 @@ def avoid_host(lab: ClusterLab, apps: list[Application], name: str) -> Host:
     return other
 
 
-def test_update_and_rollback(apps: list[Application]) -> None:
-    def update_and_roll_back(app: Application) -> None:
-        previous = app.release
-        app.deploy_next_release()
-        app.check_works()
-
-        app.queue_note()
-        app.project.shoal("rollback")
-        app.release = previous
-        app.check_works()
-
-    run_for_each(apps, update_and_roll_back)
+def test_update_and_rollback(apps: list[Application], traffic: dict[str, Traffic]) -> None:
+    run_for_each(apps, Application.update_and_roll_back)
+    for name, requests in traffic.items():
+        assert not requests.failures, name
 
 
 @pytest.mark.parametrize("defect", DEFECTS)
-def test_broken_update_is_rolled_back(apps: list[Application], defect: str) -> None:
-    def deploy_defect(app: Application) -> None:
-        source = app.source_file.read_text()
-        app.write_next_release()
-        app.source_file.write_text(f"{DEFECTS[defect]}\n{source}")
-        result = app.project.try_shoal("up", "--wait")
-        app.source_file.write_text(source)
+def test_broken_update_is_rolled_back(apps: list[Application], traffic: dict[str, Traffic], defect: str) -> None:
+    run_for_each(apps, lambda app: app.deploy_defect(DEFECTS[defect]))
+    if "php" in traffic:  # it starts first
+        assert not traffic["php"].failures
 
-        assert result.returncode == 1, result.stdout + result.stderr
-        assert "rolled back" in result.stdout + result.stderr
-        app.check_works()
 
-    run_for_each(apps, deploy_defect)
+def test_status_reports_failing_requests(apps: list[Application], traffic: dict[str, Traffic]) -> None:
+    app = next((app for app in apps if app.project.name == "php-uploads"), None)
+    if app is None:
+        pytest.skip("needs the application that has a route and traffic")
+    app.project.exec("app", "touch /tmp/broken")
+    app.check_status(works=False)
+    assert traffic["php-uploads"].failures
+
+    app.project.exec("app", "rm /tmp/broken")
+    app.check_works()
 
 
 @pytest.mark.parametrize("node", NODES)

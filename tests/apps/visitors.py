@@ -61,6 +61,12 @@ class CeleryVisitor(Visitor):
         self._request("/resume", "")
 
 
+class PhpVisitor(Visitor):
+    def request_work(self) -> None:
+        """Send a request that takes a while, and that no proxy retries."""
+        self._request("/", "work=1")
+
+
 class WordPressVisitor(Visitor):
     """Uploads each note as a file, which needs both its row and the uploads volume to be read again."""
 

@@ -1,0 +1,57 @@
+"""Sends requests at a steady rate, whether or not earlier ones have finished, and never retries them."""
+
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from itertools import pairwise
+from threading import Event
+
+from tests.apps.visitors import REQUEST_ERRORS, REQUEST_TIMEOUT
+
+REQUESTS_PER_SECOND = 5
+
+
+@dataclass
+class Traffic:
+    failures: list[str] = field(default_factory=list)
+    success_times: list[float] = field(default_factory=list)
+
+    @property
+    def longest_pause(self) -> float:
+        return max((after - before for before, after in pairwise(sorted(self.success_times))), default=0)
+
+    def __str__(self) -> str:
+        total = len(self.failures) + len(self.success_times)
+        return f"{len(self.failures)} of {total} requests failed, longest pause {self.longest_pause:.1f} s"
+
+
+@contextmanager
+def send_traffic(request: Callable[[], object]) -> Iterator[Traffic]:
+    """Call `request` until the block ends, and then wait for the pending calls."""
+    traffic = Traffic()
+    is_over = Event()
+    calls = []
+
+    def record_request() -> None:
+        try:
+            request()
+        except REQUEST_ERRORS as error:
+            traffic.failures.append(f"{time.strftime('%T')} {error!r:.80}")
+        else:
+            traffic.success_times.append(time.monotonic())
+
+    def submit_requests() -> None:
+        while not is_over.wait(1 / REQUESTS_PER_SECOND):
+            calls.append(pool.submit(record_request))
+
+    with ThreadPoolExecutor(REQUESTS_PER_SECOND * REQUEST_TIMEOUT) as pool:
+        submitter = pool.submit(submit_requests)
+        try:
+            yield traffic
+        finally:
+            is_over.set()
+            submitter.result()
+    for call in calls:
+        call.result()
