@@ -71,6 +71,9 @@ class HollowHost:
     async def list_tcp_sockets(self, task_id: str, *, listening: bool) -> list[TcpSocket]:
         return []
 
+    async def forward_ingress_port(self, task_id: str, listener: TcpSocket) -> None:
+        pass
+
     async def list_connection_activity(self, task_id: str) -> list[ConnectionActivity]:
         return []
 

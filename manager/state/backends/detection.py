@@ -14,7 +14,7 @@ import re
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import compose_service_key
-from common.model import ContainerSpec, Service, ServiceSpec, Task, TaskState
+from common.model import ContainerSpec, Network, Service, ServiceSpec, Task, TaskState
 from common.model.service_policy import BackendRole
 from manager.state.policy import is_exposed, service_policy
 from manager.state.slots import is_job, should_task_run
@@ -62,7 +62,14 @@ def _find_frontends(view: StoreView, service: Service) -> tuple[str, ...]:
     while clients := {id for id in upstreams.keys() - reached if upstreams[id] & reached}:
         reached |= clients
     reached.remove(service.id)
-    return tuple(sorted(server.id for server in servers if server.id in reached and is_exposed(server.spec)))
+    return tuple(sorted(server.id for server in servers if server.id in reached and _has_visitors(view, server)))
+
+
+def _has_visitors(view: StoreView, service: Service) -> bool:
+    """Check the allocation too: a deploy's planner hides the ports and changed routes of the services that it has yet to plan."""
+    networks = (view.get(Network, vip.network_id) for vip in service.endpoint.virtual_ips)
+    is_on_ingress = any(network.spec.ingress for network in networks if network)
+    return is_exposed(service.spec) or bool(service.endpoint.spec.ports) or is_on_ingress
 
 
 def _find_upstreams(view: StoreView, service: Service) -> set[str]:
