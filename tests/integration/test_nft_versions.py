@@ -27,7 +27,7 @@ from worker.network.model.live import BridgeFirewallRules
 from worker.network.model.records import NetworkEndpoint
 from worker.network.names import dns_sockets
 from worker.network.services import balance, return_path
-from worker.network.services.balance import IngressMesh, nft_port_frontend, nft_vip_frontend
+from worker.network.services.balance import HELD, IngressMesh, nft_port_frontend, nft_vip_frontend
 from worker.network.services.ingress import ingress_table_script
 from worker.network.wireguard import leak_guard
 
@@ -90,6 +90,7 @@ def vip_table() -> str:
         nft_vip_frontend("fd00::100"): ("fd00::5", "fd00::7"),
         nft_vip_frontend("10.0.0.101"): ("10.0.0.5",),
         nft_vip_frontend("10.0.0.102"): (),
+        nft_vip_frontend("10.0.0.103"): HELD,
     }
     return balance.nft_vip_table_script(TABLE_NAME) + balance.nft_frontend_update_script(TABLE_NAME, {}, frontends)
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from common.model import ContainerStatus, Task, TaskState, TaskStatus
-from common.model.task import LISTENING_UNHEALTHY_MESSAGE
+from common.model.task import LISTENING_UNHEALTHY_MESSAGE, NetworkUse
 from common.reasons import Reason
 
 STARTUP_STATES = (TaskState.ACCEPTED, TaskState.PREPARING, TaskState.READY, TaskState.STARTING, TaskState.RUNNING)
@@ -35,6 +35,7 @@ class Behavior(NamedTuple):
     stop_time: float = 0
     recovery_time: float | None = None
     listening_time: float | None = None
+    network_use: NetworkUse | None = None  # reported once it is running
 
 
 class Transition(NamedTuple):
@@ -48,7 +49,10 @@ class Transition(NamedTuple):
         before = task.status
         timestamp = before.timestamp if self.status.state is before.state else now
         up_since = timestamp if self.status.state is TaskState.RUNNING else before.up_since
-        return replace(task, status=replace(self.status, timestamp=timestamp, up_since=up_since))
+        use = before.network_use
+        if self.status.network_use and not use:
+            use = replace(self.status.network_use, listening_since=now)
+        return replace(task, status=replace(self.status, timestamp=timestamp, up_since=up_since, network_use=use))
 
 
 def next_transition(task: Task, behavior_of: Callable[[Task], Behavior]) -> Transition | None:
@@ -62,6 +66,8 @@ def next_transition(task: Task, behavior_of: Callable[[Task], Behavior]) -> Tran
     ) -> Transition:
         container = ContainerStatus(container_id=task.id) if target.order >= TaskState.READY.order else None
         status = TaskStatus(state=target, container_status=container, stateless=behavior.is_stateless, **fields)
+        if target is TaskState.RUNNING:
+            status = replace(status, network_use=behavior.network_use)
         return Transition(status.with_reason(reason), since + timedelta(seconds=seconds) if seconds else None)
 
     if task.desired_state.order > TaskState.COMPLETE.order:

@@ -45,7 +45,12 @@ class StackChecks:
 
     @property
     def must_serve(self) -> bool:
-        return self.has_worked and not self.stopped & {"web", "db"}
+        return self.has_worked and not self.stopped & {"web", "db"} and not self._is_proxy_stopped()
+
+    def _is_proxy_stopped(self) -> bool:
+        if "proxy" not in self.stopped:
+            return False
+        return any(each.get("Stopped") and each["Spec"]["Name"].endswith("_proxy") for each in self.objects("services"))
 
     def objects(self, kind: str, query: str = "") -> list[dict]:
         return self._target.get(f"/{kind}?filters={self._filters}{query}")
@@ -150,7 +155,8 @@ class StackChecks:
     def _is_status_true(self) -> bool:
         if any(each.is_broken for each in self.servers() if each.role == "web"):
             return True  # it may respond between its failures
-        states = {each["State"] for each in self.status()["Services"] if each["Name"].endswith(("_web", "_app"))}
+        names = ("_proxy",) if self._is_proxy_stopped() else ("_web", "_app")
+        states = {each["State"] for each in self.status()["Services"] if each["Name"].endswith(names)}
         untrue = {"failing", "stopped"} if self._responds() else {"running"}
         versions = (each._replace(image="", secret="", config="") for each in self.servers())
         if any(self.web_kills[each] >= CRASH_LOOP_KILLS for each in versions):

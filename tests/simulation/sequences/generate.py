@@ -92,6 +92,7 @@ class _Generator:
         if self._has_local_data:
             self._omitted += MOVING_ACTIONS
         self._builds = is_virtual and seed % 7 == 3
+        self._has_proxy = is_virtual and seed % 6 == 5
         self._stores_variables = seed % 10 in (7, 8)
         self._random = Random(seed)
         self._follows = seed % 10 >= 8  # these seeds also deploy from a followed repository
@@ -106,6 +107,8 @@ class _Generator:
         steps.append(f"edit job {self._choose('no', 'no', 'no', 'yes')}")  # a service's mode cannot change later
         if self._has_local_data:
             steps.append(f"edit storage {self._choose('host', 'anonymous')}")
+        if self._has_proxy:
+            steps.append("edit proxy proxy")
         if self._builds:
             steps.append("edit build yes")
         steps.append("up")

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 STACKS = ("shop", "blog")
-ROLES = ("db", "migrate", "web", "worker")
+ROLES = ("db", "migrate", "web", "worker", "proxy")
 REPOSITORY = "localhost:5000/app"
 PATH_VOLUME = "path.site"  # holds ./site, whose only file names the release
 IMAGE_COUNT = 3
@@ -55,6 +55,7 @@ class Project:
     worker: str = "worker"
     migrate: str = "migrate"
     db: str = "db"
+    proxy: str = "none"  # takes over the route and the port, which makes the site a backend; requires virtual time
     replicas: str = "1"
     canary: str = "no"
     rollout: str = "none"  # the site's `update_config` without a canary: only a "delay", or a "safe" one
@@ -112,7 +113,9 @@ class Project:
             stack=self.stack,
             role=role,
             name=self.names[role],
-            release={"db": self.dbenv, "web": f"{self.release}.{self.env}"}.get(role, self.release),
+            release={"db": self.dbenv, "web": f"{self.release}.{self.env}", "proxy": f"{self.web}.{self.config}"}.get(
+                role, self.release
+            ),
             fault=fault if faulty_role == role else "",
             schema="pending" if awaits_migration and self.fault == "migrate-crash" else "",
             volume=self._volume_of(role),
@@ -124,13 +127,15 @@ class Project:
     def _volume_of(self, role: str) -> str:
         if role == "db":
             return self.volume
+        if role == "proxy":
+            return ""
         if self.uploads == "path":
             return PATH_VOLUME
         users = {"none": (), "web": ("web",), "shared": ("web", "worker")}[self.uploads]
         return "uploads" if role in users else ""
 
     def containers(self) -> Counter[Container]:
-        counts = {"web": int(self.replicas), "worker": 1, "db": 1}
+        counts = {"web": int(self.replicas), "worker": 1, "db": 1, "proxy": 1}
         return Counter({self.container(role): count for role, count in counts.items() if role in self.names})
 
     def files(self) -> dict[str, str]:
@@ -188,11 +193,13 @@ class Project:
             service["env_file"] = [{"path": f"{role}.env", "required": False}]
             service["secrets"] = ["key"]
         if role == "web":
+            self._configure_site(service)
+        if role == ("proxy" if "proxy" in self.names else "web"):
             self._expose(service)
         return service
 
     def _dependencies(self, role: str) -> dict:
-        if role == "db" or self.depends == "no":
+        if role in ("db", "proxy") or self.depends == "no":
             return {}
         dependencies = {self.db: {"condition": "service_healthy"}}
         if role != "migrate":
@@ -203,10 +210,12 @@ class Project:
 
     def _expose(self, service: dict) -> None:
         service["x-shoal"]["web"] = f"http://{self.hostnames[self.route]}:80"
-        service["configs"] = [{"source": "app", "target": "/etc/app.conf"}]
-        service["deploy"] = {"replicas": int(self.replicas)}
         if self.port != "none":
             service["ports"] = [f"{self.ports[self.port]}:80"]
+
+    def _configure_site(self, service: dict) -> None:
+        service["configs"] = [{"source": "app", "target": "/etc/app.conf"}]
+        service["deploy"] = {"replicas": int(self.replicas)}
         safe = {"failure_action": "rollback", "order": "start-first" if self.uploads == "none" else "stop-first"}
         if self.canary == "yes":
             service["deploy"]["update_config"] = {"canary": 1, **safe}

@@ -6,6 +6,7 @@ from cli.stack.progress import RevisionConvergence
 from manager.loops import updater
 from manager.stacks import builds, partial_deploy, planner, volume_restore
 from manager.state import dependencies, path_files
+from manager.validation import admission
 from tests.simulation import volumes
 from tests.simulation.sequences.generate import generate_steps
 from tests.simulation.sequences.runner import run_steps
@@ -69,6 +70,7 @@ SEQUENCES = {
     "scale after a stop": "up; stop all; scale 2",
     "followed stack": f"edit uploads path; up; push; {NEXT}; push; edit fault web-crash; push; rollback; down; heal",
     "push during a build": f"push; {NEXT}; push-twice 1; {NEXT}; push-leader-kill 1",
+    "site behind a proxy": f"edit proxy proxy; up; {NEXT}; planned-up; rollback; edit fault web-crash; up; {DRAIN_ALL}",
     "slow release": "edit uploads web; up; edit fault web-slow; up",
     "bad release while a slow site restarts": (
         "edit replicas 3; edit uploads shared; up; down; drain 1; variable apply 17; interrupt KILL 1 up; edit release next; "
@@ -154,6 +156,7 @@ SEQUENCES = {
     "moves": "up; interrupt KILL 1 move 1; crash db; drain 0; crash db; drain 1; crash db; move 0",
 }
 INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
+    "backend stops first": ("no-downtime", "site behind a proxy", (admission, "find_backend_role", lambda *_: None)),
     "exit code ignores the rollback": (
         "bad-up-fails",
         "repeated up",

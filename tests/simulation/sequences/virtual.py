@@ -163,7 +163,7 @@ class VirtualCluster:
         return [container for container in started if container.stack == stack]
 
     def responds(self, address: str) -> bool:
-        tasks = (task for stack in STACKS for task in self._world.find_serving(stack))
+        tasks = (task for stack in STACKS for task in self._world.find_entry_tasks(stack))
         for service in filter(None, (self._world.view.get(Service, task.service_id) for task in tasks)):
             ports = (str(port.published_port) for port in service.endpoint.ports)
             if address in (*ports, *(route.host for route in service.spec.web)):

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from common.model import Config, Node, Secret, Service, Stack, Task, TaskState, TaskStatus, Volume, VolumePlacement
 from common.model.node import NodeShutdown
+from common.model.task import NetworkUse
 from common.reasons import Reason
 from common.specs.project_mounts import project_volume_images
 from manager.loops.invariants import find_transition_violations
@@ -123,10 +124,22 @@ class World(Simulation):
 
     def behavior(self, task: Task) -> Behavior:
         behavior = behavior_of(self.container(task), task_spec(self.view, task).container_spec.healthcheck is not None)
+        behavior = behavior._replace(network_use=self._network_use(task))
         fault = behavior.fault
         if task.node_id in self.older_nodes and fault and fault.reason:
             return behavior._replace(fault=fault._replace(error=OLDER_ERRORS[fault.reason], reason=""))
         return behavior
+
+    def _network_use(self, task: Task) -> NetworkUse:
+        """Every container listens, as a worker does for its metrics. The proxy looks up the site, and the others the database."""
+        container = self.container(task)
+        upstreams = self._find_services(container.stack, "web" if container.role == "proxy" else "db")
+        port = 5432 if container.role == "db" else 80
+        return NetworkUse(ports=(port,), upstreams=tuple(service.id for service in upstreams))
+
+    def _find_services(self, stack: str, role: str) -> list[Service]:
+        services = self.view.find(Service, "stack", stack)
+        return [each for each in services if parse_environment(each.spec.task_template.container_spec.env).role == role]
 
     def _possible_transitions(self) -> list[tuple[Task, Transition]]:
         return [(task, transition) for task, transition in self._transitions.values() if not self._awaits_writer(task)]
@@ -227,8 +240,17 @@ class World(Simulation):
     def find_running(self, stack: str, role: str) -> list[Task]:
         return [task for task in self.running_tasks.values() if self.container(task)[:2] == (stack, role)]
 
-    def find_serving(self, stack: str) -> list[Task]:
-        ready = (task for task in self.find_running(stack, "web") if task.status.healthy)
+    def find_entry_tasks(self, stack: str) -> list[Task]:
+        """Return the tasks whose routes and ports lead to a working site."""
+        site = self.find_serving(stack)
+        return [*site, *self.find_serving(stack, "proxy")] if site else []
+
+    def _is_unrecorded_backend(self, stack: str) -> bool:
+        """Return whether the site is behind a proxy and has never been updated. Until then, a drain stops it first."""
+        return any(not site.spec.web and not site.respecified_at for site in self._find_services(stack, "web"))
+
+    def find_serving(self, stack: str, role: str = "web") -> list[Task]:
+        ready = (task for task in self.find_running(stack, role) if task.status.healthy)
         return [task for task in ready if task.status.state is task.desired_state is TaskState.RUNNING]
 
     def insert_row(self, task: Task, row: str) -> frozenset[str]:
@@ -248,6 +270,8 @@ class World(Simulation):
                 outage.current = (
                     0 if self.find_serving(stack) else outage.current + (next_at - self.now).total_seconds()
                 )
+                if outage.current and self._is_unrecorded_backend(stack):
+                    outage.may_stop_first = True
                 outage.longest = max(outage.longest, outage.current)
             self.now = next_at
             self._run_due_events()

@@ -6,11 +6,13 @@ import socket
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
 
+import pytest
 from msgspec.structs import replace
 
+from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import SECOND, NetworkAttachment, Task, TaskState, TaskStatus
 from common.model.service import CONTINUE
-from common.model.task import LISTENING_UNHEALTHY_MESSAGE
+from common.model.task import LISTENING_UNHEALTHY_MESSAGE, NetworkUse
 from common.net.tcp_sockets import (
     ESTABLISHED,
     LISTEN,
@@ -21,11 +23,13 @@ from common.net.tcp_sockets import (
 )
 from common.protocol.wire import ServiceEndpoint
 from tests.harness.tasks import make_assignments, network, observed_container, task
+from tests.harness.wait import until
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase
 from worker.agent.draining import MAX_WAIT_WHILE_HELD, request_wait_limit, wait_for_requests
-from worker.agent.readiness import OTHER_PORTS_TIMEOUT
+from worker.agent.readiness import FEWER_PORTS_TIMEOUT, OTHER_PORTS_TIMEOUT
 from worker.agent.reconciler import TaskReconciler
+from worker.network.kernel.sock_diag import list_connection_activity
 
 PORT_TIMEOUT = timedelta(minutes=5)
 NOW = datetime(2024, 5, 1, tzinfo=UTC)
@@ -167,3 +171,54 @@ def test_sockets_are_read_from_the_kernel() -> None:
         listeners = read_tcp_sockets(process_net_dir(os.getpid()), listening=True)
         assert server.getsockname() in [(str(s.local_address), s.local_port) for s in listeners]
         assert client.getsockname()[1] in [s.local_port for s in read_own_connections(os.getpid())]
+
+
+@pytest.mark.parametrize(
+    ("opened", "delay"),
+    [((8000, 9404), timedelta()), ((8080, 9404), OTHER_PORTS_TIMEOUT), ((9404,), FEWER_PORTS_TIMEOUT)],
+    ids=["same ports", "changed port", "only metrics"],
+)
+def test_backend_waits_for_its_earlier_ports_but_may_change_them(opened: tuple[int, ...], delay: timedelta) -> None:
+    started = StartedTask(80)
+    started.assign(replace(started.task, route_ports=(), backend_ports=(8000, 9404)))
+    started.check()
+    assert started.status.message == "waiting for port 8000, on which the previous version accepted connections"
+
+    waited = timedelta()
+    started.check(*map(tcp_socket, opened))
+    while not started.status.healthy:
+        waited += timedelta(seconds=1)
+        started.check(*map(tcp_socket, opened), after=waited)
+    assert waited == delay
+
+
+def test_network_use_outlives_the_container() -> None:
+    started = StartedTask()
+    attachment = NetworkAttachment(network_id="n1", addresses=["10.0.0.5/24"])
+    started.assign(
+        replace(started.task, networks_attachments=(attachment,), service_annotations={COMPOSE_MODE_LABEL: "true"})
+    )
+    started.reconciler.record_network_use("t1", {9000}, (), NOW)
+    started.reconciler.record_network_use("t1", (), {"db"}, NOW + PORT_TIMEOUT)
+    started.record(started.reconciler.on_container_change("t1", replace(RUNNING, phase=ContainerPhase.EXITED), NOW))
+
+    assert started.status.state.terminal
+    assert started.status.network_use == NetworkUse(ports=(9000,), listening_since=NOW, upstreams=("db",))
+
+
+def test_connection_owes_a_response_until_the_server_has_sent_one() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as client:
+
+        def owes_response() -> bool:
+            (connection,) = (
+                each for each in list_connection_activity() if each.local_port == listener.getsockname()[1]
+            )
+            return connection.owes_response
+
+        with listener.accept()[0] as server:
+            assert not owes_response()
+            client.send(b"request")
+            server.recv(100)
+            assert owes_response()
+            server.send(b"response")
+            until(lambda: not owes_response(), "the response is acknowledged")

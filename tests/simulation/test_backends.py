@@ -1,0 +1,171 @@
+"""Tests releases of the services behind an application's own proxy."""
+
+from datetime import timedelta
+
+import pytest
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.model import Deployment, Service, Task, TaskState
+from common.model.task import NetworkUse
+from common.reasons import Reason
+from manager.dispatcher.endpoints import endpoint_id
+from manager.dispatcher.subscriptions import SubscriptionIndex
+from manager.stacks.planner import plan_deploy
+from manager.stacks.translate import prepare_deployment
+from manager.state.backends.hold import MAX_HOLD_TIME
+from manager.state.specs import task_spec
+from manager.state.vault import Vault
+from manager.store.base import CommitEvent
+from tests.simulation.cluster import Simulation
+from tests.simulation.worker import Behavior, Fault
+
+ROUTE = {"x-shoal": {"web": "shop.example.com:80"}}
+UPLOADS = {"volumes": ["uploads:/uploads"]}
+TICK = 0.5  # seconds
+
+
+def define(listens: str = "9000", uses: str = "", start: float = 3, exits: float = 0, **keys: object) -> dict:
+    """Return a service whose environment tells the simulation how its containers behave."""
+    environment = {"LISTENS": listens, "USES": uses, "START": str(start), "EXITS": str(exits)}
+    deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}, **keys.pop("deploy", {})}
+    return {"image": "example", "restart": "always", "environment": environment, "deploy": deploy, **keys}
+
+
+NGINX = define("80", uses="app", start=0, **ROUTE)
+
+
+class Shop(Simulation):
+    """Counts the seconds for which `app` is down, and for which requests wait for it."""
+
+    def __init__(self, **services: dict) -> None:
+        self._subscriptions = SubscriptionIndex()
+        super().__init__()
+        self.add_node("node")
+        self._services: dict[str, dict] = {}
+        self.downtime = 0.0
+        self.held_time = 0.0
+        self.deploy(**services)
+        for _ in range(4):
+            self.advance(5)
+
+    def check_commit(self, event: CommitEvent) -> None:
+        super().check_commit(event)
+        for change in event.changes:
+            self._subscriptions.apply_change(self.view, change)
+
+    def named(self, key: str) -> Service:
+        (service,) = self.view.find(Service, "name", f"shop_{key}")
+        return service
+
+    def behavior(self, task: Task) -> Behavior:
+        container = task_spec(self.view, task).container_spec
+        settings = dict(entry.split("=") for entry in container.env)
+        upstreams = tuple(self.named(key).id for key in settings["USES"].split())
+        exits_after = float(settings["EXITS"])
+        fault = Fault(TaskState.STARTING, exits_after, error="exit 1", reason=Reason.NONZERO_EXIT)
+        return Behavior(
+            fault=fault if exits_after else None,
+            is_stateless=not container.mounts and "declares-volume" not in container.image,
+            start_time=float(settings["START"]),
+            network_use=NetworkUse(ports=tuple(map(int, settings["LISTENS"].split())), upstreams=upstreams),
+        )
+
+    def deploy(self, **changed: dict) -> dict[str, str]:
+        """Return the plan's update order by service name."""
+        self._services |= changed
+        deployment = Deployment(project={"services": self._services, "volumes": {"uploads": {}, "data": {}}})
+        planned = plan_deploy(self.view, prepare_deployment("shop", deployment), Vault(bytes(32)), ids=self.new_id)
+        self.commit(*planned.changes)
+        return {step.name: step.order for step in planned.plan.steps}
+
+    def finish_update(self) -> str:
+        deadline = self.now + timedelta(minutes=5)
+        while not self.named("app").update_status.completed_at:
+            assert self.now < deadline
+            self.advance(TICK)
+            app = self.named("app")
+            route = self._subscriptions.endpoint(self.view, endpoint_id(self.named("nginx").id, "ingress"))
+            vip = self._subscriptions.endpoint(self.view, endpoint_id(app.id, app.endpoint.virtual_ips[0].network_id))
+            if route and route.web:
+                assert route.awaits_replacement == vip.awaits_replacement
+            if vip.awaits_replacement:
+                self.held_time += TICK
+            if not self.running(app.id):
+                self.downtime += TICK
+        return self.named("app").update_status.state
+
+
+@pytest.mark.parametrize(
+    "front",
+    [
+        {"nginx": NGINX},
+        {"nginx": NGINX | {"depends_on": ["app"]}},
+        {"nginx": define("80", uses="app", ports=["8080:80"])},
+        {"nginx": define("80", uses="app", ports=[{"target": 80, "published": 8080, "mode": "host"}])},
+        {"nginx": define("80", uses="varnish", **ROUTE), "varnish": define(uses="app")},
+    ],
+    ids=["route", "depends_on", "published port", "host port", "two proxies"],
+)
+def test_stateless_backend_starts_first_while_its_proxy_changes_too(front: dict) -> None:
+    shop = Shop(app=define(), **front)
+    orders = shop.deploy(app=define(image="example:2"), nginx=front["nginx"] | {"image": "example:2"})
+
+    assert orders["shop_app"] == "start-first"
+    assert shop.finish_update() == "completed"
+    assert (shop.downtime, shop.held_time) == (0, 0)
+
+
+@pytest.mark.parametrize(
+    ("name", "service", "client"),
+    [
+        ("mailer", define("9100"), define("80", depends_on=["mailer"], **ROUTE)),
+        ("mailer", define("9100"), define("9090", uses="mailer", image="prom/prometheus", **ROUTE)),
+        ("mailer", define(""), define("80", uses="mailer", **ROUTE)),
+        ("mailer", define(), define("80", uses="mailer")),
+        ("scheduler", define("9100"), define("80", uses="scheduler", **ROUTE)),
+        ("sessions", define("6379"), define("80", uses="sessions", **ROUTE)),
+        ("sessions", define("7000", image="bitnami/redis:7"), define("80", uses="sessions", **ROUTE)),
+        ("sessions", define("7000", command=["/bin/memcached"]), define("80", uses="sessions", **ROUTE)),
+        ("sessions", define("7000", image="declares-volume"), define("80", uses="sessions", **ROUTE)),
+    ],
+)
+def test_workers_and_data_stores_stop_first(name: str, service: dict, client: dict) -> None:
+    shop = Shop(**{name: service, "site": client})
+    assert shop.deploy(**{name: service | {"user": "other"}})[f"shop_{name}"] == "stop-first"
+
+
+@pytest.mark.parametrize("keys", [UPLOADS, {"deploy": {"update_config": {"order": "stop-first"}}}])
+def test_requests_wait_while_a_backend_stops_first(keys: dict) -> None:
+    shop = Shop(nginx=NGINX, app=define(**keys))
+    assert shop.deploy(app=define(image="example:2", **keys))["shop_app"] == "stop-first"
+    assert shop.finish_update() == "completed"
+    assert shop.held_time == shop.downtime > 0
+
+
+def test_slow_migration_completes_but_requests_stop_waiting_for_it() -> None:
+    shop = Shop(nginx=NGINX, app=define(**UPLOADS))
+    shop.deploy(app=define(start=100, **UPLOADS))
+    assert shop.finish_update() == "completed"
+    assert shop.held_time == pytest.approx(MAX_HOLD_TIME.total_seconds(), abs=1)
+    assert shop.named("app").update_gap is None
+
+
+@pytest.mark.parametrize(
+    ("reopened", "exits", "least", "most"),
+    [("4369 5672", 0.5, 0, 15), ("4369 5672", 30, 30, 70), ("4369", 0.5, 85, 110)],
+    ids=["dependency listens", "slow attempt during warm-up", "dependency is still starting"],
+)
+def test_exits_are_excused_until_the_dependency_listens(reopened: str, exits: float, least: int, most: int) -> None:
+    broker = {"image": "rabbitmq", "volumes": ["data:/data"], "start": 0}
+    shop = Shop(nginx=NGINX, app=define(depends_on=["mq"], **UPLOADS), mq=define("4369 5672", **broker))
+    shop.deploy(app=define(exits=exits, depends_on=["mq"], **UPLOADS), mq=define(reopened, user="other", **broker))
+
+    assert shop.finish_update() == "rollback_completed"
+    assert least < shop.downtime <= most
+
+
+def test_slow_failure_is_not_retried_while_the_site_is_down() -> None:
+    shop = Shop(nginx=NGINX, app=define(**UPLOADS))
+    shop.deploy(app=define(exits=30, **UPLOADS))
+    assert shop.finish_update() == "rollback_completed"
+    assert shop.downtime < 40
